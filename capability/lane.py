@@ -14,15 +14,23 @@ Source: docs/formats.md, rules 2 and 9.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from enum import Enum, auto
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
-from capability.entry import Header, SignedHeader
+from capability.entry import Entry, Header, SignedHeader
 from capability.ids import ID_BYTES
 from crdt.classes import frozen
 
-__all__ = ["BRANCH_ENTRIES_MAX", "PROOFS_WAITING_MAX", "Lane", "LaneKey", "Path", "Place"]
+__all__ = [
+    "BRANCH_ENTRIES_MAX",
+    "PROOFS_WAITING_MAX",
+    "Earlier",
+    "Lane",
+    "LaneKey",
+    "Path",
+    "Place",
+]
 
 #: Held entries of one lane that stand at or after its fork and on no pinned branch. A guess: a
 #: doubled home that ran for a day. Nothing rests on them, so nothing rests on which these are.
@@ -75,16 +83,29 @@ class Path:
         return self.branch[seq - self.trunk - 1] if self.trunk < seq <= self.seq else None
 
 
+class Earlier(Protocol):
+    """The beginning of a main chain, which somebody else keeps."""
+
+    def entry(self, seq: int) -> tuple[bytes, int, bytes]:
+        """Its id, hlc and leaf."""
+
+    def citing(self, leaf: bytes) -> Iterable[int]:
+        """The seqs of what was made under a grant, ascending."""
+
+
 class Lane:
     """The held entries of one lane; entries enter by `add`, in the order of their chain."""
 
     __slots__ = (
         "_base",
+        "_before",
+        "_earlier",
         "_hlcs",
         "_ids",
         "_leaf_numbers",
         "_leaves",
         "_leaves_known",
+        "_length",
         "_tip",
         "_tip_hlc",
         "_waiting",
@@ -107,6 +128,9 @@ class Lane:
     def __init__(self, base: bytes) -> None:
         """*base* is what an entry at seq 1 has as its prev: the mesh id."""
         self._base = base
+        self._earlier: Earlier | None = None
+        # Entries of the main chain, and how many of them stand before the columns here.
+        self._length = self._before = 0
         self._ids = bytearray()
         self._hlcs = array("Q")
         # A lane is written by few grants, so a number stands for each.
@@ -131,28 +155,12 @@ class Lane:
         return lane
 
     @classmethod
-    def of_chain(
-        cls, base: bytes, ids: bytes, hlcs: array[int], cites: array[int], leaves: Sequence[bytes]
-    ) -> Lane:
-        """
-        A lane without branches that was held: what `add` makes of the same, entry by entry.
-
-        Entry by entry *cites* has the place in *leaves* of what it cites.
-        """
+    def ending_with(cls, base: bytes, tip: Entry, earlier: Earlier) -> Lane:
+        """A lane without branches, of which *earlier* has all: what `add` makes of the same."""
         lane = cls(base)
-        lane._ids, lane._hlcs, lane.height = bytearray(ids), hlcs, len(hlcs)
-        assert len(ids) == ID_BYTES * len(hlcs) == ID_BYTES * len(cites), "one of each"
-        used = sorted(set(cites))
-        lane._leaves_known = [leaves[at] for at in used]
-        lane._leaf_numbers = {leaf: number for number, leaf in enumerate(lane._leaves_known)}
-        if used != list(range(len(used))):
-            here = {at: number for number, at in enumerate(used)}
-            # Most lanes cite one grant.
-            is_one = len(used) == 1
-            cites = array("I", bytes(4 * len(cites)) if is_one else map(here.__getitem__, cites))
-        lane._leaves = cites
-        if hlcs:
-            lane._tip, lane._tip_hlc = ids[-ID_BYTES:], hlcs[-1]
+        lane._earlier = earlier
+        lane._length = lane._before = tip.header.seq - 1
+        lane._append(tip.id, tip.header.hlc, tip.header.leaf)
         return lane
 
     @property
@@ -160,23 +168,18 @@ class Lane:
         """Whether all that is known of it is one chain."""
         return self.fork_seq is None and not self.branches and not self._waiting
 
-    def citing(self, until: int) -> dict[bytes, array[int]]:
-        """The seqs of the main chain up to *until* by what they cite, ascending. Cost: O(these)."""
-        if len(self._leaves_known) == 1:
-            return {self._leaves_known[0]: array("I", range(1, until + 1))}
-        found = [array("I") for _ in self._leaves_known]
-        for seq, number in enumerate(self._leaves[:until], 1):
-            found[number].append(seq)
-        return dict(zip(self._leaves_known, found, strict=True))
+    def cited_earlier(self, leaf: bytes) -> Iterable[int]:
+        """The seqs that cite *leaf*, of those with which `ending_with` has made the lane."""
+        return () if self._earlier is None else self._earlier.citing(leaf)
 
     def __len__(self) -> int:
         """Entries on the main chain."""
-        return len(self._hlcs)
+        return self._length
 
     @property
     def tip(self) -> tuple[int, bytes]:
         """The last (seq, id) of the main chain; seq 0 with the mesh id while it is empty."""
-        return len(self._hlcs), self._tip
+        return self._length, self._tip
 
     @property
     def stamp(self) -> int:
@@ -187,16 +190,22 @@ class Lane:
         """The id on the main chain at *seq*; at 0 what precedes the chain."""
         if seq == 0:
             return self._base
-        assert 0 < seq <= len(self._hlcs), f"seq {seq} of {len(self._hlcs)}"
-        return bytes(self._ids[(seq - 1) * ID_BYTES : seq * ID_BYTES])
+        assert 0 < seq <= self._length, f"seq {seq} of {self._length}"
+        if (at := seq - self._before) > 0:
+            return bytes(self._ids[(at - 1) * ID_BYTES : at * ID_BYTES])
+        assert self._earlier is not None
+        return self._earlier.entry(seq)[0]
 
     def facts(self, seq: int) -> tuple[int, bytes]:
         """(hlc, leaf) of the entry on the main chain at *seq*."""
-        return self._hlcs[seq - 1], self._leaves_known[self._leaves[seq - 1]]
+        if (at := seq - self._before) > 0:
+            return self._hlcs[at - 1], self._leaves_known[self._leaves[at - 1]]
+        assert self._earlier is not None
+        return self._earlier.entry(seq)[1:]
 
     def holds(self, seq: int, entry_id: bytes) -> bool:
         """Whether this very entry is held. Cost: O(1)."""
-        if 0 < seq <= len(self._hlcs) and self.at(seq) == entry_id:
+        if 0 < seq <= self._length and self.at(seq) == entry_id:
             return True
         branch = self.branches.get(entry_id)
         return branch is not None and branch[0] == seq
@@ -208,13 +217,13 @@ class Lane:
             off_main.setdefault(branch_seq, []).append(entry_id)
         for here in range(max(seq, 1), self.height + 1):
             ids = off_main.get(here, [])
-            if here <= len(self._hlcs):
+            if here <= self._length:
                 ids = [*ids, self.at(here)]
             yield from ((here, entry_id) for entry_id in sorted(ids))
 
     def place(self, header: Header, entry_id: bytes) -> Place:
         """Where this entry stands; changes nothing. Cost: O(1)."""
-        if header.prev == self._tip and header.seq == len(self._hlcs) + 1:
+        if header.prev == self._tip and header.seq == self._length + 1:
             return Place.NEXT if header.hlc > self._tip_hlc else Place.STALE
         if self.holds(header.seq, entry_id):
             return Place.HELD
@@ -227,7 +236,7 @@ class Lane:
         """How many entries are held at or after the fork and off *path*. Cost: O(1)."""
         if self.fork_seq is None:
             return 0
-        held = len(self.branches) + max(len(self._hlcs) - self.fork_seq + 1, 0)
+        held = len(self.branches) + max(self._length - self.fork_seq + 1, 0)
         return held if path is None else held - (path.seq - self.fork_seq + 1)
 
     def lacks(self, seq: int) -> bool:
@@ -236,7 +245,7 @@ class Lane:
 
     def add(self, header: Header, entry_id: bytes) -> None:
         """Hold an entry that `place` has found to be NEXT or BRANCH. Cost: O(1)."""
-        if header.prev == self._tip and header.seq == len(self._hlcs) + 1:
+        if header.prev == self._tip and header.seq == self._length + 1:
             self._append(entry_id, header.hlc, header.leaf)
             if header.seq == self.fork_seq:
                 self._note_fork(header.seq, (entry_id,))
@@ -244,7 +253,7 @@ class Lane:
             self.branches[entry_id] = (header.seq, header.prev, header.hlc, header.leaf)
             self.height = max(self.height, header.seq)
             # Above the main chain it only lengthens a branch whose fork is known already.
-            if header.seq <= len(self._hlcs):
+            if header.seq <= self._length:
                 self._note_fork(header.seq, (entry_id,))
         self._witnesses.pop(entry_id, None)
         if self._waiting:
@@ -311,18 +320,19 @@ class Lane:
     def _append(self, entry_id: bytes, hlc: int, leaf: bytes) -> None:
         self._ids += entry_id
         self._hlcs.append(hlc)
+        self._length += 1
         number = self._leaf_numbers.setdefault(leaf, len(self._leaves_known))
         if number == len(self._leaves_known):
             self._leaves_known.append(leaf)
         self._leaves.append(number)
         self._tip = entry_id
         self._tip_hlc = hlc
-        self.height = max(self.height, len(self._hlcs))
+        self.height = max(self.height, self._length)
 
     def _stamp(self, seq: int, entry_id: bytes) -> int | None:
         """The stamp of the held entry that an entry names as its prev."""
-        if seq <= len(self._hlcs) and self.at(seq) == entry_id:
-            return self._hlcs[seq - 1] if seq else _BEFORE_ALL
+        if seq <= self._length and self.at(seq) == entry_id:
+            return self.facts(seq)[0] if seq else _BEFORE_ALL
         branch = self.branches.get(entry_id)
         return branch[2] if branch is not None and branch[0] == seq else None
 
@@ -333,7 +343,7 @@ class Lane:
         known = set(ids)
         if seq == self.fork_seq:
             known.update(self.proof)
-        elif seq <= len(self._hlcs):
+        elif seq <= self._length:
             # The one entry that was held here before: below the least fork there is one chain.
             known.add(self.at(seq))
         self.fork_seq = seq

@@ -36,19 +36,16 @@ class _Tally:
     dead_by: dict[bytes, array[int]] = field(factory=dict)
     #: All others by what they cite: grants to the author that count. 4 bytes an entry.
     alive_by: dict[bytes, array[int]] = field(factory=dict)
-    #: Those up to here were taken over, and are not in `alive_by` yet: few ever ask for it.
-    unlisted: int = 0
+    #: What a lane was taken over with is not in `alive_by`, unless it cites one of these.
+    listed: set[bytes] = field(factory=set)
 
-    def list_all(self, lane: Lane) -> None:
-        """Have `alive_by` whole. Cost: O(what was taken over), once."""
-        if not self.unlisted:
-            return
-        gone = frozenset(self.dead)
-        for leaf, seqs in lane.citing(self.unlisted).items():
-            alive = array("I", (seq for seq in seqs if seq not in gone)) if gone else seqs
-            if alive:
-                self.alive_by.setdefault(leaf, array("I")).extend(alive)
-        self.unlisted = 0
+    def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
+        """All that cites *leaf* and may be alive, for who looks at each again."""
+        found = set(self.alive_by.pop(leaf, ()))
+        if leaf not in self.listed:
+            found.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
+            self.listed.add(leaf)
+        return found
 
 
 @define
@@ -95,13 +92,12 @@ class Ends:
         """
         was = self.known(author)
         if (tally := self._tallies.get(author)) is not None:
-            tally.list_all(lane)
             again: list[int] = []
             for leaf, counts in leaves.items():
                 if counts is not False:
                     again += tally.dead_by.pop(leaf, ())
                 if not counts:
-                    again += tally.alive_by.pop(leaf, ())
+                    again += sorted(tally.take_alive(lane, leaf))
             self._look_again(author, lane, tally, again)
         return self.of(author, lane) != was
 
@@ -110,7 +106,7 @@ class Ends:
         dead = [seq for seq in doubted if self.is_dead(author, *lane.facts(seq), seq)]
         if len(dead) >= self.dead_max:
             return  # It is looked at when somebody asks, up to its end.
-        tally = self._tallies[author] = _Tally(len(lane), dead, unlisted=len(lane))
+        tally = self._tallies[author] = _Tally(len(lane), dead)
         for seq in dead:
             tally.dead_by.setdefault(lane.facts(seq)[1], array("I")).append(seq)
 

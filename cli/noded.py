@@ -17,9 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
-
-from attrs import asdict, frozen
+from typing import Any, Final, NamedTuple
 
 from cli import settings
 from cli.supervision import Supervisor
@@ -36,8 +34,7 @@ COLLECT_AFTER: Final = (50_000, 20, 100)
 HOME_S: Final = 10.0
 
 
-@frozen
-class Options:
+class Options(NamedTuple):
     """How a node is to run; see `mesh up --help`."""
 
     home: str
@@ -59,7 +56,7 @@ class Options:
     said: dict[str, Any] | None = None
 
     def encode(self) -> str:
-        return json.dumps(asdict(self))
+        return json.dumps(self._asdict())
 
     @classmethod
     def decode(cls, text: str) -> Options:
@@ -162,10 +159,12 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
     from mesh.api.hourly import back_up_hourly  # noqa: PLC0415 - as above
     from mesh.api.keeper import keep  # noqa: PLC0415 - as above
     from mesh.api.keeping.supervising import supervise  # noqa: PLC0415 - as above
+    from mesh.api.saving import keep_saved  # noqa: PLC0415 - as above
 
     now = partial(settings.now, node.home.path)
     found: dict[str, Callable[[], Awaitable[None]]] = {
         "sessions": partial(keep, node),
+        "state": partial(keep_saved, node),
         "triggers": partial(control, node),
         "processes": partial(supervise, node, lambda: now().get("programs", ())),
         "alerts": partial(watch_over, node, now, options.backup_folder),

@@ -33,6 +33,7 @@ __all__ = [
     "decode",
     "encode",
     "encode_bytes",
+    "encode_own",
     "first",
     "own",
     "unpack",
@@ -136,6 +137,13 @@ def unpack(
     if _pack_checked(value) != data:
         raise CodecError(f"{size} bytes are not in canonical form")
     return value
+
+
+def encode_own(value: object) -> bytes:
+    """`encode` of what this program has made itself: to look at it would take ten times as long."""
+    # By a packer of its own, since the shared one would keep a buffer of this size for ever.
+    data: bytes = msgpack.packb(value)
+    return data
 
 
 def own(data: bytes) -> Value:

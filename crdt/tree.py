@@ -21,7 +21,6 @@ Differs: batches; births that arrive late (the proof wants them first, so the re
 """
 
 from bisect import bisect_left
-from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -30,7 +29,7 @@ from crdt.classes import define, field, frozen
 from crdt.errors import BirthConflictError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
     from collections.abc import Set as AbstractSet
 
 __all__ = ["MovableTree", "Move", "MoveKey"]
@@ -118,13 +117,13 @@ class MovableTree:
         changed.update(self._redo_moves_of(suspects))
         return tuple(sorted(changed))
 
-    def restore(self, edges: dict[bytes, bytes]) -> None:
-        """`births` for an empty tree, of all its edges: the parent of each child, in no circle."""
+    def restore(self, families: "Iterable[tuple[bytes, Sequence[bytes]]]") -> None:
+        """`births` for an empty tree, of parents with children: each child once, in no circle."""
         assert not self._births and not self._log, "a tree is restored before anything else"
-        self._births = edges
-        # Those that came one after the other mostly have one parent.
-        for parent, run in groupby(edges, edges.__getitem__):
-            self._children.setdefault(parent, set()).update(run)
+        for parent, children in families:
+            born = dict.fromkeys(children, parent)
+            self._births.update(born)
+            self._children.setdefault(parent, set()).update(born)
 
     def forget(self, children: "Iterable[bytes]") -> tuple[bytes, ...]:
         """

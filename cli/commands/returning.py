@@ -27,7 +27,7 @@ from mesh.core.errors import Conflict, MeshError, NotFound, UsageError
 from mesh.node.clock import wall_ms
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.kinds import TASK_STATUSES
-from mesh.worknode.task import CLAIMABLE
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.text import iso
 from mesh.worknode.wording import choice_of, priority_of
 

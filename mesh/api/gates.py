@@ -41,8 +41,8 @@ from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import Readable, look
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.text import Json, from_json, id_text, node_of, node_value, to_json
 from mesh.worknode.view import kind_of, walk
 

@@ -31,12 +31,6 @@ from mesh.worknode.reading import look
 
 #: How often it is looked. A killed worker's task goes on within twice this time.
 LOOK_S: Final = 1.0
-#: A start reads so many entries of the log at most, or this part of it: 0.2 s for each 5,000. The
-#: state takes 100 bytes for each entry, so to save it more often would be most of what is written.
-TAIL_ENTRIES_MAX: Final = 5_000
-TAIL_SHARE: Final = 16
-
-
 #: So long people may want to see who has worked here of late. A guess.
 ENDED_S: Final = 604_800
 #: How often agents that have ended are looked for, and how many are taken out at once.
@@ -54,7 +48,6 @@ async def keep(node: Node) -> None:
             await caught_up(node, turns)
             await give_back(node)
             await _forget_who_left(node)
-            await save_state(node)
             if trio.current_time() >= tidy_at_s:
                 await tidy(node)
                 tidy_at_s = trio.current_time() + TIDY_S
@@ -98,13 +91,6 @@ async def tidy(node: Node) -> None:
     if gone:
         with suppress(Denied):  # Not every member may archive.
             await node.submit(gone)
-
-
-async def save_state(node: Node) -> None:
-    """Have the next start read little of the log, also after a kill: an orderly stop saves, too."""
-    last = node.replica.table.last
-    if last - node.replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE):
-        await node.seal()
 
 
 async def give_back(node: Node) -> None:

@@ -29,9 +29,9 @@ from mesh.worknode.levels import (
 from mesh.worknode.meetings import tally_beside
 from mesh.worknode.names import above, short_id
 from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import Field
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
 from mesh.worknode.voters import named

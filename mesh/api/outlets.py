@@ -19,8 +19,8 @@ import trio
 from mesh.api.context import Context
 from mesh.api.table.worknodes import WORKNODES_MAX
 from mesh.core.errors import UsageError
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.view import Views, walk
 
 #: Worknodes of one part; after each others get their turn.

@@ -14,7 +14,7 @@ from mesh.api.context import Context
 from mesh.core.errors import BackPressure, Precondition
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.reading import look
-from mesh.worknode.task import CLAIMABLE
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.view import kind_of
 
 

@@ -25,8 +25,8 @@ from mesh.worknode.course import COMPLETED
 from mesh.worknode.likeness import ALIKE, likeness, words_of
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.wording import searchable
 
 #: Kinds that are remembered.

@@ -17,9 +17,9 @@ from mesh.api.local_time import LocalZone
 from mesh.core.errors import UsageError
 from mesh.worknode.cells import REGISTER, RegisterCell, dot_entry
 from mesh.worknode.dates import WEEKDAYS, parse_instant
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.text import iso, parse_duration
 from mesh.worknode.view import Glance, walk
 

@@ -27,9 +27,8 @@ from mesh.worknode.course import LOST
 from mesh.worknode.levels import levels_at
 from mesh.worknode.names import above, short_id
 from mesh.worknode.reading import look
-from mesh.worknode.record import PERMITS, VOTERS
+from mesh.worknode.record import CLAIMABLE, PERMITS, VOTERS
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.text import id_text
 from mesh.worknode.voters import FIELD, named, named_at
 

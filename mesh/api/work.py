@@ -40,9 +40,9 @@ from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Wr
 from mesh.swarm.choosing import heard_s
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.text import instant_value, parse_duration
 from mesh.worknode.view import kind_of
 

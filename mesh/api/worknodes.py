@@ -22,8 +22,8 @@ from mesh.replica.replica import Replica
 from mesh.worknode.compose import create_writes, shared_key, update_writes
 from mesh.worknode.names import above, short_id
 from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.text import id_text, node_of
 from mesh.worknode.view import kind_of
 

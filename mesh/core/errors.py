@@ -108,6 +108,14 @@ class StorageError(MeshError):
 class DamagedRecord(StorageError):
     """What is folded of a Worknode cannot be read; folding the log again brings it back."""
 
+    @classmethod
+    def of(cls, what: str, why: object) -> DamagedRecord:
+        """The error about *what* in a snapshot."""
+        return cls(
+            f"this node's snapshot of {what} cannot be read: {why}",
+            hint="the node folds its log again by itself; try again in a moment",
+        )
+
 
 class NotHereYet(StorageError):
     """An old entry that a new member is still being lent (`mesh.replica.following`)."""

@@ -9,6 +9,7 @@ bytes, which are looked at later.
     3 proof     author, lane; fork proof
     4 snapshot  n; data
     5 some      n…; bundle                entries that a start reads, ascending
+    6 page      number; data              of the snapshot's entry table
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Any, BinaryIO, Final
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
 
-ENTRIES, TOUCHES, PROOF, SNAPSHOT, SOME = 1, 2, 3, 4, 5
+ENTRIES, TOUCHES, PROOF, SNAPSHOT, SOME, PAGE = 1, 2, 3, 4, 5, 6
 #: While a new member has the state and not the log: who lends it, and how far it has come.
 META_BEHIND: Final = "lent_behind"
 #: Rows of the index in one piece.

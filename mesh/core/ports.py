@@ -8,7 +8,7 @@ engine sees of a machine that has to do with peers and not with the flow of entr
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
 from capability.entry import Entry, SignedHeader
@@ -49,8 +49,8 @@ class LogReader(Protocol):
     def lend(self) -> Iterator[bytes]:
         """All of it, in pieces for a new member; none if it cannot be lent."""
 
-    def lend_state(self, some: Iterable[int]) -> Iterator[bytes]:
-        """The last own snapshot, with what came after it and *some* entries before."""
+    def lend_state(self) -> Iterator[bytes]:
+        """The last own snapshot, with what came after it."""
 
     def lend_log(self, after: int, until: int) -> Iterator[bytes]:
         """The entries after *after* up to *until*, and the index of all up to there."""
@@ -75,6 +75,9 @@ class LogReader(Protocol):
 
     def snapshot(self) -> tuple[int, bytes] | None:
         """This node's last own snapshot: (n, data)."""
+
+    def table_page(self, number: int) -> bytes:
+        """A page that a snapshot has brought, empty if there is none. The snapshot has its sum."""
 
     def last_cursor(self) -> int:
         """The greatest event cursor, 0 when there is none."""

@@ -75,6 +75,8 @@ class PutSnapshot:
 
     n: int
     data: bytes
+    #: Pages of the entry table by number; those that earlier snapshots have brought stay.
+    pages: tuple[tuple[int, bytes], ...] = ()
 
 
 @frozen

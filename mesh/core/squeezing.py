@@ -43,8 +43,10 @@ def squeeze(data: bytes) -> bytes:
         plain = b"".join(run)
         some = _packed(plain) if packs else plain
         found += (bytes((some is not plain,)), len(some).to_bytes(_LENGTH_BYTES, "big"), some)
+    if not _is_worth(sum(map(len, found)), len(data)):
+        return data
     packed = b"".join(found)
-    return packed if len(packed) < len(data) <= _expanded_max(packed) else data
+    return packed if len(data) <= _expanded_max(packed) else data
 
 
 def _packed(data: bytes) -> bytes:
@@ -55,7 +57,12 @@ def _packed(data: bytes) -> bytes:
 
 def _packs(part: bytes) -> bool:
     sample = part[:_SAMPLE_BYTES]
-    return len(zlib.compress(sample, _LEVEL)) < len(sample)
+    return _is_worth(len(zlib.compress(sample, _LEVEL)), len(sample))
+
+
+def _is_worth(packed: int, plain: int) -> bool:
+    """Less than a tenth does not pay for unpacking."""
+    return 10 * packed < 9 * plain
 
 
 def _expanded_max(packed: bytes) -> int:
@@ -70,7 +77,7 @@ def expand(data: bytes) -> bytes:
         CodecError: It is damaged, or was made to fill the memory.
     """
     if data[:1] == bytes((_SQUEEZED,)):
-        return _opened(data, _expanded_max(data))
+        return inflate(data, _expanded_max(data))
     return b"".join(_runs(data)) if data[:1] == bytes((_IN_RUNS,)) else data
 
 
@@ -82,12 +89,13 @@ def _runs(data: bytes) -> Iterator[bytes | memoryview]:
         packs, end = data[at], start + int.from_bytes(data[at + 1 : start], "big")
         if packs > 1 or end > len(data):
             raise CodecError(f"{len(data)} bytes are no runs of parts")
-        found = _opened(view[start:end], left) if packs else view[start:end]
+        found = inflate(view[start:end], left) if packs else view[start:end]
         left, at = left - len(found), end
         yield found
 
 
-def _opened(data: bytes | memoryview, most: int) -> bytes:
+def inflate(data: bytes | memoryview, most: int) -> bytes:
+    """What a stream of zlib has. Raises CodecError if it is none, or has over *most* bytes."""
     opener = zlib.decompressobj()
     try:
         found = opener.decompress(data, max(most, 1))

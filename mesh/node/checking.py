@@ -1,5 +1,5 @@
 """
-Checking a log that was lent: each signature, the index, and whether the log gives the same state.
+Checking a log that was lent: whether it gives the same state, then each signature and the index.
 
 A process of its own does it with a copy, while the node works with what it was lent. A state that
 is false is folded again from the log. If the log itself is false, all that was lent is thrown away:
@@ -9,35 +9,27 @@ what this node wrote since is kept, as by a repair, and the rest comes from the 
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import sys
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import trio
 
-from capability.entry import decode_entry, verify_entry
-from capability.errors import CapabilityError
-from capability.notary import data_of
+from capability.entry import decode_entry
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, StorageError
 from mesh.core.pieces import META_BEHIND
-from mesh.core.records import PutMeta, PutSnapshot, Record
-from mesh.node.clock import wall_ms
+from mesh.core.records import PutMeta, PutSnapshot
 from mesh.node.driver import Driver
+from mesh.node.loan_problems import SIGNATURES, STATE
 from mesh.node.setup import read_chain
-from mesh.replica.bookkeeping import META_FALSE, META_LENT, Held
-from mesh.replica.fold import touched_by
+from mesh.replica.bookkeeping import META_FALSE, META_LENT
 from mesh.replica.founding import META_JOIN_CHAIN, META_MESH
-from mesh.replica.loading import load_held
 from mesh.replica.rebuilding import Remains, rebuild
 from mesh.replica.recovery import WAIT_FOR_ONE
-from mesh.replica.replica import RULES_VERSION
-from mesh.replica.sameness import difference, waits_alike
 from mesh.storage import SqliteStore
 from mesh.storage.loans import forget
 from mesh.storage.salvage import META_KEYS, Salvage
@@ -45,9 +37,7 @@ from mesh.storage.transaction import Transaction
 
 #: How often it looks whether the log has come. A guess.
 LOOK_S: Final = 0.5
-#: Others have the processor first.
-_NICENESS: Final = 10
-_RUN: Final = "import sys; sys.path[:0] = {}; from mesh.node.checking import main; main()"
+_RUN: Final = "import sys; sys.path[:0] = {}; from mesh.node.loan_problems import main; main()"
 
 E = TypeVar("E")
 
@@ -65,19 +55,30 @@ async def check_loan(store: SqliteStore, driver: Driver[Any], log: Callable[[Log
         return
     folder = store.path.with_name("loan.check")
     try:
-        found = await _checked(store, folder)
-        await trio.to_thread.run_sync(store.commit, _records(found))
+        copy = await trio.to_thread.run_sync(_copied, store, folder)
+        found = await _checked(copy, STATE)
+        if found["state"]:
+            # Here as well as by the driver: the log must not count as checked beside that state.
+            await trio.to_thread.run_sync(store.commit, [PutSnapshot(0, b"")])
+            _throw_away(driver, log, found["state"], lent)
+        elif not found["log"]:
+            log(Log("info", "loan.confirmed", (("entries", lent),)))
+        problem = found["log"] or (await _checked(copy, SIGNATURES))["log"]
+        # An engine that is being built anew would not hear of the verdict.
+        while driver.failure is not None:  # noqa: ASYNC110 - as rare as a false state
+            await trio.sleep(LOOK_S)
+        verdict = PutMeta(META_FALSE, problem.encode()) if problem else PutMeta(META_LENT, b"")
+        await trio.to_thread.run_sync(store.commit, [verdict])
     except (MeshError, OSError, ValueError) as error:
         # The next start tries again; until then each entry is looked at before it is passed on.
         log(Log("error", "loan.not_checked", (("error", str(error)),)))
         return
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-    if not found["log"]:
-        driver.engine.replica.held.lent_n = 0
-    if problem := found["log"] or found["state"]:
+    if problem:
         _throw_away(driver, log, problem, lent)
     else:
+        driver.engine.replica.held.lent_n = 0
         log(Log("info", "loan.checked", (("entries", lent),)))
 
 
@@ -86,20 +87,10 @@ def _throw_away(driver: Driver[Any], log: Callable[[Log], None], problem: str, l
     driver.distrust(StorageError(f"what this node was lent is false: {problem}"))
 
 
-def _records(found: dict[str, str]) -> list[Record]:
-    """What the next load has to know."""
-    if found["log"]:
-        return [PutMeta(META_FALSE, found["log"].encode())]
-    # With the false snapshot in one transaction, so that no start believes it any more.
-    gone: list[Record] = [PutSnapshot(0, b"")] if found["state"] else []
-    return [PutMeta(META_LENT, b""), *gone]
-
-
-async def _checked(store: SqliteStore, folder: Path) -> dict[str, str]:
-    copy = await trio.to_thread.run_sync(_copied, store, folder)
+async def _checked(copy: Path, what: str) -> dict[str, str]:
     program = _RUN.format(repr(sys.path))
     done = await trio.run_process(
-        [sys.executable, "-P", "-c", program, str(copy)],
+        [sys.executable, "-P", "-c", program, str(copy), what],
         stdin=subprocess.DEVNULL,
         capture_stdout=True,
         stderr=subprocess.DEVNULL,
@@ -114,59 +105,6 @@ def _copied(store: SqliteStore, folder: Path) -> Path:
     folder.mkdir(mode=0o700)
     store.backup_to(copy := folder / "mesh.db")
     return copy
-
-
-def main() -> None:
-    """The process: says what is wrong with the database that its argument names."""
-    os.nice(_NICENESS)
-    print(json.dumps(problems(Path(sys.argv[1]))))  # noqa: T201 - to who started it
-
-
-def problems(copy: Path) -> dict[str, str]:
-    """
-    What is wrong with the `log` that was lent, else with the `state`; empty where nothing is.
-
-    Cost: that of a signature and a fold for each entry. It changes *copy*.
-    """
-    with SqliteStore(copy) as store:
-        mesh_id = store.meta(META_MESH) or b""
-        load = partial(load_held, store, mesh_id=mesh_id, author=b"", wall_ms=wall_ms())
-        try:
-            if problem := _problem_of_log(store, mesh_id):
-                return {"log": problem, "state": ""}
-            quick = _loaded(partial(load, rules=RULES_VERSION))
-            store.commit([PutSnapshot(0, b"")])
-            whole = load(rules=RULES_VERSION)
-        except (MeshError, CapabilityError, ValueError, LookupError, TypeError) as error:
-            return {"log": f"{type(error).__name__}: {error}", "state": ""}
-        if quick is None:
-            return {"log": "", "state": "it cannot be read"}
-        # Whoever lends could let a write of somebody else wait for ever.
-        waits = "" if waits_alike(quick, whole) else "what waits for a birth"
-        return {"log": "", "state": difference(quick, whole) or waits}
-
-
-def _loaded(load: Callable[[], Held]) -> Held | None:
-    try:
-        return load()
-    except Exception:  # noqa: BLE001 - whatever somebody else's snapshot leads to
-        return None
-
-
-def _problem_of_log(store: SqliteStore, mesh_id: bytes) -> str:
-    """What is false of entries or index."""
-    touching: dict[bytes, list[int]] = {}
-    for stored in store.entries():
-        try:
-            verify_entry(stored.entry, mesh_id)
-        except CapabilityError as error:
-            return f"entry {stored.n}: {error}"
-        for node in dict.fromkeys(touched_by(data_of(stored.entry))):
-            touching.setdefault(node, []).append(stored.n)
-    for node, numbers in touching.items():
-        if store.touching(node) != numbers:
-            return f"the index of {node.hex()[:8]}"
-    return ""
 
 
 def load_lent(store: SqliteStore, author: bytes, load: Callable[[], E]) -> E:

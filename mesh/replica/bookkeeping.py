@@ -77,6 +77,8 @@ class Held:
     #: Held but not committed: the reader does not have them yet.
     uncommitted: dict[int, Entry] = field(factory=dict)
     recent: dict[int, Entry] = field(factory=dict)
+    #: Acts and the ends of lanes, as of the last snapshot: in the log each costs a whole bundle.
+    kept: dict[int, Entry] = field(factory=dict)
     touch_uncommitted: dict[bytes, list[int]] = field(factory=dict)
     #: Lanes whose frontier row may have moved since the last look.
     moved: set[LaneKey] = field(factory=set)
@@ -111,7 +113,7 @@ class Held:
 
     def read(self, n: int) -> Entry:
         """The entry under a local number, from memory or the log."""
-        entry = self.uncommitted.get(n) or self.recent.get(n)
+        entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         if entry is None:
             entry = self._found(n, self.reader.entry(n))
             self._remember(n, entry)
@@ -119,7 +121,7 @@ class Held:
 
     def data_at(self, n: int) -> Data | None:
         """`data_of` an entry, without the rest of it. Cost: of an old one a tenth of `read`."""
-        entry = self.uncommitted.get(n) or self.recent.get(n)
+        entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         return self.data_of(entry or self._found(n, self.reader.glance(n)))
 
     def _found(self, n: int, entry: Entry | None) -> Entry:
@@ -151,7 +153,6 @@ class Held:
             self.uncommitted.clear()
             self.touch_uncommitted.clear()
         self.store.worknodes.cool()
-        self.table.number.enter()
 
     def expect(self, ids: Iterable[bytes]) -> None:
         """Take these entries whenever they come; beyond `EXPECTED_MAX` the oldest are forgotten."""
@@ -292,7 +293,7 @@ class Held:
         """The entries of which the verdict may be another one."""
         suspects: set[int] = set()
         for leaf in change.leaves:
-            suspects.update(self.table.by_leaf.get(leaf, ()))
+            suspects.update(self.table.citing(leaf))
         for key in change.lanes:
             suspects.update(self._after_fork(*key))
         suspects.update(self._between_ends(change))

@@ -8,11 +8,9 @@ A small log comes as quickly by repair, which believes nothing that it has not c
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from capability.entry import LANE_AUTHORITY
 from capability.errors import FormError
 from capability.form import binary, record, unsigned
 from crdt.classes import define, field, frozen
@@ -30,14 +28,13 @@ FEATURE_STATES: Final = 4
 #: Fewer entries are not lent: repair brings them within two seconds.
 LENT_ENTRIES_MIN: Final = 4_096
 #: Of so many entries one may be younger than the snapshot that is lent: the new member folds these.
-TAIL_DIVISOR: Final = 256
+TAIL_DIVISOR: Final = 512
 #: A part has less than twice so many bytes, which fits one message.
 PART_BYTES: Final = 480 * 1024
 #: Loans at once; each holds a snapshot in memory.
 LOANS_MAX: Final = 4
 #: Who was lent the state asks for the log every few seconds. If not for so long, it has given up.
 OWED_MS: Final = 30_000
-_ACTS: Final = re.compile(re.escape(bytes((LANE_AUTHORITY,))))
 
 
 @frozen
@@ -143,7 +140,7 @@ class Lending:
         else:
             # It begins with what is on disk when the second question comes.
             is_whole = isinstance(message, Borrow)
-            pieces = self.reader.lend() if is_whole else self.reader.lend_state(self._read_first())
+            pieces = self.reader.lend() if is_whole else self.reader.lend_state()
             effects += self.replica.snapshot(least=max(1, self.replica.table.last // TAIL_DIVISOR))
         self.loans[link] = message, parts_of(pieces)
         return [*effects, Send(link, self.encode(Lent(b"", done=False)))]
@@ -160,17 +157,6 @@ class Lending:
             return message.after <= message.until <= replica.table.last
         # What a start folds again needs the log.
         return not (held.table.adopted or held.table.parked or replica.forked())
-
-    def _read_first(self) -> list[int]:
-        """The entries that a start reads: all acts, and with which each log ends."""
-        table, ledger = self.replica.table, self.replica.held.ledger
-        # Of a million entries few are acts. Row 0 is no entry.
-        acts = [found.start() for found in _ACTS.finditer(table.lanes, 1)]
-        lanes = (ledger.lane(*key) for key in ledger.lanes())
-        return [
-            *acts,
-            *(table.number[lane.tip[1]] for lane in lanes if lane is not None and lane.height),
-        ]
 
 
 def parts_of(pieces: Iterator[bytes]) -> Iterator[bytes]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import chain
 
-from capability.entry import Entry, decode_signed_header
+from capability.entry import Entry, SignedHeader, decode_signed_header
 from capability.errors import FormError
 from capability.form import record
 from capability.ids import root_worknode
@@ -20,7 +20,7 @@ from capability.notary import ED25519, Notary
 from crdt.codec import decode
 from crdt.errors import CodecError
 from crdt.hlc import Clock, milliseconds
-from mesh.core.errors import StorageError
+from mesh.core.errors import DamagedRecord, StorageError
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.pieces import META_BEHIND
 from mesh.core.ports import LogReader
@@ -54,7 +54,7 @@ def load_held(
         kept = None
     try:
         return _load(_empty(reader, mesh_id, author, notary), kept, wall_ms=wall_ms, rules=rules)
-    except snapshot.Unreadable:
+    except (snapshot.Unreadable, DamagedRecord):
         # It may have been put in by half, so nothing that it was put into is used.
         return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
 
@@ -67,7 +67,6 @@ def _empty(reader: LogReader, mesh_id: bytes, author: bytes, notary: Notary) -> 
 
 def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: int) -> Held:
     table, folded = held.table, kept[0] if kept is not None else 0
-    held.saved_n = folded if kept is not None and snapshot.is_of_today(kept[1]) else 0
     held.parked_from = int.from_bytes(held.reader.meta(META_PARKED) or b"", "big")
     held.lent_n = int.from_bytes(held.reader.meta(META_LENT) or b"", "big")
     held.is_behind = held.reader.meta(META_BEHIND) is not None
@@ -76,6 +75,7 @@ def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: in
         wall_ms = min(wall_ms, milliseconds(held.parked_from) - SKEW_MS_MAX - 1)
     is_lent = bool(held.lent_n)
     parts = kept and snapshot.read(kept[1], n=folded, rules=rules, is_lent=is_lent)
+    held.saved_n = folded if parts else 0
     is_known = parts is not None and snapshot.restore_log(held, parts)
     changes = _load_ledger(held, after=folded if is_known else 0)
     has_forked = _load_proofs(held) or any(map(_is_of_forks, changes))
@@ -137,13 +137,11 @@ def _suspects(held: Held, changes: Iterable[Change], *, until: int) -> list[int]
     """Entries up to *until* that may count otherwise, by grants and members that came later."""
     table = held.table
     leaves = {leaf for change in changes for leaf in change.leaves}
-    found = {n for leaf in leaves for n in table.by_leaf.get(leaf, ()) if n <= until}
+    found = {n for leaf in leaves for n in table.citing(leaf) if n <= until}
     introduced = {author for change in changes for author in change.introduced}
-    if introduced.intersection(table.authors.known):
-        # Who came in the tail has written nothing before it, unless that had waited.
-        written = table.authors.rows[: until + 1]
-        newcomers = {n for n in set(written) if table.authors.known[n] in introduced}
-        found.update(n for n, author in enumerate(written) if newcomers and author in newcomers)
+    # Who came in the tail has written nothing before it, unless that had waited.
+    if not introduced.isdisjoint(entry.header.author for entry in held.kept.values()):
+        found.update(n for n in range(1, until + 1) if table.authors[n] in introduced)
     return sorted(found)
 
 
@@ -151,16 +149,19 @@ def _load_proofs(held: Held) -> bool:
     """Feed the fork proofs to the ledger; whether there are any."""
     found = held.reader.proofs()
     for data in found:
-        try:
-            halves = record(decode(data, size_max=_PROOF_BYTES_MAX), 2, "fork proof")
-            first, second = map(decode_signed_header, halves)
-        except (CodecError, FormError) as error:
-            raise StorageError(
-                f"a fork proof cannot be read: {error}",
-                hint="the log is damaged; run `mesh doctor`",
-            ) from error
-        held.ledger.add_proof(first, second, was_held=True)
+        held.ledger.add_proof(*read_proof(data), was_held=True)
     return bool(found)
+
+
+def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
+    """The halves of a fork proof as it stands on disk. Raises StorageError."""
+    try:
+        first, second = record(decode(data, size_max=_PROOF_BYTES_MAX), 2, "fork proof")
+        return decode_signed_header(first), decode_signed_header(second)
+    except (CodecError, FormError) as error:
+        raise StorageError(
+            f"a fork proof cannot be read: {error}", hint="the log is damaged; run `mesh doctor`"
+        ) from error
 
 
 def _judge(held: Held, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:

@@ -1,182 +1,120 @@
 """
-The part of a snapshot by which a start need not read the log: ids, stamps, and who cites what.
+The part of a snapshot by which a start need not read the log: table and ledger.
 
-It is made where no log has forked, which is nearly everywhere. From it the ledger gets the data
-lanes as they were held, behind all acts, which are few and are read; its verdicts follow from what
-it holds and from no order, so they are those that the snapshot names. Cost: some 50 bytes of each
-entry, and a microsecond of a start.
+It is made where no log has forked, which is nearly everywhere. It has all acts, which are few, and
+the entry with which each data lane ends; all else of the lanes stays in the pages of the table
+(`mesh.replica.past`). The ledger's verdicts follow from what it holds and from no order, so they
+are those that the snapshot names.
 """
 
 from __future__ import annotations
 
-import re
-import sys
-from array import array
-from bisect import bisect_right
-from itertools import groupby
-from typing import Any, Final
+from collections.abc import Iterator
+from operator import index
+from typing import Any
 
-from capability.entry import LANE_AUTHORITY, LANE_DATA
-from capability.ids import ID_BYTES
+from capability.entry import LANE_AUTHORITY, LANE_DATA, decode_entry
 from capability.lane import Lane
 from capability.verdict import Verdict
-from crdt.classes import frozen
 from crdt.codec import Value
 from mesh.replica.bookkeeping import Held
+from mesh.replica.past import Contents, Past, PastOfLane, Summary, numbers_of
 from mesh.replica.table import EntryTable
+from mesh.replica.table_page import TablePage
 
-#: Numbers are written as this machine has them: a home that is moved to another kind is read anew.
-_MADE: Final = f"1 {sys.byteorder} {array('I').itemsize}{array('Q').itemsize}"
-#: A lane is taken over by runs if it has at most one gap for so many entries: slices are quick.
-_GAPS_DIVISOR: Final = 8
-_NOT_COUNTING: Final = re.compile(b"[^%s]" % re.escape(bytes((Verdict.COUNTS,))), re.DOTALL)
+#: Pages of the table by number.
+Pages = tuple[tuple[int, bytes], ...]
 
 
-def dump(held: Held) -> Value:
-    """What `restore` takes; nil where a lane is no plain chain. Cost: O(entries)."""
+def dump(held: Held) -> tuple[Value, Pages]:
+    """
+    What `restore` takes, nil where a lane is no plain chain; and the pages that have filled since.
+
+    These count as saved from now on. Cost: O(acts + lanes + entries since the last call).
+    """
     table, ledger = held.table, held.ledger
-    lanes = {key: ledger.lane(*key) for key in ledger.lanes()}
-    if not all(lane is not None and lane.is_plain for lane in lanes.values()):
-        return None
-    numbers: dict[tuple[int, int], array[int]] = {}
-    n = 0
-    for key, run in groupby(zip(table.authors.rows, table.lanes, strict=True)):
-        size = len(list(run))
-        numbers.setdefault(key, array("I")).extend(range(n, n + size))
-        n += size
-    # Row 0 is no entry.
-    del numbers[table.authors.rows[0], table.lanes[0]]
-    known = table.authors.known
-    return (
-        _MADE,
-        table.ids.joined(),
-        table.hlcs[1:].tobytes(),
-        table.leaves.rows[1:].tobytes(),
-        tuple(table.leaves.known),
-        tuple((known[by], lane, some.tobytes()) for (by, lane), some in numbers.items()),
+    lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
+    if not all(lane.is_plain for lane in lanes):
+        return None, ()
+    tips = (table.number[lane.tip[1]] for lane in lanes if lane.height)
+    held.kept = {n: held.read(n) for n in sorted({*_places(table.lanes, LANE_AUTHORITY), *tips})}
+    contents = table.past.contents
+    filled, rest = table.paged(contents)
+    found = (
+        tuple(contents.full),
+        tuple((by, tuple(seqs), tuple(pages)) for by, (seqs, pages) in contents.starts.items()),
+        tuple((leaf, tuple(pages)) for leaf, pages in contents.cited.items()),
+        rest,
+        tuple((n, entry.encode()) for n, entry in held.kept.items()),
+    )
+    return found, filled
+
+
+def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted: int) -> None:
+    """
+    Put into an empty table and ledger what *found* has.
+
+    Raises:
+        LookupError, TypeError, ValueError, AssertionError, FormError: The bytes are in no order.
+    """
+    *listed, rest, kept = found
+    table, contents = held.table, _contents(*listed)
+    past = Past(len(verdicts) - 1, contents, held.reader.table_page)
+    last = numbers_of(len(contents.full))
+    if past.count + 1 not in last:
+        raise ValueError(f"{len(contents.full)} pages of {past.count} entries")
+    if past.count in last:
+        past.opened[len(contents.full)] = TablePage.decode(rest, last.index(past.count) + 1)
+    table.begin_after(past)
+    table.lanes += bytes((LANE_DATA,)) * past.count
+    table.required, table.verdicts = bytearray(required), bytearray(verdicts)
+    table.adopted.update(_places(table.verdicts, adopted))
+    for n in table.adopted:
+        table.verdicts[n] = Verdict.COUNTS
+    held.kept = {n: decode_entry(data) for n, data in kept}
+    _restore_ledger(held)
+
+
+def _contents(full: Any, starts: Any, cited: Any) -> Contents:
+    """Raises TypeError where something else stands for a number: somebody may have lent it."""
+    return Contents(
+        [Summary(*map(index, summary)) for summary in full],
+        {by: ([*map(index, seqs)], [*map(index, pages)]) for by, seqs, pages in starts},
+        {leaf: [*map(index, pages)] for leaf, pages in cited},
     )
 
 
-def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted: int) -> bool:
-    """
-    Put into an empty table and ledger what *found* has; whether it is of this kind.
-
-    Raises:
-        LookupError, TypeError, ValueError, AssertionError: The bytes are in no order.
-    """
-    if not isinstance(found, tuple) or found[0] != _MADE:
-        return False
-    _, ids, hlcs, cited, leaves, lanes = found
-    table = held.table
-    table.ids.found(ids)
-    table.hlcs.frombytes(hlcs)
-    table.leaves.found(cited, leaves)
-    count = len(verdicts) - 1
-    if (
-        len(ids) % ID_BYTES
-        or not len(table.ids) == len(table.hlcs) == len(table.leaves) == count + 1
-    ):
-        raise ValueError(f"{len(table.ids)} ids of {count} entries")
-    if max(table.leaves.rows) >= len(table.leaves.known):
-        raise ValueError("an entry cites what is not there")
-    table.authors.found(bytes(len(cited)), (b"",))
-    table.lanes, table.seqs = bytearray(count + 1), array("Q", bytes(8 * (count + 1)))
-    table.required = bytearray(required)
-    table.verdicts = bytearray(verdicts)
-    if adopted in verdicts:
-        table.adopted.update(n for n, one in enumerate(verdicts) if one == adopted)
-        for n in table.adopted:
-            table.verdicts[n] = Verdict.COUNTS
-    _restore_lanes(held, lanes, _Columns(table, ids, table.leaves.rows, leaves))
-    return True
-
-
-@frozen
-class _Columns:
-    """What lanes are made of, by local number."""
-
-    table: EntryTable
-    #: All ids one after the other; that of entry 1 stands first.
-    ids: bytes
-    cites: array[int]
-    leaves: tuple[bytes, ...]
-
-    def chain(self, mesh_id: bytes, numbers: array[int]) -> Lane:
-        """The lane that these entries are."""
-        runs, hlcs, cites = _runs(numbers), array("Q"), array("I")
-        for run in runs:
-            hlcs += self.table.hlcs[run.start : run.stop]
-            cites += self.cites[run.start : run.stop]
-        parts = [self.ids[ID_BYTES * (run.start - 1) : ID_BYTES * (run.stop - 1)] for run in runs]
-        if not runs:
-            parts = [self.table.ids[n] for n in numbers]
-            hlcs.extend(map(self.table.hlcs.__getitem__, numbers))
-            cites.extend(map(self.cites.__getitem__, numbers))
-        return Lane.of_chain(mesh_id, b"".join(parts), hlcs, cites, self.leaves)
-
-
-def _restore_lanes(held: Held, lanes: Any, columns: _Columns) -> None:
-    table = held.table
-    acts: list[int] = []
-    chains: list[tuple[bytes, array[int]]] = []
-    for author, lane, packed in lanes:
-        numbers = array("I")
-        numbers.frombytes(packed)
-        _place(table, author, lane, numbers)
-        if lane == LANE_AUTHORITY:
-            acts += numbers
-        elif lane == LANE_DATA:
-            chains.append((author, numbers))
+def _restore_ledger(held: Held) -> None:
+    table, tips = held.table, []
+    for n, entry in held.kept.items():
+        if not 0 < entry.header.seq <= n <= table.last:
+            raise ValueError(f"there is no entry {n}")
+        table.number[entry.id], table.lanes[n] = n, entry.header.lane
+        if entry.header.lane == LANE_AUTHORITY:
+            held.ledger.add(entry)
         else:
-            raise ValueError(f"there is no lane {lane}")
-    for n in sorted(acts):
-        held.ledger.add(held.read(n))
-    if not len(table.authors) == len(table.lanes) == len(table.seqs) == len(table.ids):
-        raise ValueError("a lane has entries that there are not")
+            tips.append(entry)
+    if len(held.kept) - len(tips) + sum(tip.header.seq for tip in tips) != table.last:
+        raise ValueError(f"its lanes do not have {table.last} entries")
     doubted = _doubted(table)
-    for author, numbers in chains:
-        chain = columns.chain(held.ledger.mesh_id, numbers)
-        held.ledger.restore(author, chain, doubted.get(author, ()))
-    # What is asked for soon: chains of grants, and what every peer is told of each lane.
-    table.number.find(table.ids, (*acts, *(numbers[-1] for _, numbers in chains)))
-
-
-def _place(table: EntryTable, author: bytes, lane: int, numbers: array[int]) -> None:
-    """Have the table say who has written these entries, and where they stand in his lane."""
-    seq = 1
-    for run in (runs := _runs(numbers)):
-        here, size = slice(run.start, run.stop), len(run)
-        table.lanes[here] = bytes((lane,)) * size
-        table.authors.fill(run, author)
-        table.seqs[here] = array("Q", range(seq, seq + size))
-        seq += size
-    if not runs:
-        for seq, n in enumerate(numbers, 1):
-            table.lanes[n], table.seqs[n] = lane, seq
-            table.authors.fill(range(n, n + 1), author)
-
-
-def _runs(numbers: array[int]) -> list[range]:
-    """Ascending numbers by runs without a gap; none if there are many gaps."""
-    count, found, at = len(numbers), [], 0
-    if numbers[-1] - numbers[0] + 1 - count > count // _GAPS_DIVISOR:
-        return []
-    while at < count:
-        ahead, step = numbers[at] - at, 1
-        while at + step < count and numbers[at + step] - at - step == ahead:
-            step *= 2
-        until = min(at + step, count)
-        end = bisect_right(range(count), ahead, at + 1, until, key=lambda i: numbers[i] - i)
-        found.append(range(numbers[at], numbers[at] + end - at))
-        at = end
-    return found
+    for tip in tips:
+        author = tip.header.author
+        lane = Lane.ending_with(held.ledger.mesh_id, tip, PastOfLane(table.past, author))
+        held.ledger.restore(author, lane, doubted.get(author, ()))
 
 
 def _doubted(table: EntryTable) -> dict[bytes, list[int]]:
     """By author the seqs of data that does not count, or not by his rights."""
-    doubted = {found.start() for found in _NOT_COUNTING.finditer(table.verdicts, 1)}
+    others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
     found: dict[bytes, list[int]] = {}
-    for n in sorted(doubted | table.adopted):
+    for n in sorted(table.adopted.union(*(_places(table.verdicts, one) for one in others))):
         if table.lanes[n] == LANE_DATA:
             found.setdefault(table.authors[n], []).append(table.seqs[n])
     return found
+
+
+def _places(column: bytearray, value: int) -> Iterator[int]:
+    """The local numbers at which a rare *value* stands."""
+    n = 0
+    while (n := column.find(value, n + 1)) > 0:
+        yield n

@@ -23,7 +23,7 @@ from mesh.core.errors import StorageError
 from mesh.core.events import Event
 from mesh.core.inputs import IssueGrant, Now, Submit
 from mesh.core.ports import LogReader
-from mesh.core.records import PutEvents, PutMeta, PutProof, PutSnapshot, Record
+from mesh.core.records import PutEvents, PutMeta, PutProof, Record
 from mesh.replica import snapshot
 from mesh.replica.admission import Admission, BadEntry, Outcome
 from mesh.replica.bookkeeping import Held, LaneKey
@@ -328,7 +328,7 @@ class Replica:
         if n - self.snapshot_n < least:
             return []
         self.snapshot_n = n
-        return [Persist((PutSnapshot(n, snapshot.dump(self.held, rules=RULES_VERSION)),))]
+        return [Persist((snapshot.dump(self.held, rules=RULES_VERSION),))]
 
     # -- a restored home ------------------------------------------------------------------------
 

@@ -92,7 +92,7 @@ def plan_of(held: Held, grant: bytes, since_ms: int | None) -> Plan:
     lost: list[int] = []
     table = held.table
     for act in made:
-        for n in table.by_leaf.get(act.id, ()):
+        for n in table.citing(act.id):
             tip = (rows[table.authors[n]].auth, rows[table.authors[n]].data)[table.lanes[n]]
             is_lost = act.id in void or tip is None or table.seqs[n] > tip[0]
             if is_lost and table.counts(n):

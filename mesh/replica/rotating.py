@@ -70,7 +70,7 @@ def takeover_of(held: Held, key: bytes, me: bytes, since_ms: int | None) -> Take
         rows.append(PinRow(root, *ends))
     gone = list(_beyond(held, rows))
     table = held.table
-    lost = {n for act in gone for n in table.by_leaf.get(act.id, ()) if table.counts(n)}
+    lost = {n for act in gone for n in table.citing(act.id) if table.counts(n)}
     for row in rows:
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
             log, last = ledger.lane(row.author, lane), tip[0] if tip is not None else 0

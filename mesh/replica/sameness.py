@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from typing import Final
 
 from capability.frontier import row_of
 from mesh.replica.bookkeeping import Held
+from mesh.replica.past import Contents
 from mesh.worknode.record import Worknode, is_marked_rightly, pack_record, unpack_record
 
 #: Columns of the table, and what is different if they are.
@@ -16,7 +18,7 @@ _COLUMNS: Final = {
 
 
 def difference(one: Held, other: Held) -> str:
-    """What they show differently, empty if nothing. Cost: O(both)."""
+    """What *one*, of a snapshot, shows otherwise than *other*; empty if nothing. Cost: O(both)."""
     for column, what in _COLUMNS.items():
         if getattr(one.table, column) != getattr(other.table, column):
             return what.format(column)
@@ -24,7 +26,25 @@ def difference(one: Held, other: Held) -> str:
         return "how far the logs go"
     if one.store.births != other.store.births:
         return "the births"
-    return _other_state(one, other)
+    if list(one.store.tree.moves()) != list(other.store.tree.moves()):
+        return "the moves"
+    return _other_state(one, other) or _other_register(one, other)
+
+
+def _other_register(one: Held, other: Held) -> str:
+    """Who lends could leave a page out of the contents, so that a revocation would miss it."""
+    if any(entry != other.read(n) for n, entry in one.kept.items()):
+        return "the acts, or the ends of lanes"
+    if one.table.past.count:
+        said, true = deepcopy(one.table.past.contents), Contents()
+        one.table.paged(said)
+        other.table.paged(true)
+        # Another zlib packs a page to other bytes; the sums were looked at as each was read.
+        for contents in (said, true):
+            contents.full = [summary._replace(checksum=0) for summary in contents.full]
+        if said != true:
+            return "what stands in which page"
+    return ""
 
 
 def _other_state(one: Held, other: Held) -> str:

@@ -1,34 +1,33 @@
 """
 A node's own snapshot of its fold: what start-up reads instead of folding the whole log again.
 
-It is never a peer's. It is labelled with the fold's version and with the verdicts on which it
+It is labelled with the fold's version and with the verdicts on which it
 rests; where those differ from what the ledger says now, the Worknodes concerned are folded again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from functools import partial
-from itertools import chain, islice, repeat
-from operator import gt
+from itertools import starmap
 from typing import Any, Final
 
+from capability.errors import FormError
+from capability.ids import ID_BYTES, WORKNODE_BYTES
 from capability.verdict import Verdict
 from crdt.classes import frozen
-from crdt.codec import encode, own, unpack
+from crdt.codec import encode_own, own, unpack
 from crdt.errors import CodecError, CrdtError
+from crdt.tree import MovableTree, Move
 from mesh.core.errors import DamagedRecord
+from mesh.core.records import PutSnapshot
 from mesh.replica import register
 from mesh.replica.bookkeeping import Held
 from mesh.replica.fold import touched_by
-from mesh.worknode.pages import PAGE_RECORDS, Page, paged
-from mesh.worknode.record import is_moved
-from mesh.worknode.store import Birth, Store
+from mesh.worknode.born import BirthPage
+from mesh.worknode.pages import Page, apart
+from mesh.worknode.store import Store
 
 #: Raised when the meaning of a folded operation or of this layout changes.
-FOLD_VERSION: Final = 6
-#: It had rows where there are columns now, and its records were not packed.
-_IN_ROWS: Final = 5
+FOLD_VERSION: Final = 7
 _DEPTH_MAX: Final = 8
 #: Beside the verdicts: it counts, and by the authority of another than its author.
 _ADOPTED: Final = 1 + max(Verdict)
@@ -42,18 +41,15 @@ DISORDER: Final = (
     TypeError,
     ValueError,
 )
-#: Births that are encoded and decoded together, so that neither needs a copy of everything.
-_PAGE_ROWS: Final = 512
-_UNMOVED: Final = bytes(mark for mark in range(256) if not is_moved(mark))
 
 
-def dump(held: Held, *, rules: int) -> bytes:
+def dump(held: Held, *, rules: int) -> PutSnapshot:
     """The whole fold as bytes. Cost: O(state), of which what rests is copied."""
     store = held.store
     held.hash.update(store)
-    births = _pages_of_births(store.births)
+    births = tuple((b"".join(page.nodes), page.parents, page.data) for page in store.births.pages())
     worknodes = tuple(
-        encode((page.nodes, page.leaves, page.marks, page.data), depth_max=2)
+        (b"".join(page.nodes), page.leaves, page.marks, page.data)
         for page in store.worknodes.pages(held.hash.leaves)
     )
     waiting = tuple((node, tuple(ops)) for node, ops in sorted(held.fold.waiting.items()))
@@ -64,26 +60,10 @@ def dump(held: Held, *, rules: int) -> bytes:
     labels = (FOLD_VERSION, rules, (bytes(verdicts), bytes(held.table.required)), parked)
     held.claims.look()
     rows = (births, worknodes, waiting, tuple(sorted(held.claims.open)))
-    return encode((*labels, *rows, register.dump(held)), depth_max=_DEPTH_MAX)
-
-
-def _pages_of_births(births: Mapping[bytes, Birth]) -> tuple[bytes, ...]:
-    found, left = [], iter(births.items())
-    while rows := tuple(islice(left, _PAGE_ROWS)):
-        nodes, stated = zip(*rows, strict=True)
-        found.append(encode((nodes, *zip(*stated, strict=True)), depth_max=2))
-    return tuple(found)
-
-
-def _columns(pages: Iterable[bytes], *, is_lent: bool) -> Iterator[Any]:
-    # A checksum has told already that the bytes are those on disk; who has lent them may have made
-    # them so that they fill the memory.
-    if not is_lent:
-        yield from map(own, pages)
-        return
-    longest = max(_PAGE_ROWS, PAGE_RECORDS)
-    for page in pages:
-        yield unpack(page, size_max=len(page), depth_max=2, length_max=longest)
+    table, pages = register.dump(held)
+    moves = tuple((move.key, move.child, move.parent, move.meta) for move in store.tree.moves())
+    data = encode_own((*labels, *rows, moves, table))
+    return PutSnapshot(held.table.last, data, pages)
 
 
 @frozen
@@ -106,45 +86,12 @@ def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] |
             unpack(data, size_max=len(data), depth_max=_DEPTH_MAX) if is_lent else own(data)
         )
         version, labelled, (verdicts, required), *parts = value
-        if version == _IN_ROWS:
-            version, parts = FOLD_VERSION, _in_columns(parts)
+        is_whole = len(parts) == 7 and len(verdicts) == len(required) == n + 1
     except (CodecError, TypeError, ValueError):
         return None
-    is_whole = len(parts) == 6 and len(verdicts) == len(required) == n + 1
     if version != FOLD_VERSION or labelled != rules or not is_whole:
         return None
     return (verdicts, required, *parts)
-
-
-def is_of_today(data: bytes) -> bool:
-    """Whether a snapshot has the present layout: another is made anew before it is lent."""
-    # Behind the header of an array that is this short.
-    return data[1:2] == encode(FOLD_VERSION)
-
-
-def _rows(page: bytes) -> Any:
-    # Somebody may have lent them.
-    return unpack(page, size_max=len(page), depth_max=2, length_max=_PAGE_ROWS)
-
-
-def _in_columns(parts: Any) -> list[Any]:
-    """The same of an earlier version, which its home has kept."""
-    # The last one is not in those of the first homes.
-    parked, births, worknodes, waiting, claimed, *found = parts
-    births, worknodes = ([_rows(page) for page in pages] for pages in (births, worknodes))
-    rows = [row for page in worknodes for row in page]
-    leaves = {node: leaf for node, leaf, _ in rows}
-    return [
-        parked,
-        tuple(encode(tuple(zip(*page, strict=True)), depth_max=2) for page in births),
-        tuple(
-            encode((page.nodes, page.leaves, page.marks, page.data), depth_max=2)
-            for page in paged(((node, packed) for node, _, packed in rows), leaves)
-        ),
-        waiting,
-        claimed,
-        *(found or [None]),
-    ]
 
 
 def restore_log(held: Held, parts: tuple[Any, ...]) -> bool:
@@ -155,10 +102,13 @@ def restore_log(held: Held, parts: tuple[Any, ...]) -> bool:
         Unreadable: It says that it does, and does not.
     """
     verdicts, required, *_, found = parts
+    if found is None:
+        return False
     try:
-        return register.restore(held, found, verdicts=verdicts, required=required, adopted=_ADOPTED)
-    except (*DISORDER, AssertionError) as error:
+        register.restore(held, found, verdicts=verdicts, required=required, adopted=_ADOPTED)
+    except (*DISORDER, AssertionError, FormError) as error:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
+    return True
 
 
 def restore(held: Held, parts: tuple[Any, ...]) -> Basis:
@@ -172,10 +122,10 @@ def restore(held: Held, parts: tuple[Any, ...]) -> Basis:
         Unreadable: It says that it is of this version, and is not.
     """
     try:
-        verdicts, required, parked, births, worknodes, waiting, claimed, _ = parts
-        is_lent = bool(held.lent_n)
-        _restore_births(held.store, _columns(births, is_lent=is_lent), is_lent=is_lent)
-        _restore_worknodes(held, _columns(worknodes, is_lent=is_lent))
+        verdicts, required, parked, births, worknodes, waiting, claimed, moves, _ = parts
+        _restore_births(held.store, births)
+        _restore_worknodes(held, worknodes)
+        held.store.tree.apply(starmap(Move, moves))
         for node, ops in waiting:
             held.fold.waiting[node] = dict.fromkeys(ops)
         held.claims.found(claimed)
@@ -184,39 +134,29 @@ def restore(held: Held, parts: tuple[Any, ...]) -> Basis:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
 
 
-def _restore_births(store: Store, pages: Iterator[Any], *, is_lent: bool) -> None:
-    # One object for equal parents.
-    same = {store.root: store.root}
-    make, edges = partial(tuple.__new__, Birth), dict[bytes, bytes]()
-    for nodes, stated, classes, keys in pages:
-        parents = list(map(same.setdefault, stated, stated))
-        births = map(make, zip(parents, classes, keys, strict=True))
-        store.births.update(zip(nodes, births, strict=True))
-        edges.update(zip(nodes, parents, strict=True))
-    if is_lent and not _is_ascending(edges):
-        # Those of a stranger may go round in a circle.
-        store.tree.births(edges.items())
-    else:
-        store.tree.restore(edges)
+def _restore_births(store: Store, rows: Any) -> None:
+    pages = [BirthPage(apart(nodes, WORKNODE_BYTES), *rest) for nodes, *rest in rows]
+    store.births.restore(pages)
+    families = [family for page in pages for family in page.families()]
+    store.tree.restore(families)
+    # Those that somebody has lent may go round in a circle, and that would be one of parents.
+    above = {parent: store.parent(parent) for parent, _ in families}
+    MovableTree().births((node, parent) for node, parent in above.items() if parent is not None)
 
 
-def _is_ascending(edges: Mapping[bytes, bytes]) -> bool:
-    """Whether no parent stands behind its child; then there is no circle. Cost: 0.1 µs for each."""
-    place = dict(zip(edges, range(len(edges)), strict=True))
-    return all(map(gt, range(len(edges)), map(place.get, edges.values(), repeat(-1))))
-
-
-def _restore_worknodes(held: Held, pages: Iterator[Any]) -> None:
-    store, found = held.store, []
-    for nodes, leaves, marks, data in pages:
-        if not len(nodes) == len(leaves) == len(marks):
-            raise ValueError(f"{len(marks)} marks of {len(nodes)} records")
-        found.append(Page(nodes, leaves, marks, data))
-        held.hash.find(nodes, leaves)
-    store.worknodes.restore(found)
-    moved = [page for page in found if page.marks.translate(None, _UNMOVED)]
-    records = (store.worknodes[n] for page in moved for n in page.nodes if is_moved(page.mark(n)))
-    store.tree.apply(chain.from_iterable(record.moves.values() for record in records))
+def _restore_worknodes(held: Held, rows: Any) -> None:
+    pages = [
+        Page(apart(nodes, WORKNODE_BYTES), leaves, marks, data)
+        for nodes, leaves, marks, data in rows
+    ]
+    for page in pages:
+        is_even = len(page.nodes) == len(page.marks) == len(page.leaves) / ID_BYTES
+        if not is_even or {type(page.leaves), type(page.marks), type(page.data)} != {bytes}:
+            raise ValueError(f"{len(page.marks)} marks of {len(page.nodes)} records")
+        held.hash.find(page.nodes, page.leaves)
+    held.store.worknodes.restore(pages)
+    if len(held.store.worknodes) != sum(len(page.nodes) for page in pages):
+        raise ValueError("a Worknode has two records")
 
 
 def settle(held: Held, basis: Basis) -> None:

@@ -28,6 +28,8 @@ BUNDLE_BYTES_MAX: Final = 4 * 1024 * 1024
 _SIGNATURE_BYTES: Final = 64
 #: More than bodies, signatures and columns of one row can be.
 _SIZE_MAX: Final = BUNDLE_BYTES_MAX + BODY_BYTES_MAX + BUNDLE_ENTRIES * 1024
+#: No column is longer. Who says so spares the decoder its search for long arrays.
+_LENGTH_MAX: Final = BUNDLE_ENTRIES
 _LEVEL: Final = 6
 _DEPTH_MAX: Final = 3
 
@@ -88,7 +90,9 @@ class Bundle:
         try:
             opener = zlib.decompressobj()
             plain = opener.decompress(data[at:], _SIZE_MAX)
-            columns: Any = decode(plain, size_max=_SIZE_MAX, depth_max=_DEPTH_MAX)
+            columns: Any = decode(
+                plain, size_max=_SIZE_MAX, depth_max=_DEPTH_MAX, length_max=_LENGTH_MAX
+            )
             _, by, _, under, lanes, kinds, seqs, stamps, prevs, sizes, _ = columns
             self._ends = list(accumulate(sizes, initial=0))
             counts = set(map(len, (by, under, lanes, kinds, seqs, stamps, prevs, sizes)))

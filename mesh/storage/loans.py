@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import count, islice
 from typing import Any, Final
 
 from capability.entry import Entry
-from mesh.core.pieces import ENTRIES, PROOF, SNAPSHOT, SOME, TOUCHES, TOUCHES_PAGE, piece
+from mesh.core.pieces import ENTRIES, PAGE, PROOF, SNAPSHOT, SOME, TOUCHES, TOUCHES_PAGE, piece
 from mesh.storage.bundles import BUNDLE_ENTRIES, fitting, pack_entries, unpack_entries
 from mesh.storage.log import Log, entry_row, is_bundle
 from mesh.storage.rules import bundle_checksum, is_undamaged, snapshot_checksum
@@ -25,6 +25,10 @@ _TOUCHES: Final = (
     "WHERE (k, n) > (?, ?) AND n <= ? ORDER BY k, n LIMIT ?"
 )
 _INSERT: Final = "INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+_AS_THEY_COME: Final = {
+    PAGE: "INSERT INTO page VALUES (?, ?)",
+    PROOF: "INSERT OR REPLACE INTO proof VALUES (?, ?, ?)",
+}
 
 
 def lend(log: Log, until: int) -> Iterator[bytes]:
@@ -39,6 +43,7 @@ def lend(log: Log, until: int) -> Iterator[bytes]:
     yield from lend_log(log, 0, until)
     for author, lane, proof in log.rows("SELECT author, lane, data FROM proof"):
         yield piece(PROOF, author, lane, data=proof)
+    yield from _pages(log)
     yield piece(SNAPSHOT, kept, data=data)
 
 
@@ -49,23 +54,31 @@ def _snapshot(log: Log, until: int) -> tuple[int, bytes]:
     return (kept, data) if is_whole else (0, b"")
 
 
-def lend_state(log: Log, until: int, some: Iterable[int]) -> Iterator[bytes]:
-    """
-    The snapshot first, with the entries after it and *some* of those before; none without one.
+def table_page(log: Log, number: int) -> bytes:
+    """See `mesh.core.ports.LogReader`."""
+    rows = log.rows("SELECT data FROM page WHERE number = ?", number)
+    return rows[0][0] if rows and isinstance(rows[0][0], bytes) else b""
 
-    Args:
-        log: What is lent.
-        until: Its last entry that is committed.
-        some: The numbers of what a start reads: all acts, and the last entry of each lane.
-    """
+
+def _pages(log: Log) -> Iterator[bytes]:
+    # They never change, so those that a later snapshot has added meanwhile do no harm.
+    for number in count():
+        if not (data := table_page(log, number)):
+            return
+        yield piece(PAGE, number, data=data)
+
+
+def lend_state(log: Log, until: int) -> Iterator[bytes]:
+    """The snapshot, with the genesis and the entries from its last one to *until*; or nothing."""
     kept, data = _snapshot(log, until)
-    numbers = sorted({*(n for n in some if n <= kept), *range(kept + 1, until + 1)})
+    numbers = sorted({1, *range(kept, until + 1)})
     while kept and numbers:
         found = [entry for n in numbers[:BUNDLE_ENTRIES] if (entry := log.entry(n)) is not None]
         found = found[: fitting(found)]
         yield piece(SOME, *numbers[: len(found)], data=pack_entries(found))
         numbers = numbers[len(found) :]
     if kept:
+        yield from _pages(log)
         yield piece(SNAPSHOT, kept, data=data)
 
 
@@ -77,8 +90,8 @@ def lend_log(log: Log, after: int, until: int) -> Iterator[bytes]:
             after = row[5]
             yield piece(ENTRIES, row[0], after, data=row[4])
         else:
-            count = min(BUNDLE_ENTRIES, until - after)
-            found = [stored.entry for stored in islice(log.entries(after), count)]
+            most = min(BUNDLE_ENTRIES, until - after)
+            found = [stored.entry for stored in islice(log.entries(after), most)]
             some = found[: fitting(found)]
             yield piece(ENTRIES, after + 1, after + len(some), data=pack_entries(some))
             after += len(some)
@@ -122,8 +135,8 @@ def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], f
             touched = fields[:-1]
             rows = [(keys.setdefault(node, len(keys) + 1), n, more) for node, n, more in touched]
             connection.executemany("INSERT INTO touch VALUES (?, ?, ?)", rows)
-        elif kind == PROOF:
-            execute("INSERT OR REPLACE INTO proof VALUES (?, ?, ?)", fields)
+        elif kind in _AS_THEY_COME:
+            execute(_AS_THEY_COME[kind], fields)
         elif kind == SNAPSHOT:
             covered, data = fields
             execute("INSERT INTO snapshot VALUES (1, ?, ?, ?)", _snapshot_row(covered, data))
@@ -154,6 +167,8 @@ def take_state(
             connection.execute(
                 "INSERT INTO snapshot VALUES (1, ?, ?, ?)", _snapshot_row(covered, data)
             )
+        elif kind == PAGE:
+            connection.execute(_AS_THEY_COME[PAGE], (*fields, data))
         elif kind == SOME:
             entries = unpack_entries(data, len(fields))
             if not last and (fields[0], entries[0]) != (1, first):
@@ -178,5 +193,5 @@ def _snapshot_row(n: int, data: bytes) -> tuple[int, bytes, bytes]:
 
 def forget(connection: sqlite3.Connection) -> None:
     """Empty the log and what was made of it."""
-    for table in ("log", "touch", "worknode", "proof", "snapshot"):
+    for table in ("log", "touch", "worknode", "proof", "snapshot", "page"):
         connection.execute(f"DELETE FROM {table}")  # noqa: S608 - names of ours

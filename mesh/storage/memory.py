@@ -7,7 +7,7 @@ It keeps the same promises as `SqliteStore`, and one test suite holds both of th
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import TypeVar, assert_never
 
@@ -47,6 +47,7 @@ class MemoryStore:
         "_pending",
         "_proofs",
         "_snapshot",
+        "_table_pages",
         "_touching",
     )
 
@@ -60,6 +61,7 @@ class MemoryStore:
         self._peers: dict[bytes, bytes] = {}
         self._proofs: dict[tuple[bytes, int], bytes] = {}
         self._snapshot: tuple[int, bytes] | None = None
+        self._table_pages: dict[int, bytes] = {}
         self._failure: StorageError | None = None
 
     # ---- faults
@@ -89,6 +91,7 @@ class MemoryStore:
         twin._peers = dict(self._peers)
         twin._proofs = dict(self._proofs)
         twin._snapshot = self._snapshot
+        twin._table_pages = dict(self._table_pages)
         return twin
 
     # ---- writing
@@ -145,7 +148,8 @@ class MemoryStore:
                 _put_or_forget(self._peers, node, data)
             case PutProof(author, lane, data):
                 self._proofs[author, lane] = data
-            case PutSnapshot(n, data):
+            case PutSnapshot(n, data, pages):
+                self._table_pages.update(pages)
                 self._snapshot = (n, data)
             case _:
                 assert_never(record)
@@ -185,7 +189,7 @@ class MemoryStore:
         """Nothing: who forgets has no home to give."""
         return iter(())
 
-    def lend_state(self, some: Iterable[int]) -> Iterator[bytes]:  # noqa: ARG002 - as declared
+    def lend_state(self) -> Iterator[bytes]:
         return iter(())
 
     def lend_log(self, after: int, until: int) -> Iterator[bytes]:  # noqa: ARG002 - as declared
@@ -212,6 +216,9 @@ class MemoryStore:
 
     def snapshot(self) -> tuple[int, bytes] | None:
         return self._snapshot
+
+    def table_page(self, number: int) -> bytes:
+        return self._table_pages.get(number, b"")
 
     def last_cursor(self) -> int:
         return self._events[-1].cursor if self._events else 0

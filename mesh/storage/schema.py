@@ -13,13 +13,14 @@ The tables of one home's database, how they came to be, and how a connection to 
     peer      node, data
     proof     author, lane, data: fork proofs
     snapshot  one row: n, checksum, data
+    page      number, data: the entry table of the snapshot (see `mesh.replica.past`)
     fence     one row, rewritten after a commit that failed (see `mesh.storage.sqlite`)
 
 The log is keyed by an ascending integer, so a commit appends; with random ids as keys it would
 rewrite a page per row. For the same reason `touch` holds small numbers instead of 16-byte ids, in
 the order in which Worknodes were first seen: what is worked on together lies together. There is
 no index by (author, lane, seq): nothing here reads by position, since the ledger keeps positions
-in memory, and it would add 70 bytes to an entry; a migration can bring it.
+itself, and it would add 70 bytes to an entry; a migration can bring it.
 """
 
 from __future__ import annotations
@@ -144,8 +145,12 @@ def _allow_bundles(_: sqlite3.Connection) -> None:
     """No table is another; but an earlier version would take a bundle for a damaged entry."""
 
 
+def _add_pages(connection: sqlite3.Connection) -> None:
+    connection.execute("CREATE TABLE page (number INTEGER PRIMARY KEY, data BLOB NOT NULL)")
+
+
 #: The step at index i leads from version i to version i + 1. Steps are never edited, only added.
-MIGRATIONS: Final[tuple[Migration, ...]] = (_create_tables, _pack_rows, _allow_bundles)
+MIGRATIONS: Final[tuple[Migration, ...]] = (_create_tables, _pack_rows, _allow_bundles, _add_pages)
 
 
 def is_refusal(error: sqlite3.Error | OSError) -> bool:

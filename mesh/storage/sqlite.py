@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from threading import Lock
@@ -32,7 +32,7 @@ from mesh.core.ports import StoredEntry
 from mesh.core.records import Record
 from mesh.core.squeezing import expand
 from mesh.core.timing import Timing
-from mesh.storage.loans import lend, lend_log, lend_state
+from mesh.storage.loans import lend, lend_log, lend_state, table_page
 from mesh.storage.log import Log
 from mesh.storage.packing import unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged
@@ -224,9 +224,9 @@ class SqliteStore:
         # Which is the last entry is asked when the first piece is.
         yield from lend(self._log, self.last_n())
 
-    def lend_state(self, some: Iterable[int]) -> Iterator[bytes]:
+    def lend_state(self) -> Iterator[bytes]:
         """The snapshot first, for a new member that is to work at once."""
-        yield from lend_state(self._log, self.last_n(), some)
+        yield from lend_state(self._log, self.last_n())
 
     def lend_log(self, after: int, until: int) -> Iterator[bytes]:
         """What `lend_state` has left out."""
@@ -277,6 +277,9 @@ class SqliteStore:
             return n, expand(data)
         except CodecError:
             return None
+
+    def table_page(self, number: int) -> bytes:
+        return table_page(self._log, number)
 
     def last_cursor(self) -> int:
         return self._number(LAST_CURSOR)

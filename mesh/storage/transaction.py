@@ -31,7 +31,7 @@ from mesh.storage.rules import bundle_checksum, events_kept_from, snapshot_check
 #: Worknodes whose small numbers are remembered between commits. A guess: 5 MB.
 KEYS_MAX: Final = 32_768
 #: Entries that have rows of their own: what came lately is read more often.
-LOOSE_ENTRIES_MIN: Final = 4_096
+LOOSE_ENTRIES_MIN: Final = 1_024
 #: Bundles that one commit makes: so a home of an earlier version gets there, and nobody waits long.
 BUNDLES_AT_ONCE_MAX: Final = 2
 #: Where the first entry that has one is remembered: among the Worknodes. None is called so.
@@ -136,7 +136,8 @@ class Transaction:
                 self._put_peer(record)
             case PutProof(author, lane, data):
                 execute("INSERT OR REPLACE INTO proof VALUES (?, ?, ?)", (author, lane, data))
-            case PutSnapshot(n, data):
+            case PutSnapshot(n, data, pages):
+                self._connection.executemany("INSERT OR REPLACE INTO page VALUES (?, ?)", pages)
                 data = squeeze(data)
                 row = (n, snapshot_checksum(n, data), data)
                 execute("INSERT OR REPLACE INTO snapshot VALUES (1, ?, ?, ?)", row)

@@ -76,7 +76,7 @@ class Escalations:
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
-        self._changed.update(self.store.worknodes)
+        self._changed.update(self.store.unfinished())
 
     @property
     def deadline_ms(self) -> int | None:

@@ -11,9 +11,10 @@ from mesh.triggers.trigger import Trigger
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.parsing import Door
 from mesh.worknode.predicate import Predicate
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import Store
-from mesh.worknode.task import CLAIMABLE, row_of
+from mesh.worknode.task import row_of
 from mesh.worknode.text import Json
 from mesh.worknode.view import Views, kind_of
 

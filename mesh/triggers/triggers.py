@@ -24,8 +24,8 @@ from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.course import FREE, is_word
 from mesh.worknode.names import above, is_archived
 from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
-from mesh.worknode.task import CLAIMABLE
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of, walk
 
@@ -62,7 +62,7 @@ class Triggers:
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
-        self._changed.update(self.store.worknodes)
+        self._changed.update(self.store.unfinished())
 
     @property
     def deadline_ms(self) -> int | None:

@@ -25,6 +25,7 @@ from crdt.classes import define, field
 from mesh.worknode.course import ENDED, FREE, MARKS
 from mesh.worknode.holders import Holders
 from mesh.worknode.names import above
+from mesh.worknode.record import is_over
 from mesh.worknode.store import Store
 from mesh.worknode.task import Row, Waits, row_of
 
@@ -69,8 +70,8 @@ class Backlog:
     def __attrs_post_init__(self) -> None:
         self.held = Holders(self.store.order)
         self._changed = self.store.follow()
-        self._over = self.store.over()
-        self._changed.update(node for node in self.store.worknodes if node not in self._over)
+        self._over = set(self.store.worknodes.resting(is_over))
+        self._changed.update(self.store.unfinished())
 
     @property
     def rows(self) -> dict[bytes, Row]:

@@ -7,25 +7,29 @@ is opened when somebody asks for one of its records, and made anew when one of t
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Mapping, Sequence
 from operator import itemgetter
 from typing import Final
 
+from capability.ids import ZERO_ID
 from crdt.classes import define, field
-from crdt.codec import encode, unpack
+from crdt.codec import encode_bytes, unpack
 from mesh.core.squeezing import expand, squeeze
 
 #: Records of one page: to read one is to open all, which takes 0.5 ms.
 PAGE_RECORDS: Final = 256
+#: No page of any kind has more, whatever somebody has lent.
+_APART_MAX: Final = 4_096
 _HEAD: Final = itemgetter(0)
 
 
 @define(eq=False)
 class Page:
-    """The records of *nodes*, packed; `leaves` are their hashes, empty where there is none."""
+    """The records of *nodes*, packed; `leaves` are their hashes on end, zeros for none."""
 
     nodes: Sequence[bytes]
-    leaves: Sequence[bytes]
+    leaves: bytes
     #: The first byte of each record.
     marks: bytes
     data: bytes
@@ -43,9 +47,13 @@ class Page:
     ) -> Page:
         """A page of (Worknode, record); squeezed only if it *is_kept*, since that takes 3 ms."""
         nodes, records = zip(*rows, strict=True)
-        data = encode(records, depth_max=1)
-        found = tuple(leaves.get(node, b"") for node in nodes)
+        data = encode_bytes(*records)
+        found = b"".join(leaves.get(node, ZERO_ID) for node in nodes)
         return cls(nodes, found, bytes(map(_HEAD, records)), squeeze(data) if is_kept else data)
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.nodes) >= PAGE_RECORDS
 
     def records(self) -> Mapping[bytes, bytes]:
         """
@@ -68,6 +76,14 @@ class Page:
     def mark(self, node: bytes) -> int:
         """The first byte of a record."""
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
+
+
+def apart(joined: bytes, size: int) -> tuple[bytes, ...]:
+    """The ids or hashes of *size* bytes that stand on end. Raises ValueError if they do not."""
+    count, rest = divmod(len(joined), size)
+    if rest or count > _APART_MAX:
+        raise ValueError(f"{len(joined)} bytes are no page of {size} each")
+    return struct.unpack(f"{size}s" * count, joined)
 
 
 def paged(

@@ -56,13 +56,19 @@ class Authors(Protocol):
     def __getitem__(self, n: int, /) -> bytes: ...
 
 
+class Stamps(Protocol):
+    """When which entry was written."""
+
+    def __getitem__(self, n: int, /) -> int: ...
+
+
 class Entries(Protocol):
     """Columns of the held entries by local number, and the numbers by id."""
 
     @property
     def authors(self) -> Authors: ...
     @property
-    def hlcs(self) -> Sequence[int]: ...
+    def hlcs(self) -> Stamps: ...
     @property
     def number(self) -> dict[bytes, int]: ...
 

@@ -31,7 +31,6 @@ _DEPTH_MAX: Final = 24
 _UNCHECKED_BYTES_MAX: Final = 4_096
 #: First byte of a record at rest: what is asked of it without unpacking.
 _CREATED: Final = 1
-_MOVED: Final = 2
 _CLAIMED: Final = 4
 #: Nothing waits for it any more, and nobody is offered it. Many a record at rest does not say so.
 _OVER: Final = 8
@@ -42,6 +41,8 @@ VOTERS: Final[CellKey] = (NS_SELF, "_voters", REGISTER)
 PERMITS: Final[CellKey] = (NS_WORK, "_permits", SET)
 #: What they have signed about who decides after them.
 SUCCESSIONS: Final[CellKey] = (NS_WORK, "_successions", SET)
+#: Kinds of Worknodes that agents take.
+CLAIMABLE: Final = frozenset({"task", "subtask"})
 #: Statuses with which nothing waits for a task any more.
 CLOSED: Final = frozenset({COMPLETED, "cancelled"})
 _STATUS: Final[CellKey] = (NS_WORK, "status", REGISTER)
@@ -156,7 +157,7 @@ def pack_record(record: Worknode, order: Order | None = None) -> bytes:
 
 def _marks(record: Worknode, order: Order | None) -> int:
     has_claims = any(step.code == OP_CLAIM for step in record.steps)
-    marks = _CREATED * bool(record.creates) | _MOVED * bool(record.moves) | _CLAIMED * has_claims
+    marks = _CREATED * bool(record.creates) | _CLAIMED * has_claims
     return marks | _OVER if order is not None and _has_ended(record, order) else marks
 
 
@@ -164,6 +165,8 @@ def _has_ended(record: Worknode, order: Order) -> bool:
     """Whether it is done or given up for good, by its steps alone, and bears on no other task."""
     # Most that is not over has no steps. A permit may come without one.
     if not record.steps or record.is_exclusive or not _OF_OTHERS.isdisjoint(record.cells):
+        return False
+    if any(one.kind not in CLAIMABLE for one in record.creates.values()):
         return False
     course, status = record.course(order), record.cells.get(_STATUS)
     found = course.status if course.top or status is None else getattr(status, "value", None)
@@ -239,11 +242,6 @@ def _read_cell(kind: int, content: Any) -> Cell:
 def is_created(mark: int) -> bool:
     """Whether a record at rest has a counted create."""
     return bool(mark & _CREATED)
-
-
-def is_moved(mark: int) -> bool:
-    """Whether a record at rest has moves."""
-    return bool(mark & _MOVED)
 
 
 def is_over(mark: int) -> bool:

@@ -10,12 +10,12 @@ record made for the purpose; only what `warm` gives is changed.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import compress, islice
 from typing import Final, Generic, TypeVar
 
 from crdt.errors import CrdtError
 from mesh.core.errors import DamagedRecord
-from mesh.worknode.pages import Page, paged
+from mesh.worknode.pages import PAGE_RECORDS, Page, paged
 
 Record = TypeVar("Record")
 Part = TypeVar("Part")
@@ -30,19 +30,22 @@ HOT_MAX: Final = 16_384
 COOLED_AT_ONCE: Final = 1_024
 #: Records that were read lately, so that one view does not unpack one Worknode ten times.
 _RECENT_MAX: Final = 256
+#: Each snapshot leaves a page that is not full; more than so many are put together. A guess.
+_SHORT_PAGES_MAX: Final = 8
 
 
 class Shelf(Generic[Record]):
     """A mapping from Worknode to record; *pack* and *unpack* translate."""
 
-    __slots__ = ("_cold", "_hot", "_pack", "_pages", "_recent", "_unpack")
+    __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack")
 
     def __init__(self, pack: Callable[[Record], bytes], unpack: Callable[[bytes], Record]) -> None:
         self._pack = pack
         self._unpack = unpack
         self._hot: dict[bytes, Record] = {}
-        # What rests, or the page where it does.
-        self._cold: dict[bytes, bytes | Page] = {}
+        # What rests by itself, and what does in a page.
+        self._loose: dict[bytes, bytes] = {}
+        self._paged: dict[bytes, Page] = {}
         self._pages: dict[Page, None] = {}
         self._recent: dict[bytes, Record] = {}
 
@@ -93,27 +96,24 @@ class Shelf(Generic[Record]):
         try:
             return read(packed)
         except _DISORDER as error:
-            raise DamagedRecord(
-                f"this node's snapshot of the Worknode {node.hex()} cannot be read: {error}",
-                hint="the node folds its log again by itself; try again in a moment",
-            ) from error
+            raise DamagedRecord.of(f"the Worknode {node.hex()}", error) from error
 
     def packed(self, node: bytes) -> bytes | None:
         """The bytes of a record that rests, None of any other."""
-        found = self._cold.get(node)
-        return self._read(node, found, Page.records)[node] if isinstance(found, Page) else found
+        page = self._paged.get(node)
+        return self._loose.get(node) if page is None else self._read(node, page, Page.records)[node]
 
     def mark(self, node: bytes) -> int | None:
         """The first byte of a record that rests, None of any other; no page is opened for it."""
-        found = self._cold.get(node)
-        if isinstance(found, Page):
-            return found.mark(node)
-        return None if found is None else found[0]
+        if (page := self._paged.get(node)) is not None:
+            return page.mark(node)
+        packed = self._loose.get(node)
+        return None if packed is None else packed[0]
 
     def _take_out(self, node: bytes) -> None:
-        found = self._cold.pop(node, None)
-        if isinstance(found, Page):
-            found.is_torn = True
+        self._loose.pop(node, None)
+        if (page := self._paged.pop(node, None)) is not None:
+            page.is_torn = True
 
     def __setitem__(self, node: bytes, record: Record) -> None:
         self._take_out(node)
@@ -122,17 +122,16 @@ class Shelf(Generic[Record]):
 
     def clear(self) -> None:
         """Forget everything."""
-        self._hot, self._cold, self._recent, self._pages = {}, {}, {}, {}
+        self._hot, self._loose, self._paged, self._recent, self._pages = {}, {}, {}, {}, {}
 
     def __contains__(self, node: object) -> bool:
-        return node in self._hot or node in self._cold
+        return node in self._hot or node in self._paged or node in self._loose
 
     def __iter__(self) -> Iterator[bytes]:
-        yield from list(self._cold)
-        yield from list(self._hot)
+        return iter([*self._paged, *self._loose, *self._hot])
 
     def __len__(self) -> int:
-        return len(self._hot) + len(self._cold)
+        return len(self._hot) + len(self._paged) + len(self._loose)
 
     def keys(self) -> Iterator[bytes]:
         return iter(self)
@@ -141,45 +140,51 @@ class Shelf(Generic[Record]):
         """Everything, unpacked one by one, for reading."""
         return ((node, self[node]) for node in self)
 
-    def hot(self) -> Iterable[tuple[bytes, Record]]:
+    def hot(self) -> Mapping[bytes, Record]:
         """What does not rest; nothing may change meanwhile."""
-        return self._hot.items()
+        return self._hot
 
-    def marks(self) -> Iterator[tuple[bytes, int]]:
-        """What rests, each with its first byte; nothing may change meanwhile."""
-        for node, found in self._cold.items():
-            if isinstance(found, bytes):
-                yield node, found[0]
+    def resting(self, is_wanted: Callable[[int], bool]) -> list[bytes]:
+        """What rests with a first byte that *is_wanted*. Cost: 20 ns for each; none is opened."""
+        wanted = bytes(map(is_wanted, range(256)))
+        found = [node for node, packed in self._loose.items() if wanted[packed[0]]]
         for page in self._pages:
-            marked = zip(page.nodes, page.marks, strict=True)
-            if page.is_torn:
-                yield from ((node, mark) for node, mark in marked if self._cold.get(node) is page)
-            else:
-                yield from marked
+            some = compress(page.nodes, page.marks.translate(wanted))
+            found += (n for n in some if self._paged.get(n) is page) if page.is_torn else some
+        return found
 
     def restore(self, pages: Iterable[Page]) -> None:
         """Take the pages of a snapshot."""
         for page in pages:
             self._pages[page] = None
-            self._cold.update(dict.fromkeys(page.nodes, page))
+            self._paged.update(dict.fromkeys(page.nodes, page))
 
     def put_packed(self, node: bytes, packed: bytes) -> None:
         """Put other bytes in the place of a record that rests."""
         self._take_out(node)
-        self._cold[node] = packed
+        self._loose[node] = packed
 
     def pages(self, leaves: Mapping[bytes, bytes]) -> Iterator[Page]:
         """
         Everything in pages, with its hash in *leaves*.
 
-        Cost: that of what has changed since a snapshot had it, and of what is warm.
+        What is warm comes to rest if it fills a page, so nobody may hold a record that `warm` gave.
+        Cost: that of the pages in which something has changed since the last call.
         """
+        if len(self._hot) >= PAGE_RECORDS:
+            self._rest(len(self._hot))
         torn = [page for page in self._pages if page.is_torn]
-        left = [node for page in torn for node in page.nodes if self._cold.get(node) is page]
-        left += [node for node, found in self._cold.items() if isinstance(found, bytes)]
-        fresh = paged(((node, self.packed(node) or b"") for node in left), leaves)
+        short = [page for page in self._pages if not page.is_torn and not page.is_full]
+        if len(short) > _SHORT_PAGES_MAX:
+            torn += short
+        left = [node for page in torn for node in page.nodes if self._paged.get(node) is page]
+        left += self._loose
+        # By their marks: what is over lies together, and nobody opens or tears its pages.
+        rows = sorted(((node, self.packed(node) or b"") for node in left), key=lambda r: r[1][0])
+        fresh = paged(rows, leaves)
         for page in torn:
             del self._pages[page]
+        self._loose.clear()
         self.restore(fresh)
         yield from self._pages
         yield from paged(((n, self._pack(r)) for n, r in self._hot.items()), leaves, is_kept=False)
@@ -187,7 +192,9 @@ class Shelf(Generic[Record]):
     def cool(self) -> None:
         """Pack the oldest of what is over the bound. Nobody may hold a record that `warm` gave."""
         over = len(self._hot) - HOT_MAX
-        if over <= 0:
-            return
-        for node in list(islice(self._hot, min(over, COOLED_AT_ONCE))):
-            self._cold[node] = self._pack(self._hot.pop(node))
+        if over > 0:
+            self._rest(min(over, COOLED_AT_ONCE))
+
+    def _rest(self, count: int) -> None:
+        for node in list(islice(self._hot, count)):
+            self._loose[node] = self._pack(self._hot.pop(node))

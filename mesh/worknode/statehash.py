@@ -13,17 +13,16 @@ Source: docs/formats-state.md §State hash.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
-from typing import Final
+from itertools import compress
 
-from capability.ids import DOMAIN_STATE, digest
+from capability.ids import DOMAIN_STATE, ZERO_ID, digest
 from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
 from mesh.worknode.cells import CounterCell, DotCell, RegisterCell
+from mesh.worknode.pages import apart
 from mesh.worknode.store import Store, Worknode
 
 _MODULUS = 1 << 256
-_NUMBER: Final = partial(int.from_bytes, byteorder="big")
 #: A field's value nests 13 deep and stands 5 deep in a leaf.
 _DEPTH_MAX = 24
 
@@ -76,7 +75,7 @@ class StateHash:
 
     _total: int = 0
     _leaves: dict[bytes, bytes] = field(factory=dict)
-    _found: list[tuple[Sequence[bytes], Sequence[bytes]]] = field(factory=list)
+    _found: list[tuple[Sequence[bytes], bytes]] = field(factory=list)
 
     @property
     def leaves(self) -> dict[bytes, bytes]:
@@ -86,14 +85,15 @@ class StateHash:
 
     def _add_found(self) -> None:
         found, self._found = self._found, []
-        for nodes, leaves in found:
+        for nodes, joined in found:
+            leaves = apart(joined, len(ZERO_ID))
             self._leaves.update(
-                (node, leaf) for node, leaf in zip(nodes, leaves, strict=True) if leaf
+                compress(zip(nodes, leaves, strict=True), map(ZERO_ID.__ne__, leaves))
             )
-            self._total += sum(map(_NUMBER, leaves))
+            self._total += sum(map(int.from_bytes, leaves))
 
-    def find(self, nodes: Sequence[bytes], leaves: Sequence[bytes]) -> None:
-        """Take over what a snapshot says of *nodes*; an empty leaf is none."""
+    def find(self, nodes: Sequence[bytes], leaves: bytes) -> None:
+        """Take over what a snapshot says of *nodes*, as a page has it."""
         self._found.append((nodes, leaves))
 
     def update(self, store: Store) -> None:

@@ -22,6 +22,7 @@ from crdt.classes import define, field
 from crdt.codec import Value
 from crdt.tree import MovableTree, Move
 from mesh.worknode.births import Birth, Births
+from mesh.worknode.born import Born
 from mesh.worknode.cells import (
     DOT_INDEX_BITS,
     REGISTER,
@@ -67,7 +68,7 @@ class Store:
     root: bytes
     order: Order
     dot_id: Callable[[Dot], bytes]
-    births: dict[bytes, Birth] = field(factory=dict)
+    births: Born = field(factory=Born)
     worknodes: Shelf[Worknode] = field(init=False)
     _tree: MovableTree = field(factory=MovableTree)
     dirty: set[bytes] = field(factory=set)
@@ -379,9 +380,9 @@ class Store:
         order = self.order(dot_entry(at))
         return self.position(node), created.hlc, order, dot_index(at), node
 
-    def over(self) -> set[bytes]:
-        """Tasks that are known to be over, without a look into any. Cost: O(Worknodes)."""
-        return {node for node, mark in self.worknodes.marks() if is_over(mark)}
+    def unfinished(self) -> list[bytes]:
+        """All but tasks that are known to be over, without a look into any."""
+        return [*self.worknodes.resting(lambda mark: not is_over(mark)), *self.worknodes.hot()]
 
     def note_over(self, node: bytes) -> None:
         """Have a record at rest that was just read say whether it is over."""
@@ -393,6 +394,5 @@ class Store:
 
     def count(self) -> int:
         """How many Worknodes exist besides the root. Cost: O(Worknodes), unpacking none."""
-        resting = sum(is_created(mark) for _, mark in self.worknodes.marks())
-        warm = sum(bool(record.creates) for _, record in self.worknodes.hot())
-        return resting + warm
+        warm = sum(bool(record.creates) for record in self.worknodes.hot().values())
+        return len(self.worknodes.resting(is_created)) + warm

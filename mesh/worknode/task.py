@@ -12,7 +12,7 @@ from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.worknode.cells import REGISTER, SET, Cell, CellKey, DotCell, RegisterCell
 from mesh.worknode.course import FREE, Course, Step
-from mesh.worknode.record import CLOSED, Worknode
+from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.text import node_of
 
@@ -24,8 +24,6 @@ RETRY_MS_MAX: Final = 3_600_000
 #: Who gives a claim back may know more than is here yet: a result, or another's claim. So long, in
 #: ms, nobody is offered the task. A guess: one comparison of logs.
 UNDER_WAY_MS: Final = 5_000
-#: Kinds that can be claimed.
-CLAIMABLE: Final = frozenset({"task", "subtask"})
 #: What settles a dependency on something that is no task.
 SETTLED: Final = frozenset(
     [

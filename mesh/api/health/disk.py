@@ -18,14 +18,13 @@ from mesh.storage.sqlite import sizes
 MEASURED_S: Final = 600.0
 #: Growth is that of the last days.
 GROWTH_S: Final = 7 * 86_400.0
-#: Entries come nearly in the order of their time; after so many older ones there are no newer.
-_OLDER_MAX: Final = 4_096
 #: Tables of the database by what they are to people; the rest is small.
 _TABLES: Final = {
     "log": "entries",
     "touch": "entries",
     "worknode": "entries",
     "snapshot": "state",
+    "page": "state",
     "events": "events",
 }
 _MEASURED: Final[weakref.WeakKeyDictionary[Node, tuple[float, dict[str, int]]]] = (
@@ -44,7 +43,7 @@ async def disk(node: Node) -> dict[str, Any]:
     tables = known[1]
     # What is free within the file, the write-ahead log, and what has come since.
     files["other"] = max(0, files.pop("database") - sum(tables.values()))
-    entries = len(node.replica.table.hlcs) - 1
+    entries = node.replica.table.last
     an_entry = tables.get("entries", 0) / entries if entries > 0 else 0.0
     return {
         "bytes": sum(files.values()) + sum(tables.values()),
@@ -85,21 +84,12 @@ def _files(home: Path) -> dict[str, int]:
     return found
 
 
-#: Stamps that are compared together: a million one by one take a second.
-_STAMPS_AT_ONCE: Final = 4_096
-
-
 def _a_day(node: Node, an_entry: float) -> int | None:
     """Bytes of a day's entries, by those of the last days, or since the first one."""
-    hlcs, now_ms = node.replica.table.hlcs, node.now().wall_ms
-    since_ms, count, older = now_ms - 1_000 * GROWTH_S, 0, 0
-    since, at = pack(max(int(since_ms), 0), 0), len(hlcs)
-    while at > 1 and older <= _OLDER_MAX:
-        some = hlcs[max(1, at - _STAMPS_AT_ONCE) : at]
-        at -= len(some)
-        found = sum(map(since.__le__, some))
-        count, older = count + found, older + len(some) - found
-    began_ms = max(since_ms, milliseconds(hlcs[1])) if len(hlcs) > 1 else now_ms
+    table, now_ms = node.replica.table, node.now().wall_ms
+    since_ms = now_ms - 1_000 * GROWTH_S
+    count = table.count_since(pack(max(int(since_ms), 0), 0))
+    began_ms = max(since_ms, milliseconds(table.hlcs[1])) if table.last else now_ms
     days = (now_ms - began_ms) / 86_400_000
     # An hour is the least that says anything of a day.
     return round(count * an_entry / days) if days > 1 / 24 else None

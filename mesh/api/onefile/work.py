@@ -16,7 +16,8 @@ from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.writes import Append, SetRegister
 from mesh.observe.processes import lives
 from mesh.worknode.course import ENDED, FREE, MARKS
-from mesh.worknode.task import CLAIMABLE, RETRIES_DEFAULT, RETRY_MS_MAX
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX
 from mesh.worknode.text import instant_value, iso, parse_duration
 
 #: What is ready, but for its time. The terms of `worknodes_free` stand as they do there.

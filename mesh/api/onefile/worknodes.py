@@ -17,7 +17,8 @@ from mesh.worknode.compose import create_writes, refuse_other, shared_key, updat
 from mesh.worknode.course import ENDED, FREE
 from mesh.worknode.kinds import SHIPPED, KindRegistry
 from mesh.worknode.parsing import Door
-from mesh.worknode.task import CLAIMABLE, PRIORITY_DEFAULT, SETTLED, urgency_of
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.task import PRIORITY_DEFAULT, SETTLED, urgency_of
 from mesh.worknode.text import id_bytes, id_text, iso, node_of, parse_nanoseconds, to_json
 from mesh.worknode.wording import choice_of, searchable
 

@@ -174,11 +174,11 @@ async def test_local_writes_wait_and_spread_together(tmp_path: Path) -> None:
     async with desk(tmp_path) as anna:
         await anna.do("levels_set", field="task.progress", level="local")
         task = await anna.new("count")
-        before = anna.node.replica.table.hlcs[-1]
+        before = list(anna.node.replica.table.hlcs)[-1]
         for percent in range(10):
             await anna.do("update", node=task, set=[["progress", percent]])
         assert (await anna.do("show", node=task))["fields"]["progress"] == 9
-        assert anna.node.replica.table.hlcs[-1] == before, "nothing is signed yet"
+        assert list(anna.node.replica.table.hlcs)[-1] == before, "nothing is signed yet"
 
 
 async def test_what_cannot_be_is_said(tmp_path: Path) -> None:

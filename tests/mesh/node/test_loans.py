@@ -11,9 +11,12 @@ import pytest
 import trio
 from attrs import evolve
 
+from crdt.codec import encode
+from mesh.core.records import PutProof
 from mesh.core.squeezing import expand
 from mesh.node import borrowing
 from mesh.node.borrowing import borrow
+from mesh.node.loan_problems import SIGNATURES, STATE, problems
 from mesh.node.node import Node
 from mesh.replica import lending
 from mesh.replica.bookkeeping import META_LENT
@@ -104,15 +107,20 @@ def falsify_state(path: Path) -> None:
         connection.execute("UPDATE snapshot SET checksum = ?, data = ?", row)
 
 
-def falsify_log(path: Path) -> None:
+def falsify_log(path: Path, at: int = -1) -> None:
     """An entry says what its author has not signed."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         ((n, last, data),) = connection.execute("SELECT n, seq, body FROM log").fetchall()
         entries = unpack_entries(data, last)
-        entries[-1] = evolve(entries[-1], signature=bytes(64))
+        entries[at] = evolve(entries[at], signature=bytes(64))
         data = pack_entries(entries)
         row = (bundle_checksum(n, data), data)
         connection.execute("UPDATE log SET id = ?, body = ?", row)
+
+
+def falsify_early_signature(path: Path) -> None:
+    """The entry is true, as the next one of its lane shows, but no peer would take it."""
+    falsify_log(path, 1)
 
 
 def falsify_bytes(path: Path) -> None:
@@ -120,6 +128,38 @@ def falsify_bytes(path: Path) -> None:
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         row = (bundle_checksum(1, b"no log"), b"no log")
         connection.execute("UPDATE log SET id = ?, body = ?", row)
+
+
+async def test_the_last_signature_of_a_lane_is_looked_at_first(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        path = Home(await lent(alpha, tmp_path / "b")).database_path
+    falsify_early_signature(path)
+    assert problems(path, STATE) == {"log": "", "state": ""}
+    assert "is not signed" in problems(path, SIGNATURES)["log"]
+    falsify_log(path)
+    assert "is not signed" in problems(path, STATE)["log"]
+
+
+async def test_a_fork_that_its_author_has_not_signed_is_found_out(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        path = Home(await lent(alpha, tmp_path / "b")).database_path
+        true = alpha.replica.held.read(2)
+    twin = evolve(true.header, hlc=true.header.hlc + 1).encode()
+    proof = encode((true.signed_header.value(), (twin, true.signature)))
+    with SqliteStore(path) as store:
+        store.commit([PutProof(true.header.author, true.header.lane, proof)])
+    assert "is not signed" in problems(path, STATE)["log"]
+
+
+async def test_a_page_that_was_not_lent_is_a_false_state(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mesh.replica.past.PAGE_ENTRIES", 2)
+    async with up(found(tmp_path / "a")) as alpha:
+        path = Home(await lent(alpha, tmp_path / "b")).database_path
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        assert connection.execute("DELETE FROM page WHERE number = 1").rowcount == 1
+    assert "page 1" in problems(path, STATE)["state"]
 
 
 async def test_a_state_that_was_lent_falsely_gives_way_to_the_log(tmp_path: Path) -> None:
@@ -135,7 +175,7 @@ async def test_a_state_that_was_lent_falsely_gives_way_to_the_log(tmp_path: Path
             assert labelled(beta) == labelled(alpha) == {"a0", "a1", "a2", "mine"}
 
 
-@pytest.mark.parametrize("falsify", [falsify_log, falsify_bytes])
+@pytest.mark.parametrize("falsify", [falsify_log, falsify_early_signature, falsify_bytes])
 async def test_a_log_that_was_lent_falsely_is_thrown_away_and_nothing_of_ones_own(
     tmp_path: Path, falsify: object
 ) -> None:
@@ -143,17 +183,15 @@ async def test_a_log_that_was_lent_falsely_is_thrown_away_and_nothing_of_ones_ow
         home = await lent(alpha, tmp_path / "b")
         falsify(Home(home).database_path)  # type: ignore[operator]
         async with up(home) as beta:
-            if falsify is falsify_log:
-                await write(beta, "mine")
-                await until(lambda: is_checked(beta), "it is found out")
-                assert in_log(beta, "loan.false")
+            await write(beta, "mine")
+            await until(lambda: is_checked(beta), "it is found out")
+            assert in_log(beta, "loan.false")
             with trio.fail_after(30):
                 await agree(alpha, beta)
             await until(lambda: not beta.replica.writer.blocked, "it may write again")
             await write(beta, "and on")
             await agree(alpha, beta)
-            own = ["mine"] if falsify is falsify_log else []
-            assert tokens(alpha) == ["a0", "a1", "a2", "and on", *own]
+            assert tokens(alpha) == ["a0", "a1", "a2", "and on", "mine"]
             assert alpha.replica.forked() == beta.replica.forked() == []
         with SqliteStore(Home(home).database_path) as store:
             assert store.check() == []

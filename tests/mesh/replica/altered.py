@@ -5,18 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from capability.ids import WORKNODE_BYTES
 from crdt.codec import decode, encode
 from mesh.core.squeezing import expand
+from mesh.worknode.pages import apart
 
 
 def altered(data: bytes, change: Callable[[bytes, bytes], bytes]) -> bytes:
     """The snapshot *data* after *change* of each (Worknode, record), of which one is another."""
     value: Any = decode(data, size_max=len(data), depth_max=32)
     pages = []
-    for page in value[5]:
-        nodes, leaves, marks, packed = _decoded(page)
-        rows = tuple(map(change, nodes, _decoded(expand(packed))))
-        pages.append(encode((nodes, leaves, marks, encode(rows))))
+    for nodes, leaves, marks, packed in value[5]:
+        rows = tuple(map(change, apart(nodes, WORKNODE_BYTES), _decoded(expand(packed))))
+        pages.append((nodes, leaves, marks, encode(rows)))
     made = encode((*value[:5], tuple(pages), *value[6:]), depth_max=32)
     assert made != data
     return made

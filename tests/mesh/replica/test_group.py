@@ -82,8 +82,8 @@ def test_the_table_has_of_an_entry_what_was_appended(table: EntryTable) -> None:
     assert table.header(1) == header(b"a" * 32, LANE_DATA, 1)
     assert table.order(n) == (b"b" * 32, 8, b"i" * 32)
     assert table.number[b"i" * 32] == n
-    assert list(table.by_leaf[b""]) == [1, 2, 3]
-    assert list(table.by_leaf[b"l" * 32]) == [4]
+    assert table.citing(b"") == [1, 2, 3]
+    assert table.citing(b"l" * 32) == [4]
     assert table.dot_id(dot(n, 258)) == b"i" * 32 + b"\1\2"
     assert EntryTable().last == 0
 

@@ -9,9 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.records import PutSnapshot
+from mesh.replica import past
 from mesh.replica.bookkeeping import Held
 from mesh.replica.loading import load_held
 from mesh.replica.sameness import difference, waits_alike
+from mesh.worknode import born
 from tests.mesh.replica.checks import deliver, observer
 from tests.mesh.replica.hand import put
 from tests.mesh.replica.histories import FUTURE_MS, history
@@ -27,8 +29,17 @@ def loaded(node: Node) -> Held:
     )
 
 
-@given(st.integers(0, 1 << 32))
-def test_a_node_restarted_quickly_equals_one_that_has_read_the_whole_log(number: int) -> None:
+@given(st.integers(0, 1 << 32), st.sampled_from((1, 3, past.PAGE_ENTRIES)))
+def test_a_node_restarted_quickly_equals_one_that_has_read_the_whole_log(
+    number: int, page: int
+) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(past, "PAGE_ENTRIES", page)
+        patch.setattr(born, "PAGE_BIRTHS", min(page, born.PAGE_BIRTHS))
+        _restart_both_ways(number)
+
+
+def _restart_both_ways(number: int) -> None:
     told = history(number)
     random = Random(number)
     node = observer(told.mesh)
@@ -36,6 +47,8 @@ def test_a_node_restarted_quickly_equals_one_that_has_read_the_whole_log(number:
         some = random.sample(told.entries, random.randrange(len(told.entries)))
         deliver(node, some, told.proofs[: random.randrange(4)], random)
         node.run(node.replica.snapshot(least=1))
+        if random.random() < 0.5:
+            node.reload()
         node.tick(random.choice((0, 1000, FUTURE_MS)))
         node.run(node.replica.wake(node.now))
     deliver(node, random.sample(told.entries, len(told.entries) // 2), told.proofs, random)
@@ -48,7 +61,7 @@ def test_a_node_restarted_quickly_equals_one_that_has_read_the_whole_log(number:
 @pytest.mark.parametrize(
     ("change", "found"),
     [
-        (lambda held: held.table.hlcs.append(1), "the hlcs of entries"),
+        (lambda held: held.table.hlcs.fresh.append(1), "the hlcs of entries"),
         (lambda held: held.table.parked.add(1), "what is parked"),
         (lambda held: held.store.births.clear(), "the births"),
         (lambda held: held.claims.open.add(b"n"), "the open claims"),
@@ -75,6 +88,6 @@ def test_another_value_is_another_state() -> None:
     stage.node.receive([stage.bob.data(put(stage.task, "f", 1))])
     other.node.receive([other.bob.data(put(other.task, "f", 2))])
     one, two = loaded(stage.node), loaded(other.node)
-    two.table.ids[two.table.last] = one.table.ids[one.table.last]
+    two.table.ids.fresh[-1] = one.table.ids[one.table.last]
     two.ledger = one.ledger
     assert difference(one, two) == "the state"

@@ -13,10 +13,11 @@ from capability.ids import CLASS_SHARED, worknode_id
 from crdt.codec import Value, decode, encode
 from crdt.hlc import Clock, pack
 from mesh.core.limits import SKEW_MS_MAX
-from mesh.core.squeezing import expand
+from mesh.core.records import PutSnapshot
 from mesh.replica import snapshot
 from mesh.replica.bookkeeping import Held
 from mesh.replica.snapshot import FOLD_VERSION, Basis, Unreadable
+from mesh.worknode import born as born_pages
 from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.store import Store
 from tests.mesh.replica.checks import observer, situation
@@ -181,11 +182,11 @@ def changed(data: bytes, at: int, value: Value) -> bytes:
 
 @pytest.mark.parametrize("page", [1, 3, 512])
 def test_all_of_a_fold_comes_back(page: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshot, "_PAGE_ROWS", page)
+    monkeypatch.setattr(born_pages, "PAGE_BIRTHS", page)
     stage = eventful()
     held, found = stage.node.replica.held, empty(stage)
     table, births = held.table, held.store.births
-    data = snapshot.dump(held, rules=RULES)
+    data = snapshot.dump(held, rules=RULES).data
     basis = restored(found, data, table.last)
     parts = decode(data, size_max=len(data))
     assert isinstance(parts, tuple) and isinstance(parts[4], tuple)
@@ -205,7 +206,7 @@ def test_all_of_a_fold_comes_back(page: int, monkeypatch: pytest.MonkeyPatch) ->
 def test_what_is_of_another_version_or_length_is_not_touched() -> None:
     stage = eventful()
     held, found = stage.node.replica.held, empty(stage)
-    last, good = held.table.last, snapshot.dump(held, rules=RULES)
+    last, good = held.table.last, snapshot.dump(held, rules=RULES).data
     verdicts, required = bytes(held.table.verdicts), bytes(held.table.required)
     for data, n in (
         (changed(good, 0, FOLD_VERSION + 1), last),
@@ -222,32 +223,39 @@ def test_what_is_of_another_version_or_length_is_not_touched() -> None:
     assert restored(found, good, last) is not None
 
 
-def test_what_an_earlier_version_has_kept_in_rows_is_read() -> None:
+def test_one_of_an_earlier_layout_gives_way_to_the_log_and_is_made_anew() -> None:
+    node = eventful().node
+    state, kept = node.replica.state_hash(), snapshot.dump(node.replica.held, rules=1)
+    node.store.commit([PutSnapshot(kept.n, changed(kept.data, 0, FOLD_VERSION - 1))])
+    node.reload()
+    assert node.replica.state_hash() == state
+    assert node.replica.snapshot(least=1)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "parents", "said"),
+    [
+        ("ab", (("b", 1), ("a", 1)), "birth ancestor"),
+        ("a", (("a", 1),), "birth ancestor"),
+        ("aa", (("b", 2),), "once each"),
+        ("ab", (("c", 1),), "1 parents of 2"),
+        ("ab", (("c", 3), ("d", -1)), "-1 children"),
+    ],
+)
+def test_births_that_are_no_tree_are_refused(nodes: str, parents: Any, said: str) -> None:
     stage = eventful()
-    held, found = stage.node.replica.held, empty(stage)
-    value: Any = decode(data := snapshot.dump(held, rules=RULES), size_max=len(data))
-    _, _, labels, parked, births, worknodes, *others = value
-    births = tuple(encode(tuple(zip(*decoded(page), strict=True))) for page in births)
-    pages = []
-    for page in worknodes:
-        nodes, leaves, _, packed = decoded(page)
-        pages.append(encode(tuple(zip(nodes, leaves, decoded(expand(packed)), strict=True))))
-    old = encode((5, RULES, labels, parked, births, tuple(pages), *others))
-    assert snapshot.is_of_today(data) and not snapshot.is_of_today(old)
-    assert restored(found, old, held.table.last) is not None
-    assert found.store.births == held.store.births
-    assert dict(found.store.worknodes) == dict(held.store.worknodes)
-    assert found.hash.value(1) == stage.node.replica.state_hash()
+    held = stage.node.replica.held
+    runs = tuple((name.encode() * 16, count) for name, count in parents)
+    page = (b"".join(name.encode() * 16 for name in nodes), runs, b"")
+    bad = changed(snapshot.dump(held, rules=RULES).data, 4, (page,))
+    with pytest.raises(Unreadable, match=said):
+        restored(empty(stage), bad, held.table.last)
 
 
-def decoded(data: bytes) -> Any:
-    return decode(data, size_max=len(data))
-
-
-@pytest.mark.parametrize("at", range(3, 7))
+@pytest.mark.parametrize("at", range(3, 9))
 def test_what_says_to_be_of_this_version_and_is_not_is_told(at: int) -> None:
     stage = eventful()
     held = stage.node.replica.held
-    bad = changed(snapshot.dump(held, rules=RULES), at, 7)
+    bad = changed(snapshot.dump(held, rules=RULES).data, at, 7)
     with pytest.raises(Unreadable, match="TypeError: "):
         restored(empty(stage), bad, held.table.last)

@@ -10,7 +10,6 @@ from capability.values import TAG_NODE
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, Move, SetRegister
 from mesh.replica.writer import Submitted
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.store import Store
 from tests.mesh.replica.desk import Desk
 
 NOW_MS = 2_000_000_000_000
@@ -68,7 +67,8 @@ def test_what_is_over_is_read_when_somebody_asks(
     assert len(quick._over) > 2
     shown = answers(quick)
     assert len(quick._over) > 2
-    monkeypatch.setattr(Store, "over", lambda _: set())
+    for module in ("store", "backlog"):
+        monkeypatch.setattr(f"mesh.worknode.{module}.is_over", lambda _: False)
     slow = Backlog(store)
     assert answers(slow) == shown
     assert not quick.look_back(2)

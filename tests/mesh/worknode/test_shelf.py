@@ -14,7 +14,6 @@ from mesh.worknode.record import (
     Creation,
     Worknode,
     is_created,
-    is_moved,
     pack_record,
     unpack_creates,
     unpack_record,
@@ -65,7 +64,6 @@ def test_a_record_comes_back(record: Worknode) -> None:
     assert unpack_record(packed) == record
     assert unpack_creates(packed) == record.creates
     assert is_created(packed[0]) == bool(record.creates)
-    assert is_moved(packed[0]) == bool(record.moves)
 
 
 def node(i: int) -> bytes:
@@ -121,7 +119,7 @@ def test_pages_are_opened_by_who_reads_and_made_anew_by_who_changes(
         (node(2), node(3)),
         (node(4),),
     ]
-    assert first[0].leaves == (b"leaf", b"")
+    assert first[0].leaves == b"leaf" + bytes(32)
     held = Shelf(pack_record, unpack_record)
     held.restore(first)
     assert len(held) == 5 and held.mark(node(3)) == 0 and held.mark(node(7)) is None
@@ -132,13 +130,26 @@ def test_pages_are_opened_by_who_reads_and_made_anew_by_who_changes(
     assert warm is not None
     warm.updated = (9, 9)
     held[node(8)] = Worknode(updated=(8, 8))
-    assert sorted(at for at, _ in held.marks()) == [node(0), node(1), node(3), node(4)]
+    assert sorted(held.resting(lambda _: True)) == [node(0), node(1), node(3), node(4)]
     second = list(held.pages({}))
     assert second[:2] == [first[0], first[2]]
     assert [tuple(page.nodes) for page in second[2:]] == [(node(3),), (node(2), node(8))]
     again = Shelf(pack_record, unpack_record)
     again.restore(second)
     assert dict(again) == dict(held) and len(again) == 6
+
+
+def test_a_snapshot_packs_what_has_changed_since_the_last_and_leaves_few_short_pages() -> None:
+    held, count = filled(0), 0
+    for _ in range(20):
+        before = {page for page in held.pages({}) if page.is_full}
+        for _ in range(pages.PAGE_RECORDS + 1):
+            count += 1
+            held[node(count)] = Worknode(updated=(count, count))
+        after = list(held.pages({}))
+        assert not held.hot() and before <= set(after)
+        assert sum(not page.is_full for page in after) <= shelf._SHORT_PAGES_MAX + 1
+    assert sorted(record.updated[0] for _, record in held.items()) == list(range(1, count + 1))
 
 
 def test_a_page_that_is_none_is_told_by_the_record_that_was_asked_for() -> None:
