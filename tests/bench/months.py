@@ -1,106 +1,51 @@
 """
 What months of work cost: disk of an entry, the start of a node, and how soon a new member works.
 
-A node of its own writes the work of many tasks, ten entries each: created, claimed, told about,
-finished. Start-up is that of the command, from `mesh up` until the node answers. A new member is
-at work when it has been given a task; the member that it joins has been up for a while. Times are
-those of the processor, for all that takes part: commands, the node, the member that lends its
-state. Expected: O(entries), of which nearly all is what the imports take.
+The home is that of `tests.bench.aged`. Times are those of the clock on the wall, for whole
+commands, and medians. A start lasts until `mesh up` returns. A new member is at work when `mesh
+join` has returned and `mesh ready --claim` has given it a task; the member that it joins has been
+up for a while, and has written since it last saved its state. Expected: a start O(Worknodes) with
+a microsecond for each, a join O(entries) likewise.
+
+`python -m tests.bench.months ENTRIES` measures another size.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import resource
+import shutil
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+from statistics import median
 from typing import Any
 
-from capability.ids import root_worknode
-from capability.keys import SeedSigner
-from mesh.core.effects import Effect, Persist, Reply
-from mesh.core.inputs import Now, Submit
-from mesh.core.writes import AddToSet, Append, ClaimTask, Create, FinishTask, SetRegister, Write
-from mesh.node.clock import wall_ms
-from mesh.replica.replica import Replica
-from mesh.storage import Home, SqliteStore
-from tests.bench.joined import founded
-from tests.bench.measure import Answer, Curve, Row
+from mesh.api.saving import TAIL_ENTRIES_MAX
+from tests.bench.aged import add_tail, aged
+from tests.bench.measure import Answer, Curve, Row, table
 
 SIZES = (10_000, 100_000)
-#: Entries of one task, as `_work` makes them.
-PER_TASK = 10
-#: Tasks that nobody has begun, so that whoever comes has something to do.
-LEFT = 100
-#: Tasks that are written with one commit.
-_AT_ONCE = 50
+RUNS = 7
+#: What is found, with its unit and its aim.
+FIGURES = {
+    "disk": ("disk of an entry", "B", "≤ 200 B"),
+    "start": ("start of a node", "s", "≤ 1 s"),
+    "killed": ("start after a kill", "s", "≤ 1 s"),
+    "ready": ("the first `mesh ready` after a start", "s", ""),
+    "join": ("a new member has a task", "s", "≤ 3 s"),
+    "loan.whole": ("… and the log", "s", ""),
+    "loan.confirmed": ("… has found the state true", "s", ""),
+    "loan.checked": ("… and each signature", "s", ""),
+}
 #: Of a second: less is a node that has nothing to do.
 _RESTS_S = 0.1
+_CHECK_S_MAX = 3_600
+#: Nearly all that a node leaves unsaved; the joins add some.
+_TAIL = TAIL_ENTRIES_MAX - 100
 _APART = ("--listen", "127.0.0.1:0", "--no-mdns")
-
-
-def _work(node: bytes, i: int) -> list[Write]:
-    """What an agent says of its task from the beginning to the end, one entry each."""
-    says = (
-        f"Looked at module {i % 97}, which has {i * 7919 % 1000} lines",
-        f"Found it: the {i}th thing is off by one",
-        f"Mended, and test {i * 31 % 5000} runs",
-    )
-    return [
-        ClaimTask(node, 300_000),
-        SetRegister(node, 0, "progress", 20),
-        *(Append(node, 0, "comments", text) for text in says),
-        SetRegister(node, 0, "progress", 80),
-        SetRegister(node, 0, "branch", f"fix-{i}"),
-        AddToSet(node, 0, "labels", "done"),
-        FinishTask(node, ok=True, account=f"Thing {i} works again"),
-    ]
-
-
-def grow(path: Path, entries: int) -> None:
-    """Have a home write so many entries, as its node would."""
-    signer = SeedSigner(Home.open(path).seed())
-    with SqliteStore(path / "mesh.db") as store:
-        began_ms = wall_ms() - entries * 100
-        replica = Replica.load(store, signer=signer, now=Now(0, began_ms))
-        top = root_worknode(replica.mesh_id)
-
-        def submit(effects: list[Effect], write: list[Write], number: int) -> Any:
-            now = Now(number * 100, began_ms + number * 100)
-            effects += replica.submit(Submit(number, tuple(write), session="agent"), now)
-            effects += replica.seal()
-            return next(effect for effect in reversed(effects) if isinstance(effect, Reply)).value
-
-        def commit(effects: list[Effect]) -> None:
-            store.commit([r for e in effects if isinstance(e, Persist) for r in e.records])
-            replica.held.committed()
-            replica.take_fresh()
-
-        i = 0
-        while replica.table.last < entries:
-            effects: list[Effect] = []
-            for i in range(i, i + _AT_ONCE):  # noqa: B020 - goes on where it was
-                node = _created(
-                    submit(effects, [Create(top, "task", nonce=os.urandom(16))], 10 * i)
-                )
-                begin: list[Write] = [SetRegister(node, 0, "title", f"Mend the {i}th thing")]
-                submit(effects, begin, 10 * i)
-                if replica.table.last < entries - 2 * LEFT:
-                    for step, write in enumerate(_work(node, i)):
-                        submit(effects, [write], 10 * i + step)
-            i += 1
-            commit(effects)
-        commit(replica.snapshot(least=1))
-
-
-def _created(value: Any) -> bytes:
-    (node,) = value.created
-    assert isinstance(node, bytes)
-    return node
 
 
 def mesh(home: Path, *words: str) -> Any:
@@ -110,14 +55,14 @@ def mesh(home: Path, *words: str) -> Any:
     return json.loads(done.stdout)["data"]
 
 
-def _commands_s() -> float:
-    """Processor time of all commands so far."""
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return used.ru_utime + used.ru_stime
+def _took_s(home: Path, *words: str) -> float:
+    began_s = time.perf_counter()
+    assert mesh(home, *words), words
+    return time.perf_counter() - began_s
 
 
 def _node_s(home: Path) -> float:
-    """That of the node which runs on *home*, as Linux tells it."""
+    """Processor time of the node which runs on *home*, as Linux tells it."""
     pid = (home / "node.lock").read_text().strip()
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
@@ -131,52 +76,75 @@ def _rest(home: Path) -> None:
         time.sleep(1)
 
 
-def measured(folder: Path, entries: int) -> dict[str, float]:
-    """Grow a home, start it, and have another join it."""
-    home = founded(folder / "home")
-    grow(home, entries)
-    return {"disk": (home / "mesh.db").stat().st_size / entries} | timed(home, folder / "other")
-
-
-def timed(home: Path, other: Path) -> dict[str, float]:
-    """Start the node of *home*, and have one in *other* join it."""
-    found: dict[str, float] = {}
-    starts = []
-    for _ in range(3):
-        before_s = _commands_s()
-        mesh(home, "up", *_APART)
-        starts.append(_commands_s() - before_s + _node_s(home))
+def starts(home: Path) -> dict[str, float]:
+    """After an orderly stop, and after a kill."""
+    found: dict[str, list[float]] = {"start": [], "ready": [], "killed": []}
+    for _ in range(RUNS):
+        found["start"].append(_took_s(home, "up", *_APART))
+        found["ready"].append(_took_s(home, "ready", "--limit", "1"))
         mesh(home, "down")
-    found["start"] = min(starts)
+        add_tail(home, _TAIL)
+        found["killed"].append(_took_s(home, "up", *_APART))
+        mesh(home, "down")
+    return {name: median(taken) for name, taken in found.items()}
+
+
+def joins(home: Path, other: Path) -> dict[str, float]:
+    """Have new members in *other* join, one after the other; the last one checks its loan."""
+    add_tail(home, _TAIL)
     mesh(home, "up", *_APART)
-    _rest(home)
+    taken: list[float] = []
     try:
-        (ticket,) = mesh(home, "invite")["tickets"]
-        before_s = _commands_s() + _node_s(home)
-        mesh(other, "join", ticket, "--name", "other", "--timeout", "600", *_APART)
-        task = mesh(other, "ready", "--claim", "--session", "newcomer")
-        found["join"] = _commands_s() + _node_s(home) + _node_s(other) - before_s
-        mesh(other, "done", task["id"], "--session", "newcomer")
+        while True:
+            _rest(home)
+            (ticket,) = mesh(home, "invite")["tickets"]
+            began_s = time.perf_counter()
+            try:
+                mesh(other, "join", ticket, "--name", "other", "--timeout", "600", *_APART)
+                task = mesh(other, "ready", "--claim", "--session", "newcomer")
+                taken.append(time.perf_counter() - began_s)
+                mesh(other, "done", task["id"], "--session", "newcomer")
+                if len(taken) == RUNS:
+                    return {"join": median(taken)} | _checked(other, began_s)
+            finally:
+                mesh(other, "down")
+                shutil.rmtree(other)
     finally:
         mesh(home, "down")
-        mesh(other, "down")
+
+
+def _checked(home: Path, began_s: float) -> dict[str, float]:
+    found = {}
+    for event in (name for name in FIGURES if name.startswith("loan.")):
+        while event not in (log := (home / "node.log").read_text()):
+            is_late = time.perf_counter() - began_s > _CHECK_S_MAX
+            assert not is_late and "loan.false" not in log and "loan.not" not in log, log
+            time.sleep(0.2)
+        found[event] = time.perf_counter() - began_s
     return found
 
 
-def answer() -> Answer:
+def measured(entries: int) -> dict[str, float]:
+    """Grow a home, start it, and have others join it."""
+    with tempfile.TemporaryDirectory(prefix="bench-") as name:
+        home = aged(Path(name) / "home", entries)
+        disk = {"disk": (home / "mesh.db").stat().st_size / entries}
+        return disk | starts(home) | joins(home, Path(name) / "other")
+
+
+def answer(sizes: tuple[int, ...] = SIZES) -> Answer:
     """The table for the largest, the curves for all."""
-    found = {}
-    for count in SIZES:
-        with tempfile.TemporaryDirectory(prefix="bench-") as name:
-            found[count] = measured(Path(name), count)
-    size, most = f"{SIZES[-1]:,} entries", found[SIZES[-1]]
-    rows = (
-        Row("disk of an entry", "mesh", size, most["disk"], "B", "≤ 200 B"),
-        Row("start of a node, processor", "mesh", size, most["start"], "s", "≤ 1 s"),
-        Row("a new member has a task, processor", "mesh", size, most["join"], "s", "≤ 3 s"),
+    found = {count: measured(count) for count in sizes}
+    rows = tuple(
+        Row(what, "mesh", f"{sizes[-1]:,} entries", found[sizes[-1]][name], unit, aim)
+        for name, (what, unit, aim) in FIGURES.items()
     )
     curves = tuple(
-        Curve(what, tuple((n, found[n][name]) for n in SIZES), "O(n)")
-        for name, what in (("start", "start of a node"), ("join", "a new member has a task"))
+        Curve(FIGURES[name][0], tuple((n, found[n][name]) for n in sizes), "O(n)")
+        for name in ("start", "join")
     )
     return Answer(rows, curves)
+
+
+if __name__ == "__main__":
+    print(table(answer((int(sys.argv[1]),)).rows))

@@ -1,0 +1,151 @@
+"""
+A home after three months of work, written by the replicas' own code with a clock that is set.
+
+Four members take turns entry by entry, as they do where several machines work at once. A task has
+eleven entries: created, named, claimed, told about, finished. Agents come and go, so that grants
+stand all over the log.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from attrs import define, field
+
+from capability import permissions
+from capability.bodies import MEMBER
+from capability.keys import SeedSigner
+from capability.limits import NEVER_MS
+from mesh.core.effects import Effect, Persist, Reply
+from mesh.core.inputs import IssueGrant, Now, Submit
+from mesh.core.records import PutEntry, PutMeta
+from mesh.core.writes import AddToSet, Append, ClaimTask, Create, FinishTask, SetRegister, Write
+from mesh.node.clock import wall_ms
+from mesh.node.setup import init_mesh
+from mesh.replica.replica import Replica
+from mesh.storage import Home, SqliteStore
+from mesh.storage.memory import MemoryStore
+
+MEMBERS = 4
+AGE_MS = 90 * 86_400_000
+#: Tasks that nobody has begun, so that whoever comes has something to do.
+LEFT = 100
+#: Tasks that one agent does.
+_OF_AGENT = 500
+#: Entries of each member in one commit.
+_AT_ONCE = 100
+
+
+@define
+class Member:
+    """A replica with its disk."""
+
+    store: SqliteStore | MemoryStore
+    replica: Replica
+    effects: list[Effect] = field(factory=list)
+    is_working: bool = True
+    _answer: Any = None
+    _writes: Iterator[tuple[str, Write]] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._writes = self._tasks()
+
+    def _tasks(self) -> Iterator[tuple[str, Write]]:
+        for i in range(sys.maxsize):
+            agent = f"agent-{i // _OF_AGENT}"
+            yield agent, Create(self.replica.store.root, "task", nonce=os.urandom(16))
+            (node,) = self._answer.created
+            number = int.from_bytes(node[:2], "big")
+            yield agent, SetRegister(node, 0, "title", f"Mend the {number}th thing")
+            if self.is_working:
+                yield from ((agent, write) for write in _work(node, number))
+
+    def step(self, now: Now) -> list[bytes]:
+        """Say the next thing; the entries of it."""
+        agent, write = next(self._writes)
+        made = self.replica.submit(Submit(1, (write,), session=agent), now) + self.replica.seal()
+        self._answer = next(effect for effect in made if isinstance(effect, Reply)).value
+        assert not isinstance(self._answer, Exception), self._answer
+        self.effects += made
+        return [entry.encode() for entry in self.replica.take_fresh()]
+
+    def hear(self, entries: list[bytes], now: Now) -> None:
+        _, effects, offence = self.replica.receive(entries, now)
+        assert not offence, offence
+        self.effects += effects
+
+    def commit(self) -> None:
+        effects, self.effects = self.effects, []
+        self.store.commit([r for e in effects if isinstance(e, Persist) for r in e.records])
+        self.replica.held.committed()
+
+
+def _work(node: bytes, i: int) -> list[Write]:
+    """What an agent says of its task from the beginning to the end, one entry each."""
+    says = (
+        f"Looked at module {i % 97}, which has {i * 7919 % 1000} lines",
+        f"Found it: the {i}th thing is off by one",
+        f"Mended, and test {i * 31 % 5000} runs",
+    )
+    return [
+        ClaimTask(node, 300_000),
+        SetRegister(node, 0, "progress", 20),
+        *(Append(node, 0, "comments", text) for text in says),
+        SetRegister(node, 0, "progress", 80),
+        SetRegister(node, 0, "branch", f"fix-{i}"),
+        AddToSet(node, 0, "labels", "done"),
+        FinishTask(node, ok=True, account=f"Thing {i} works again"),
+    ]
+
+
+def _let_in(founder: Member, now: Now) -> Member:
+    signer, store, replica = SeedSigner(os.urandom(32)), MemoryStore(), founder.replica
+    scopes = (replica.store.root,)
+    grant = IssueGrant(1, signer.public, MEMBER, scopes, permissions.MEMBER, 4, NEVER_MS, (), "")
+    founder.effects += replica.issue_grant(grant, now)[0]
+    founder.commit()
+    genesis, *acts = (stored.entry for stored in founder.store.entries())
+    store.commit([PutMeta("mesh_id", genesis.id), PutEntry(1, genesis, (), own=False)])
+    member = Member(store, Replica.load(store, signer=signer, now=now))
+    member.hear([act.encode() for act in acts], now)
+    return member
+
+
+def add_tail(path: Path, entries: int) -> None:
+    """Have a home at rest go on with so many entries, and end as if its node were killed."""
+    signer, now = SeedSigner(Home.open(path).seed()), Now(0, wall_ms())
+    with SqliteStore(path / "mesh.db") as store:
+        member = Member(store, Replica.load(store, signer=signer, now=now))
+        member.effects += member.replica.snapshot(least=1)
+        for _ in range(entries):
+            member.step(now)
+        member.commit()
+
+
+def aged(path: Path, entries: int) -> Path:
+    """A new home with so many entries or a few more. Cost: a quarter of an hour for a million."""
+    began_ms = wall_ms() - AGE_MS
+    init_mesh(path, "bench", began_ms, node_name=path.name)
+    signer, now = SeedSigner(Home.open(path).seed()), Now(0, began_ms)
+    with SqliteStore(path / "mesh.db") as store:
+        founder = Member(store, Replica.load(store, signer=signer, now=now))
+        others = [_let_in(founder, now) for _ in range(MEMBERS - 1)]
+        table, turn = founder.replica.table, 0
+        while table.last < entries:
+            passed_ms = AGE_MS * table.last // entries
+            now, turn = Now(passed_ms, began_ms + passed_ms), turn + 1
+            founder.step(now)
+            founder.hear([entry for other in others for entry in other.step(now)], now)
+            for member in (founder, *others):
+                member.is_working = table.last < entries - 2 * LEFT
+                if turn % _AT_ONCE == 0:
+                    member.commit()
+            if turn % (entries // MEMBERS // 10) == 0:
+                print(f"  {table.last:,} of {entries:,} entries", file=sys.stderr, flush=True)
+        founder.effects += founder.replica.snapshot(least=1)
+        founder.commit()
+    return path
