@@ -10,30 +10,47 @@ Source: Schwarz, Mattern, "Detecting causal relationships in distributed computa
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
 from capability.data_body import Data
 from capability.entry import LANE_DATA
 from capability.limits import HEADS_MAX
 from mesh.replica.bookkeeping import Held
+
+#: Entries that are looked at one by one: a new member would go through the whole log. A guess.
+_NEAR: Final = 256
 
 
 def heads_of(held: Held, author: bytes, *, before: int) -> tuple[bytes, ...]:
     """
     What *author* has seen since its last entry, at most `HEADS_MAX`, for one numbered *before*.
 
-    Cost: O(entries that have come since then).
+    Cost: O(entries that have come since then), and O(lanes) if these are many.
     """
-    table, found, most = held.table, dict[bytes, bytes](), HEADS_MAX
-    if held.ledger.lane(author, LANE_DATA) is None:
-        # Who has written nothing yet would look at each entry for others that there are not.
-        most = min(most, sum(lane == LANE_DATA for _, lane in held.ledger.lanes()))
-    for n in range(before - 1, 0, -1):
+    table, found = held.table, dict[bytes, bytes]()
+    for n in _backwards(held, author, before):
         if table.lanes[n] != LANE_DATA:
             continue
-        if table.authors[n] == author or len(found) == most:
+        if table.authors[n] == author or len(found) == HEADS_MAX:
             break
         if table.counts(n):
             found.setdefault(table.authors[n], table.ids[n])
     return tuple(found.values())
+
+
+def _backwards(held: Held, author: bytes, before: int) -> Iterator[int]:
+    """Numbers below *before*: all that are near, and then those that may be the last of a lane."""
+    table, far = held.table, max(before - 1 - _NEAR, 0)
+    yield from range(before - 1, far, -1)
+    last: list[int] = []
+    for by, number in held.ledger.lanes() if far else ():
+        if number == LANE_DATA and (lane := held.ledger.lane(by, number)) is not None:
+            last += map(table.number.__getitem__, lane.branches)
+            main = (table.number[lane.at(seq)] for seq in range(len(lane), 0, -1))
+            last += islice((n for n in main if by == author or table.counts(n)), 1)
+    yield from sorted((n for n in last if n <= far), reverse=True)
 
 
 def has_seen(held: Held, later: int, earlier: int) -> bool:

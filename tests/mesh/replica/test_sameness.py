@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from random import Random
+from unittest import mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.records import PutSnapshot
-from mesh.replica import past
+from mesh.replica import causality, past
 from mesh.replica.bookkeeping import Held
 from mesh.replica.loading import load_held
 from mesh.replica.sameness import difference, waits_alike
@@ -54,6 +56,12 @@ def _restart_both_ways(number: int) -> None:
     deliver(node, random.sample(told.entries, len(told.entries) // 2), told.proofs, random)
     assert node.store.snapshot() is not None
     quick = loaded(node)
+    for author in set(quick.table.authors):
+        heads = partial(causality.heads_of, quick, author, before=quick.table.last + 1)
+        with mock.patch.object(causality, "_NEAR", quick.table.last):
+            entry_by_entry = heads()
+        with mock.patch.object(causality, "_NEAR", number % 3):
+            assert heads() == entry_by_entry
     node.store.commit([PutSnapshot(0, b"")])
     assert difference(quick, loaded(node)) == ""
 
