@@ -1,9 +1,9 @@
 """
-The node's process: `python -m cli.noded OPTIONS`, started by `mesh up` and `mesh join`.
+The node's process, which `mesh up` and `mesh join` start (`cli.launching`).
 
-Options are one JSON document in an argument. What became of the start goes as one JSON line into
-the pipe that the parent holds, so that the parent can say it in one line with a remedy. The home's
-lock is the parent's, and stays with this process.
+On a socket the parent hands it the home's lock, which stays with this process, and the options as
+one line of JSON. What became of the start goes back as one line, so that the parent can say it with
+a remedy.
 """
 
 from __future__ import annotations
@@ -12,14 +12,15 @@ import gc
 import json
 import os
 import signal
+import socket
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cli import settings
 from cli.supervision import Supervisor
 from mesh.core.errors import LocalError, MeshError, Precondition
 from mesh.core.limits import BEAT_MS
@@ -53,6 +54,7 @@ class Options(NamedTuple):
     #: Where figures are to be had by HTTP, None: nowhere.
     metrics: tuple[str, int] | None = None
     #: What people have said of the above, now or at an earlier start; kept once the node runs.
+    #: None if the home has it so already.
     said: dict[str, Any] | None = None
 
     def encode(self) -> str:
@@ -123,11 +125,11 @@ async def _run(options: Options, ready: Told, borrowed: Callable[[int], None]) -
                 await nursery.start(_stop_on_signals, stop)
                 await nursery.start(stay_in, node.home.lock_path)
                 if options.said is not None:
+                    from cli import settings  # noqa: PLC0415 - it brings click along
+
                     settings.save(node.home.path, options.said)
                 if options.metrics is not None:
                     nursery.start_soon(_serve_metrics, node, options.metrics)
-                for what, run in _beside(node, options).items():
-                    nursery.start_soon(lasting, node, what, run)
                 nursery.start_soon(_show_life, supervisor)
                 ready(
                     {
@@ -138,6 +140,9 @@ async def _run(options: Options, ready: Told, borrowed: Callable[[int], None]) -
                     }
                 )
                 supervisor.tell("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
+                # Loaded while whoever has waited goes on; a call waits at the socket meanwhile.
+                for what, run in _beside(node, options).items():
+                    nursery.start_soon(lasting, node, what, run)
                 collect_garbage()
                 # Returns after `stop`, when it has given its last answers.
                 await serve(node, listener, stop, web)
@@ -154,6 +159,7 @@ def collect_garbage() -> None:
 
 def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[None]]]:
     """What the node does by itself, by what it is for."""
+    from cli import settings  # noqa: PLC0415 - as above
     from mesh.api.controlling import control  # noqa: PLC0415 - as above
     from mesh.api.health.monitor import watch_over  # noqa: PLC0415 - as above
     from mesh.api.hourly import back_up_hourly  # noqa: PLC0415 - as above
@@ -242,16 +248,24 @@ def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The background process: options, and the numbers of the pipe's end and of the home's lock."""
+    """The background process; its first argument is the number of its socket."""
     gc.disable()  # As `run` says.
     from mesh.storage.home import Home, HomeLock  # noqa: PLC0415 - for this process alone
 
-    given = sys.argv[1:] if arguments is None else arguments
-    options, pipe = Options.decode(given[0]), int(given[1])
-    Home(Path(options.home)).keep(HomeLock(int(given[2])))
+    # The parent has its own to load meanwhile. What fails here fails again in `run`, and is told.
+    with suppress(Exception):
+        import_module("mesh.node.node")
+    parent = socket.socket(fileno=int((sys.argv[1:] if arguments is None else arguments)[0]))
+    locks = socket.recv_fds(parent, 1, 1)[1]
+    with parent.makefile() as lines:
+        told_line = lines.readline()
+    if not locks or not told_line.endswith("\n"):
+        return 0
+    options, pipe = Options.decode(told_line), parent.detach()
+    Home(Path(options.home)).keep(HomeLock(locks[0]))
 
     def say(document: Mapping[str, Any]) -> None:
-        with suppress(BrokenPipeError):
+        with suppress(ConnectionError):
             os.write(pipe, json.dumps(document).encode() + b"\n")
 
     def tell(document: Mapping[str, Any]) -> None:

@@ -303,6 +303,13 @@ def beside(home: Path) -> dict[str, Any]:
     return {}
 
 
+def has(home: Path, said: Mapping[str, Any]) -> bool:
+    """Whether exactly *said* stands in the file."""
+    with suppress(UsageError, OSError):
+        return load(home) == said and ((home / FILE).exists() or not said)
+    return False
+
+
 def save(home: Path, said: Mapping[str, Any]) -> None:
     """Keep *said* for later starts. A disk that refuses is no reason not to run."""
     with suppress(OSError):
@@ -319,9 +326,8 @@ def write(home: Path, said: Mapping[str, Any]) -> None:
     path, new = home / FILE, home / f"{FILE}.new"
     # What came to the node as JSON has lists.
     said = {name: SETTINGS[name].read(value) for name, value in said.items()}
-    with suppress(UsageError):
-        if load(home) == said and (path.exists() or not said):
-            return
+    if has(home, said):
+        return
     import tomlkit  # noqa: PLC0415 - to write is rare
     from tomlkit.exceptions import TOMLKitError  # noqa: PLC0415 - as above
 

@@ -5,21 +5,22 @@ from __future__ import annotations
 import json
 import os
 import select
+import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from cli import client
 from cli.client import Answered
 from cli.dispatch import BUSY_S_MAX
+from cli.launching import launch
 from cli.noded import Options
 from mesh.core.errors import LocalError, Unknown
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home, HomeLock
-from worknode_mesh import FOLDER
 
 #: Loading a log of a hundred thousand entries takes seconds on a slow disk.
 START_S_MAX: Final = 60.0
@@ -27,11 +28,6 @@ STOP_S_MAX: Final = 15.0
 #: For one that has said that it stops: it writes down what it knows, on whatever disk.
 CLOSING_S_MAX: Final = 300.0
 _POLL_S: Final = 0.02
-#: `python -m cli.noded`, with our packages first, as this command has them. PYTHONPATH would do it,
-#: too, and would reach whatever the node starts.
-_RUN: Final = (
-    f"import sys; sys.path.insert(0, {FOLDER!r}); from cli.noded import main; sys.exit(main())"
-)
 
 
 def take(home: Home) -> HomeLock:
@@ -68,29 +64,15 @@ def start(options: Options, borrowed: Callable[[int], None] = lambda _: None) ->
         Unknown: It has not said anything in time.
     """
     # The node is given the lock, so that nobody comes between, and `mesh down` sees that it starts.
-    lock = take(Home(Path(options.home)))
-    read_end, write_end = os.pipe()
-    try:
-        given = (write_end, lock.fileno())
-        # Arguments, no shell; a session of its own, so that the terminal's end is not its end.
-        process = subprocess.Popen(  # noqa: S603 - our own interpreter, a fixed list
-            [sys.executable, "-P", "-c", _RUN, options.encode(), *map(str, given)],
-            # An agent that is looked after may start the node: it is none of that one's then.
-            env={name: value for name, value in os.environ.items() if name != "MESH_PROCESS"},
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-            pass_fds=given,
-        )
-    finally:
-        lock.release()
-        os.close(write_end)
-    try:
-        while (line := _read_line(read_end)) and line.startswith(b'{"borrowed"'):
+    with take(Home(Path(options.home))) as lock:
+        process, node = launch(options.home)
+        # If it has ended already, that is said below.
+        with suppress(ConnectionError):
+            socket.send_fds(node, [b"\n"], [lock.fileno()])
+            node.sendall(options.encode().encode() + b"\n")
+    with node:
+        while (line := _read_line(node.fileno())) and line.startswith(b'{"borrowed"'):
             borrowed(json.loads(line)["borrowed"])
-    finally:
-        os.close(read_end)
     log = Home(Path(options.home)).log_path
     if not line:
         if line is None:
@@ -126,7 +108,10 @@ def _read_line(descriptor: int) -> bytes | None:
         ready, _, _ = select.select([descriptor], [], [], max(0.0, until_s - time.monotonic()))
         if not ready:
             return None
-        chunk = os.read(descriptor, 65_536)
+        try:
+            chunk = os.read(descriptor, 65_536)
+        except ConnectionResetError:
+            chunk = b""
         if not chunk:
             return b""
         data += chunk

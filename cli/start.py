@@ -20,13 +20,20 @@ __all__ = ["main"]
 def main() -> NoReturn:
     """Load the command and run it."""
     interrupts.install()
+    if "up" in sys.argv or "join" in sys.argv:
+        from cli.launching import launch_ahead  # noqa: PLC0415 - for these alone
+
+        # The command tries again, and says what is wrong.
+        with contextlib.suppress(OSError):
+            launch_ahead(sys.argv[1:])
     from cli import main as command  # noqa: PLC0415 - after the above
 
     try:
         command.main()
     finally:
         interrupts.ignore()
-        if "threading" not in sys.modules:
+        threads = sys.modules.get("threading")
+        if threads is None or (threads.active_count() == 1 and "trio" not in sys.modules):
             _leave(sys.exc_info()[1])
 
 

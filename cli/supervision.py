@@ -11,16 +11,13 @@ from __future__ import annotations
 import os
 import socket
 from contextlib import suppress
-from typing import Final, Self
-
-from attrs import frozen
+from typing import Final, NamedTuple, Self
 
 #: As sd_watchdog_enabled(3) advises: so often within the time after which the node is killed.
 _BEATS: Final = 2
 
 
-@frozen
-class Supervisor:
+class Supervisor(NamedTuple):
     """Where the service manager listens, empty if there is none."""
 
     address: str = ""

@@ -1,12 +1,14 @@
 """
-Classes by attrs that are made in three quarters of the time.
+Classes by attrs that are made in two thirds of the time.
 
 A node loads some four hundred of them as it starts. attrs compiles a `__repr__` for each, which is
-looked at in a log or a debugger, if ever: here all have the same.
+looked at in a log or a debugger, if ever, and `__eq__` and `__hash__`, which few of them need: here
+none of these is compiled.
 """
 
 from collections.abc import Callable
 from functools import partial
+from operator import attrgetter
 from reprlib import recursive_repr
 from typing import TYPE_CHECKING, Any
 
@@ -28,13 +30,33 @@ def _described(self: Any) -> str:
     return f"{type(self).__qualname__.rsplit('>.', 1)[-1]}({', '.join(shown)})"
 
 
+def _compared_by_fields(cls: Any, *, is_frozen: bool) -> Any:
+    """As attrs compares and hashes it."""
+    values = attrgetter("__class__.__name__", *(each.name for each in attrs.fields(cls) if each.eq))
+
+    def is_equal(self: object, other: object) -> Any:
+        if other.__class__ is not self.__class__:
+            return NotImplemented
+        return values(self) == values(other)
+
+    cls.__eq__ = is_equal
+    cls.__hash__ = (lambda self: hash(values(self))) if is_frozen else None
+    return cls
+
+
 def _made_by(maker: Callable[..., Any]) -> Callable[..., Any]:
     def make(cls: Any = None, **options: Any) -> Any:
         if cls is None:
             return partial(make, **options)
         if "__repr__" not in cls.__dict__:
             cls.__repr__ = _described
-        return maker(cls, **options)
+        if (
+            options
+            or issubclass(cls, BaseException)
+            or cls.__dict__.keys() & {"__eq__", "__hash__"}
+        ):
+            return maker(cls, **options)
+        return _compared_by_fields(maker(cls, eq=False), is_frozen=maker is attrs.frozen)
 
     return make
 

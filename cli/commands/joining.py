@@ -50,6 +50,7 @@ _MADE: Final = (
     "config.toml",
     "tokens.json",
     "node.log",
+    "mesh.db-journal",
     "mesh.db-shm",
     "mesh.db-wal",
     "mesh.db",
@@ -246,7 +247,8 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
         if waited_s >= timeout_s:
             raise _not_in_time(status, timeout_s)
         app.progress(join_progress(status, waited_s))
-        time.sleep(_POLL_S)
+        # Mostly it is a matter of one more message.
+        time.sleep(min(_POLL_S, waited_s / 10))
 
 
 def _raise_refusal(status: dict[str, Any], waited_s: float) -> None:

@@ -104,7 +104,7 @@ def options_of(
     return Options(
         home=str(app.home.path),
         record="" if record is None else str(record.absolute()),
-        said=kept | said,
+        said=None if settings.has(app.home.path, kept | said) else kept | said,
         **{name: one for name, one in holds.items() if not settings.SETTINGS[name].is_live},
     )
 

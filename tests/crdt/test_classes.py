@@ -30,6 +30,25 @@ def test_it_is_described_as_by_attrs(name: str) -> None:
     assert "secret" not in repr(ours("a", b"secret", 255))
 
 
+@pytest.mark.parametrize("module", [attrs, classes])
+def test_it_is_compared_and_hashed_as_by_attrs(module: Any) -> None:
+    def kind(define: Any) -> Any:
+        @define
+        class Thing:
+            _size: int
+            note: str = field(default="", eq=False)
+
+        return Thing
+
+    value, other, machine = kind(module.frozen), kind(module.frozen), kind(module.define)
+    assert value(1) == value(1, "aside") != value(2)
+    assert value(1) != other(1) and value(1) != (1,)
+    assert len({value(1), value(1, "aside"), value(2)}) == 2
+    assert machine(1) == machine(1) != machine(2)
+    with pytest.raises(TypeError, match="unhashable"):
+        hash(machine(1))
+
+
 def test_what_holds_itself_is_described() -> None:
     thing = made(classes.define)("a", b"", 1)
     thing.more = [thing]
