@@ -29,6 +29,7 @@ __all__ = [
     "INT_MAX",
     "INT_MIN",
     "Value",
+    "borrowed",
     "check",
     "decode",
     "encode",
@@ -137,6 +138,17 @@ def unpack(
     if _pack_checked(value) != data:
         raise CodecError(f"{size} bytes are not in canonical form")
     return value
+
+
+def borrowed(data: bytes, *, depth_max: int) -> Value:
+    """
+    `own` of what another node has encoded for itself: it cannot fill the memory, and is not signed.
+
+    Raises:
+        CodecError: They are no MessagePack, or claim more than they have.
+    """
+    _walk_headers(data, depth_max)
+    return _unpack(data)
 
 
 def encode_own(value: object) -> bytes:

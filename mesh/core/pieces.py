@@ -32,10 +32,13 @@ _SIZE_BYTES: Final = 4
 
 def piece(*fields: Value, data: bytes = b"") -> bytes:
     """One piece of the stream."""
+    return head_of(*fields, size=len(data)) + data
+
+
+def head_of(*fields: Value, size: int) -> bytes:
+    """What a piece has before its *size* bytes."""
     head = encode(fields)
-    return b"".join(
-        (*(len(part).to_bytes(_SIZE_BYTES, "big") for part in (head, data)), head, data)
-    )
+    return len(head).to_bytes(_SIZE_BYTES, "big") + size.to_bytes(_SIZE_BYTES, "big") + head
 
 
 def read_pieces(file: BinaryIO) -> Iterator[tuple[Any, ...]]:

@@ -61,8 +61,8 @@ def _packs(part: bytes) -> bool:
 
 
 def _is_worth(packed: int, plain: int) -> bool:
-    """Less than a tenth does not pay for unpacking."""
-    return 10 * packed < 9 * plain
+    """Less than a fifth does not pay for unpacking."""
+    return 5 * packed < 4 * plain
 
 
 def _expanded_max(packed: bytes) -> int:

@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import partial
+from io import BufferedReader, RawIOBase
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
 import trio
 
@@ -92,41 +92,36 @@ async def _borrow(
     mesh_id = store.meta(META_MESH) or b""
     replica = Replica.load(store, signer=signer, now=system_now())
     keys = ChannelKeys.create(signer, mesh_id)
-    part = home.path / "loan.part"
-    # A start that was killed may have left one.
-    part.unlink(missing_ok=True)
     call = await _first_of(addresses, keys)
     if call is None:
         return 0
     try:
-        with part.open("w+b") as file:
-            try:
-                lent = await _fetch(call, replica, store, file, told)
-                if lent is None:
-                    return 0
-            finally:
-                await call.end()
-            genesis, lender = replica.held.read(1), call.caller.key
-            is_behind = isinstance(lent, BorrowPart)
-            take = partial(_take, store, file, genesis, behind(lender, 0) if is_behind else None)
-            return await trio.to_thread.run_sync(take)
+        asked = await _ask(call, replica, store)
+        if asked is None:
+            return 0
+        question = encode_message(asked)
+        for _ in range(AHEAD):
+            await call.say(question)
+        mark = behind(call.caller.key, 0) if isinstance(asked, BorrowPart) else None
+        with BufferedReader(_Parts(call, question, told)) as file:
+            return await trio.to_thread.run_sync(_take, store, file, replica.held.read(1), mark)
     finally:
-        part.unlink(missing_ok=True)
+        await call.end()
 
 
 def _take(store: SqliteStore, file: BinaryIO, genesis: Entry, mark: PutMeta | None) -> int:
-    """Put what has come in the place of the log; *mark* says that the log itself has not."""
+    """Put what comes in the place of the log; *mark* says that the log itself does not."""
     last = 0
     take = take_in if mark is None else take_state
 
     def write(connection: object) -> None:
         nonlocal last
-        file.seek(0)
         last = take(connection, read_pieces(file), genesis)  # type: ignore[arg-type]
         marks = [PutMeta(META_LENT, last.to_bytes(8, "big")), *([] if mark is None else [mark])]
         Transaction(connection, {}).write(marks)  # type: ignore[arg-type]
 
-    store.begin_anew(write)
+    with store.in_bulk():
+        store.begin_anew(write)
     return last
 
 
@@ -195,14 +190,8 @@ async def _first_of(addresses: Sequence[Address], keys: ChannelKeys) -> _Call | 
     return found[0] if found else None
 
 
-async def _fetch(
-    call: _Call,
-    replica: Replica,
-    store: SqliteStore,
-    file: BinaryIO,
-    told: Callable[[int], None],
-) -> Borrow | BorrowPart | None:
-    """Write what a member lends into *file*; what that is, None if it lends nothing."""
+async def _ask(call: _Call, replica: Replica, store: SqliteStore) -> Borrow | BorrowPart | None:
+    """What a member is ready to lend, None if nothing."""
     name = (store.meta(META_NAME) or b"").decode(errors="ignore")
     # No addresses: nobody is to dial this node before it listens.
     config = EngineConfig(name)
@@ -221,21 +210,32 @@ async def _fetch(
         first = await call.hear(Lent)
         assert isinstance(first, Lent)
         if not first.done:
-            await _fetch_all(call, encode_message(question), file, told)
             return question
     return None
 
 
-async def _fetch_all(
-    call: _Call, question: bytes, file: BinaryIO, told: Callable[[int], None]
-) -> None:
-    for _ in range(AHEAD):
-        await call.say(question)
-    while True:
-        part = await call.hear(Lent)
+class _Parts(RawIOBase):
+    """What is lent, as a file for a worker thread: it is written down while the rest comes."""
+
+    def __init__(self, call: _Call, question: bytes, told: Callable[[int], None]) -> None:
+        self._call, self._question, self._told = call, question, told
+        self._left, self._size, self._is_done = memoryview(b""), 0, False
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        while not self._left and not self._is_done:
+            trio.from_thread.run(self._next)
+        some, self._left = self._left[: len(buffer)], self._left[len(buffer) :]
+        buffer[: len(some)] = some
+        return len(some)
+
+    async def _next(self) -> None:
+        part = await self._call.hear(Lent)
         assert isinstance(part, Lent)
-        if part.done:
-            return
-        file.write(part.data)
-        told(file.tell())
-        await call.say(question)
+        self._is_done = part.done
+        if not part.done:
+            self._left, self._size = memoryview(part.data), self._size + len(part.data)
+            self._told(self._size)
+            await self._call.say(self._question)

@@ -116,7 +116,7 @@ class Held:
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         if entry is None:
             entry = self._found(n, self.reader.entry(n))
-            self._remember(n, entry)
+            self.remember(n, entry)
         return entry
 
     def data_at(self, n: int) -> Data | None:
@@ -130,7 +130,8 @@ class Held:
         assert entry is not None, f"entry {n} is in the table but not in the log"
         return entry
 
-    def _remember(self, n: int, entry: Entry) -> None:
+    def remember(self, n: int, entry: Entry) -> None:
+        """Have an entry at hand that will be read soon."""
         if len(self.recent) >= _RECENT_MAX:
             self.recent.pop(next(iter(self.recent)))
         self.recent[n] = entry
@@ -149,7 +150,7 @@ class Held:
         """What was uncommitted is in the log now."""
         if self.uncommitted:
             for n, entry in self.uncommitted.items():
-                self._remember(n, entry)
+                self.remember(n, entry)
             self.uncommitted.clear()
             self.touch_uncommitted.clear()
         self.store.worknodes.cool()

@@ -121,6 +121,8 @@ def _load_ledger(held: Held, *, after: int) -> list[Change]:
                 hint="the log is damaged; run `mesh doctor`",
             ) from error
         n = held.table.append(entry.id, entry.header)
+        if after:
+            held.remember(n, entry)
         if n != stored.n:
             raise StorageError(
                 f"log number {stored.n} stands at place {n}",

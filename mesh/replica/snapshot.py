@@ -14,7 +14,7 @@ from capability.errors import FormError
 from capability.ids import ID_BYTES, WORKNODE_BYTES
 from capability.verdict import Verdict
 from crdt.classes import frozen
-from crdt.codec import encode_own, own, unpack
+from crdt.codec import borrowed, encode_own, own
 from crdt.errors import CodecError, CrdtError
 from crdt.tree import MovableTree, Move
 from mesh.core.errors import DamagedRecord
@@ -82,9 +82,7 @@ class Unreadable(Exception):
 def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] | None:
     """The parts of a snapshot that covers the log up to *n*; None if it is of another version."""
     try:
-        value: Any = (
-            unpack(data, size_max=len(data), depth_max=_DEPTH_MAX) if is_lent else own(data)
-        )
+        value: Any = borrowed(data, depth_max=_DEPTH_MAX) if is_lent else own(data)
         version, labelled, (verdicts, required), *parts = value
         is_whole = len(parts) == 7 and len(verdicts) == len(required) == n + 1
     except (CodecError, TypeError, ValueError):

@@ -14,12 +14,22 @@ from itertools import count, islice
 from typing import Any, Final
 
 from capability.entry import Entry
-from mesh.core.pieces import ENTRIES, PAGE, PROOF, SNAPSHOT, SOME, TOUCHES, TOUCHES_PAGE, piece
+from mesh.core.pieces import (
+    ENTRIES,
+    PAGE,
+    PROOF,
+    SNAPSHOT,
+    SOME,
+    TOUCHES,
+    TOUCHES_PAGE,
+    head_of,
+    piece,
+)
 from mesh.storage.bundles import BUNDLE_ENTRIES, fitting, pack_entries, unpack_entries
 from mesh.storage.log import Log, entry_row, is_bundle
-from mesh.storage.rules import bundle_checksum, is_undamaged, snapshot_checksum
+from mesh.storage.rules import bundle_checksum
+from mesh.storage.transaction import put_snapshot
 
-_SNAPSHOT: Final = "SELECT n, checksum, data FROM snapshot"
 _TOUCHES: Final = (
     "SELECT k, n, id, more FROM touch JOIN worknode USING (k) "
     "WHERE (k, n) > (?, ?) AND n <= ? ORDER BY k, n LIMIT ?"
@@ -31,27 +41,20 @@ _AS_THEY_COME: Final = {
 }
 
 
-def lend(log: Log, until: int) -> Iterator[bytes]:
+def lend(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
     """
     The log up to entry *until*, the last that is committed; nothing without a snapshot.
 
     Cost: a page is read when it is asked for; what is packed already goes as it is.
     """
-    kept, data = _snapshot(log, until)
+    kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     if not kept:
         return
     yield from lend_log(log, 0, until)
     for author, lane, proof in log.rows("SELECT author, lane, data FROM proof"):
         yield piece(PROOF, author, lane, data=proof)
     yield from _pages(log)
-    yield piece(SNAPSHOT, kept, data=data)
-
-
-def _snapshot(log: Log, until: int) -> tuple[int, bytes]:
-    """The one on disk, with how far it goes: 0 if it is none."""
-    ((kept, checksum, data),) = log.rows(_SNAPSHOT) or [(0, b"", b"")]
-    is_whole = 0 < kept <= until and is_undamaged(kept, data, checksum)
-    return (kept, data) if is_whole else (0, b"")
+    yield from (head_of(SNAPSHOT, kept, size=len(data)), data)
 
 
 def table_page(log: Log, number: int) -> bytes:
@@ -68,9 +71,9 @@ def _pages(log: Log) -> Iterator[bytes]:
         yield piece(PAGE, number, data=data)
 
 
-def lend_state(log: Log, until: int) -> Iterator[bytes]:
+def lend_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
     """The snapshot, with the genesis and the entries from its last one to *until*; or nothing."""
-    kept, data = _snapshot(log, until)
+    kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     numbers = sorted({1, *range(kept, until + 1)})
     while kept and numbers:
         found = [entry for n in numbers[:BUNDLE_ENTRIES] if (entry := log.entry(n)) is not None]
@@ -79,7 +82,7 @@ def lend_state(log: Log, until: int) -> Iterator[bytes]:
         numbers = numbers[len(found) :]
     if kept:
         yield from _pages(log)
-        yield piece(SNAPSHOT, kept, data=data)
+        yield from (head_of(SNAPSHOT, kept, size=len(data)), data)
 
 
 def lend_log(log: Log, after: int, until: int) -> Iterator[bytes]:
@@ -139,7 +142,7 @@ def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], f
             execute(_AS_THEY_COME[kind], fields)
         elif kind == SNAPSHOT:
             covered, data = fields
-            execute("INSERT INTO snapshot VALUES (1, ?, ?, ?)", _snapshot_row(covered, data))
+            put_snapshot(connection, covered, data)
         else:
             raise ValueError(f"a piece of kind {kind}")
     if not 0 < covered <= last:
@@ -164,9 +167,7 @@ def take_state(
             raise ValueError("something follows the snapshot")
         if kind == SNAPSHOT:
             (covered,) = fields
-            connection.execute(
-                "INSERT INTO snapshot VALUES (1, ?, ?, ?)", _snapshot_row(covered, data)
-            )
+            put_snapshot(connection, covered, data)
         elif kind == PAGE:
             connection.execute(_AS_THEY_COME[PAGE], (*fields, data))
         elif kind == SOME:
@@ -185,10 +186,6 @@ def take_state(
     if not 0 < covered <= last or tail != last - covered:
         raise ValueError(f"a snapshot of {covered} entries, of {last}, and {tail} after it")
     return last
-
-
-def _snapshot_row(n: int, data: bytes) -> tuple[int, bytes, bytes]:
-    return n, snapshot_checksum(n, data), data
 
 
 def forget(connection: sqlite3.Connection) -> None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from threading import Lock
 from time import perf_counter
@@ -152,6 +152,28 @@ class SqliteStore:
             self._keys.clear()
             self._log = Log(self._path, self._rows)
 
+    @contextmanager
+    def in_bulk(self) -> Iterator[None]:
+        """
+        Within, nothing is read, and what is new is written once, past the write-ahead log.
+
+        As safe: by SQLite's rollback journal, after which whoever opens the file goes on as ever.
+
+        Raises:
+            StorageError: The disk refused, or another process has the file open.
+        """
+        self._reader.close()
+        try:
+            self._writer.execute("PRAGMA journal_mode = DELETE")
+            try:
+                yield
+            finally:
+                self._writer.execute("PRAGMA journal_mode = WAL")
+        except sqlite3.Error as error:
+            raise storage_error(self._path, "change the journal", error) from error
+        finally:
+            self._reader = open_reader(self._path)
+
     def _roll_back(self, *, fenced: bool) -> bool:
         """Undo the open transaction; whether the failed one cannot come back after a crash."""
         self._keys.clear()
@@ -222,11 +244,11 @@ class SqliteStore:
     def lend(self) -> Iterator[bytes]:
         """All that is committed, in pieces for a new member (`mesh.storage.loans`)."""
         # Which is the last entry is asked when the first piece is.
-        yield from lend(self._log, self.last_n())
+        yield from lend(self._log, self._saved(), self.last_n())
 
     def lend_state(self) -> Iterator[bytes]:
         """The snapshot first, for a new member that is to work at once."""
-        yield from lend_state(self._log, self.last_n())
+        yield from lend_state(self._log, self._saved(), self.last_n())
 
     def lend_log(self, after: int, until: int) -> Iterator[bytes]:
         """What `lend_state` has left out."""
@@ -264,19 +286,24 @@ class SqliteStore:
 
     def snapshot(self) -> tuple[int, bytes] | None:
         """The last own snapshot; None also if its bytes are not those that were written."""
-        rows = self._rows("SELECT n, checksum, data FROM snapshot")
-        # A damaged page may show several.
-        if len(rows) != 1:
-            return None
-        n, checksum, data = rows[0]
-        if not isinstance(n, int) or not isinstance(data, bytes):
-            return None
-        if not is_undamaged(n, data, checksum):
-            return None
+        kept = self._saved()
         try:
-            return n, expand(data)
+            return kept and (kept[0], expand(kept[1]))
         except CodecError:
             return None
+
+    def _saved(self) -> tuple[int, bytes] | None:
+        """The same as it stands on disk."""
+        if self._rows("SELECT one, typeof(data) FROM snapshot") != [(1, "blob")]:
+            return None
+        try:
+            # A query would copy it twice. While it is open, all reads see the same commit.
+            with self._reader.blobopen("snapshot", "data", 1, readonly=True) as blob:
+                (n, checksum), *_ = self._rows("SELECT n, checksum FROM snapshot")
+                data = blob.read()
+        except sqlite3.Error as error:
+            raise storage_error(self._path, "read", error) from error
+        return (n, data) if isinstance(n, int) and is_undamaged(n, data, checksum) else None
 
     def table_page(self, number: int) -> bytes:
         return table_page(self._log, number)
@@ -352,25 +379,3 @@ def copy_database(source_path: Path, path: Path) -> None:
     except sqlite3.Error as error:
         path.unlink(missing_ok=True)
         raise storage_error(path, f"copy {source_path}", error) from error
-
-
-def sizes(path: Path) -> dict[str, int] | None:
-    """
-    The bytes of each table with its indexes; None if this SQLite does not tell.
-
-    From any thread. Cost: reads the whole file, a second for each GB or so.
-
-    Raises:
-        StorageError: It cannot be read.
-    """
-    try:
-        with closing(open_reader(path)) as reader:
-            rows = reader.execute(
-                "SELECT tbl_name, sum(pgsize) FROM dbstat "
-                "JOIN sqlite_schema USING (name) GROUP BY tbl_name"
-            )
-            return dict(rows.fetchall())
-    except sqlite3.OperationalError:
-        return None
-    except sqlite3.Error as error:
-        raise storage_error(path, "read", error) from error

@@ -46,6 +46,12 @@ LAST_N: Final = (
 LAST_CURSOR: Final = "SELECT coalesce((SELECT last FROM events ORDER BY first DESC LIMIT 1), 0)"
 
 
+def put_snapshot(connection: sqlite3.Connection, n: int, data: bytes) -> None:
+    """Write the one row, with *data* as they are."""
+    row = (n, snapshot_checksum(n, data), data)
+    connection.execute("INSERT OR REPLACE INTO snapshot VALUES (1, ?, ?, ?)", row)
+
+
 class Transaction:
     """One commit under way."""
 
@@ -138,9 +144,7 @@ class Transaction:
                 execute("INSERT OR REPLACE INTO proof VALUES (?, ?, ?)", (author, lane, data))
             case PutSnapshot(n, data, pages):
                 self._connection.executemany("INSERT OR REPLACE INTO page VALUES (?, ?)", pages)
-                data = squeeze(data)
-                row = (n, snapshot_checksum(n, data), data)
-                execute("INSERT OR REPLACE INTO snapshot VALUES (1, ?, ?, ?)", row)
+                put_snapshot(self._connection, n, squeeze(data))
             case _:
                 assert_never(record)
 

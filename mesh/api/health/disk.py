@@ -12,7 +12,7 @@ import trio
 from crdt.hlc import milliseconds, pack
 from mesh.core.errors import StorageError
 from mesh.node.node import Node
-from mesh.storage.sqlite import sizes
+from mesh.storage.sizes import sizes
 
 #: What is in the database is measured anew after this time: it has to be read whole.
 MEASURED_S: Final = 600.0

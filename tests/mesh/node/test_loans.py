@@ -59,7 +59,6 @@ def in_log(node: Node, event: str) -> bool:
 async def test_who_is_lent_the_log_works_at_once_and_checks_it(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
         home = await lent(alpha, tmp_path / "b")
-        assert not (home / "loan.part").exists()
         async with up(home) as beta:
             # Before anybody has been met again.
             assert tokens(beta) == ["a0", "a1", "a2"]
@@ -82,6 +81,22 @@ async def test_a_home_that_has_run_borrows_nothing(tmp_path: Path) -> None:
         assert await borrow(home) == 0
         assert await borrow(alpha.home.path) == 0
     assert await borrow(await_free(tmp_path)) == 0
+
+
+@pytest.mark.parametrize("bound", ["PART_S_MAX", "BORROW_S_MAX"])
+async def test_a_loan_that_breaks_off_leaves_the_home_as_it_was(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str
+) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await invite(alpha, tmp_path / "b")
+        with monkeypatch.context() as patch:
+            patch.setattr(borrowing, bound, 1.0)
+
+            def falls_silent(_: int) -> None:
+                patch.setattr(lending.Lending, "handle", lambda *_: [])
+
+            assert await borrow(home, (), falls_silent) == 0
+        assert await borrow(home) == alpha.replica.table.last
 
 
 def await_free(tmp_path: Path) -> Path:

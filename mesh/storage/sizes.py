@@ -1,0 +1,31 @@
+"""What takes the room in a database."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from mesh.storage.schema import open_reader, storage_error
+
+
+def sizes(path: Path) -> dict[str, int] | None:
+    """
+    The bytes of each table with its indexes; None if this SQLite does not tell.
+
+    From any thread. Cost: reads the whole file, a second for each GB or so.
+
+    Raises:
+        StorageError: It cannot be read.
+    """
+    try:
+        with closing(open_reader(path)) as reader:
+            rows = reader.execute(
+                "SELECT tbl_name, sum(pgsize) FROM dbstat "
+                "JOIN sqlite_schema USING (name) GROUP BY tbl_name"
+            )
+            return dict(rows.fetchall())
+    except sqlite3.OperationalError:
+        return None
+    except sqlite3.Error as error:
+        raise storage_error(path, "read", error) from error
