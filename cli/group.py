@@ -35,6 +35,7 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         "upgrade": ("cli.commands.upgrading:upgrade", OPERATIONS["upgrade"].help),
         "backup": ("cli.commands.keeping:backup", OPERATIONS["backup"].help),
         "restore": ("cli.commands.keeping:restore", "Make a home of a back-up."),
+        "encryption": ("cli.commands.encrypting:group", "Encrypt the home on its disk."),
         "doctor": ("cli.commands.doctor:doctor", "Look for what is wrong, and say the remedy."),
     },
     "Rights": {

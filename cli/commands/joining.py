@@ -26,6 +26,7 @@ from cli.commands.running import options_of, run_here, running_options
 from cli.options import command
 from cli.parameter_types import SecondsType, read_text
 from mesh.core.errors import Denied, LocalError, MeshError, Precondition, Unavailable, UsageError
+from mesh.storage import fscrypt
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 
@@ -310,7 +311,9 @@ def undo(home: Home, stood: frozenset[str] = frozenset()) -> None:
         with lock, interrupts.held():
             for name in made:
                 (path / name).unlink(missing_ok=True)
-    for folder in (path / "run", path / "processes", path):
+    # The next try would make a plain folder in the place of an encrypted one.
+    whole = [path] if fscrypt.state(path) == fscrypt.OFF else []
+    for folder in (path / "run", path / "processes", *whole):
         # It may be absent, and what somebody else keeps in it stays.
         with suppress(OSError):
             folder.rmdir()

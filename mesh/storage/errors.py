@@ -33,6 +33,12 @@ class HomeRefused(Precondition):
     code = "home_refused"
 
 
+class HomeLocked(HomeRefused):
+    """The folder is encrypted, and nobody has given its passphrase."""
+
+    code = "home_locked"
+
+
 class KeyFileRefused(Precondition):
     """The key file is not private to its owner, or is not a key file."""
 

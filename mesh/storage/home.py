@@ -193,6 +193,9 @@ class Home:
         try:
             self.key_path.lstat()
         except (FileNotFoundError, NotADirectoryError):
+            from mesh.storage.fscrypt import refuse_locked  # noqa: PLC0415 - see above
+
+            refuse_locked(self.path)
             return False
         except PermissionError as error:
             raise _closed(self.path, error) from error

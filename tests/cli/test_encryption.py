@@ -1,0 +1,117 @@
+"""A home that is encrypted at rest, on an ext4 of its own whose every byte can be looked at."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from mesh.storage import Home, encryption
+from tests.cli.machine import APART, ROOT, Machine
+from tests.worst.test_disk import _mount
+
+PIPED = ("--passphrase-file", "-")
+WORDS = "grüne Wiese"
+
+
+@pytest.fixture
+def machine(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Machine]:
+    if sys.platform != "linux" or os.geteuid() != 0 or not shutil.which("mkfs.ext4"):
+        pytest.skip("a file system of its own needs Linux, root and mkfs.ext4")
+    if not Path("/sys/fs/ext4/features/encryption").exists():
+        pytest.skip("this kernel does not encrypt folders")
+    image, place = tmp_path / "image", tmp_path / "disk"
+    place.mkdir()
+    feature = getattr(request, "param", "encrypt")
+    subprocess.run(["mkfs.ext4", "-q", "-b", "4096", "-O", feature, image, "16M"], check=True)
+    _mount("-o", "loop", str(image), str(place))
+    made = Machine(place / "home")
+    yield made
+    made.end()
+    subprocess.run(["umount", "--lazy", place], check=True)
+
+
+def titles(machine: Machine) -> list[str]:
+    return [row["title"] for row in machine.ok("list")]
+
+
+def test_the_disk_has_nothing_to_read_and_the_passphrase_opens_it(
+    machine: Machine, tmp_path: Path
+) -> None:
+    assert machine.ok("encryption", "on", *PIPED, stdin=WORDS)["state"] == "unlocked"
+    # A join that fails takes away what it has made, and not the encrypted folder.
+    machine.fails(2, "join", "no-ticket")
+    machine.ok("init", "--name", "acme")
+    machine.ok("up", *APART)
+    machine.ok("create", "Buy the competitor")
+    assert machine.fails(4, "encryption", "lock")["code"] == "home_in_use"
+    machine.ok("down")
+    seed = Home(machine.home).seed()
+    machine.home.with_name("beside").write_text("anybody may read this")
+    os.sync()
+    image = (tmp_path / "image").read_bytes()
+    assert b"anybody may read this" in image
+    assert not any(plain in image for plain in (seed, b"competitor", b"node.started", b"mesh.db"))
+    # Somebody has taken the disk.
+    (tmp_path / "taken").write_bytes(image)
+    subprocess.run(["umount", "--lazy", machine.home.parent], check=True)
+    _mount("-o", "loop", str(tmp_path / "taken"), str(machine.home.parent))
+    for words in (["list"], ["up"], ["init", "--name", "other"]):
+        assert "mesh encryption unlock" in machine.fails(5, *words)["hint"]
+    machine.fails(6, "encryption", "unlock", *PIPED, stdin="a guess")
+    machine.fails(2, "encryption", "unlock")
+    saved = tmp_path / "passphrase.txt"
+    saved.write_text("gru\u0308ne Wiese \r\n", encoding="utf-16")
+    machine.ok("encryption", "unlock", "--passphrase-file", str(saved))
+    assert titles(machine) == ["Buy the competitor"]
+
+
+def test_a_home_that_has_run_is_encrypted_locked_and_given_another_passphrase(
+    machine: Machine, tmp_path: Path
+) -> None:
+    machine.ok("init", "--name", "acme")
+    machine.ok("up", *APART)
+    machine.ok("create", "Kept")
+    assert machine.fails(4, "encryption", "on", *PIPED, stdin=WORDS)["code"] == "home_in_use"
+    machine.end()
+    machine.fails(5, "encryption", "lock")
+    assert machine.ok("encryption", "on", *PIPED, stdin=WORDS)["leftover"] is None
+    machine.fails(4, "encryption", "on", *PIPED, stdin="another")
+    (new := tmp_path / "new").write_text("another\n")
+    machine.ok("encryption", "passphrase", *PIPED, "--new-passphrase-file", str(new), stdin=WORDS)
+    with (machine.home / "node.log").open():
+        assert "has it open" in machine.fails(4, "encryption", "lock")["message"]
+    assert machine.ok("encryption", "lock")["state"] == "locked"
+    machine.fails(6, "encryption", "unlock", *PIPED, stdin=WORDS)
+    machine.ok("encryption", "unlock", *PIPED, stdin="another")
+    machine.ok("backup", str(tmp_path / "backup"))
+    other = Machine(machine.home.with_name("restored"))
+    other.ok("encryption", "on", *PIPED, stdin=WORDS)
+    other.ok("restore", str(tmp_path / "backup"))
+    assert titles(other) == ["Kept"] and other.ok("encryption", "lock")["state"] == "locked"
+
+
+@pytest.mark.parametrize("step", ["_copy", "shutil.rmtree"])
+def test_killed_on_the_way_the_home_is_whole(machine: Machine, step: str) -> None:
+    machine.ok("init", "--name", "acme")
+    machine.ok("create", "Kept")
+    program = (
+        f"from mesh.storage import encryption as e; e.{step} = lambda *_: e.os._exit(9); "
+        f"e.encrypt(e.Home(e.Path({str(machine.home)!r})), b'words')"
+    )
+    assert subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=False).returncode == 9
+    assert machine.ok("encryption", "status")["leftover"]
+    done = machine.ok("encryption", "on", *PIPED, stdin="words")
+    assert (done["state"], done["leftover"], titles(machine)) == ("unlocked", None, ["Kept"])
+
+
+@pytest.mark.parametrize("machine", ["^encrypt"], indirect=True)
+def test_a_disk_that_cannot_do_it_is_told_with_the_remedy(machine: Machine) -> None:
+    machine.ok("init", "--name", "acme")
+    assert "tune2fs" in machine.fails(5, "encryption", "on", *PIPED, stdin=WORDS)["hint"]
+    assert titles(machine) == [] and not encryption.leftover(Home(machine.home)).exists()
