@@ -3,11 +3,12 @@ The settings of a home: `config.toml`. People edit it, and `mesh up` keeps there
 
 Only what somebody has said stands there. A node that was once told to listen on loopback would else
 listen on every interface after the next reboot. The environment comes before the file and is not
-kept; what is typed comes before both.
+kept; what is typed comes before both. A profile changes the defaults, and so comes after all.
 """
 
 from __future__ import annotations
 
+import codecs
 import ipaddress
 import json
 import os
@@ -101,7 +102,19 @@ def _channels(value: Any) -> tuple[str, ...]:
     return tuple(map(str, value))
 
 
+def _profile(value: Any) -> str:
+    return str(click.Choice(list(PROFILES), case_sensitive=False).convert(str(value), None, None))
+
+
+PRODUCTION: Final = "production"
+#: The defaults of each profile, as they would stand in the file.
+PROFILES: Final[Mapping[str, Mapping[str, Any]]] = {
+    "development": {"listen": ["127.0.0.1:0"], "mdns": False},
+    PRODUCTION: {"metrics": "127.0.0.1:9464", "alerts": ["console"]},
+}
+
 SETTINGS: Final[Mapping[str, Setting]] = {
+    "profile": Setting(_profile, None, "Other defaults: development, production.", is_of_up=False),
     "listen": Setting(_addresses(LISTEN), [LISTEN_DEFAULT], "Where it listens.", is_list=True),
     "peers": Setting(_addresses(ADDRESS), [], "Where members listen.", is_list=True),
     "advertise": Setting(
@@ -179,12 +192,38 @@ def _read(home: Path) -> tuple[Path, dict[str, Any]]:
         return path, {}
     try:
         if path.exists():
-            return path, tomllib.loads(path.read_text(encoding="utf-8"))
+            return path, tomllib.loads(_text(path))
         path = former
-        found = json.loads(path.read_text(encoding="utf-8"))
+        found = json.loads(_text(path))
         return path, {name: value for name, value in found.items() if name in SETTINGS}
     except (OSError, ValueError, AttributeError) as error:
         raise _wrong(path, str(error)) from error
+
+
+def _text(path: Path) -> str:
+    """Also as editors of Windows save it."""
+    is_wide = path.read_bytes().startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return path.read_text(encoding="utf-16" if is_wide else "utf-8-sig")
+
+
+def of_profile(said: Mapping[str, Any]) -> dict[str, Any]:
+    """The defaults of the profile that *said* names."""
+    found = PROFILES.get(said.get("profile", ""), {})
+    return {name: SETTINGS[name].read(value) for name, value in found.items()}
+
+
+def holding(kept: Mapping[str, Any]) -> dict[str, Any]:
+    """What holds where the file has *kept*. Raises UsageError."""
+    said = {**kept, **environment()}
+    return of_profile(said) | said
+
+
+def lacking(holds: Mapping[str, Any]) -> list[UsageError]:
+    """What the profile asks for and cannot choose. A node starts without it all the same."""
+    if holds.get("profile") != PRODUCTION or holds.get("backup_folder"):
+        return []
+    hint = "name a folder on another disk: mesh config set backup_folder DIR"
+    return [UsageError("the profile is production, and no back-ups are made", hint=hint)]
 
 
 def _wrong(
@@ -216,7 +255,7 @@ def check(home: Path) -> list[UsageError]:
         environment()
     except UsageError as error:
         found.append(error)
-    return found
+    return found or lacking(now(home))
 
 
 def refuse_missing(folder: str) -> None:
@@ -230,7 +269,7 @@ def refuse_missing(folder: str) -> None:
 def now(home: Path) -> dict[str, Any]:
     """What holds at this moment, for a running node; nothing while the file cannot be read."""
     with suppress(UsageError):
-        return load(home) | environment()
+        return holding(load(home))
     return {}
 
 
@@ -332,7 +371,7 @@ def write(home: Path, said: Mapping[str, Any]) -> None:
     from tomlkit.exceptions import TOMLKitError  # noqa: PLC0415 - as above
 
     try:
-        document = tomlkit.parse(path.read_text(encoding="utf-8"))
+        document = tomlkit.parse(_text(path))
     except (FileNotFoundError, UnicodeDecodeError, TOMLKitError):
         document = tomlkit.document()
         document.add(tomlkit.comment(_HEAD))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -22,11 +23,13 @@ def config() -> None:
 @command("get")
 @click.argument("name", required=False)
 def get(app: App, name: str | None) -> None:
-    """Say what holds, and whether the file or the environment says so. Without NAME: of all."""
+    """Say what holds, and whether environment, file or profile says so. Without NAME: of all."""
     home = app.home.open(app.home.path).path
     if name is not None:
         settings.setting_of(name)
-    sources = (("environment", settings.environment()), ("file", settings.load(home)))
+    kept = settings.load(home)
+    profile = settings.of_profile(settings.holding(kept))
+    sources = (("environment", settings.environment()), ("file", kept), ("profile", profile))
     found: list[dict[str, Any]] = []
     for each, setting in settings.SETTINGS.items():
         said = next(((by, known[each]) for by, known in sources if each in known), None)
@@ -61,12 +64,25 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
         raise LocalError(
             f"{home / settings.FILE}: {error.strerror}", hint="see that its disk has space"
         ) from error
-    shown = settings.shown(said.get(name, settings.SETTINGS[name].default))
-    source = "file" if name in said else "default"
+    profile = settings.of_profile(said)
+    shown = settings.shown((profile | said).get(name, settings.SETTINGS[name].default))
+    source = "file" if name in said else "profile" if name in profile else "default"
     is_live = settings.SETTINGS[name].is_live
     when = "" if is_live else ", from the next start on: mesh down, mesh up"
     text = f"✓ {name} = {_text(shown)}{when}"
+    if name == "profile":
+        text = "\n  ".join((text, *_about_profile(said)))
     app.done({"name": name, "value": shown, "from": source}, text)
+
+
+def _about_profile(said: dict[str, Any]) -> Iterator[str]:
+    for name, value in settings.of_profile(said).items():
+        stays = f", as the file says; for the profile's: mesh config set {name}"
+        holds = said.get(name, value)
+        yield f"{name} = {_text(settings.shown(holds))}{'' if holds == value else stays}"
+    yield from (f"next: {lack.hint}" for lack in settings.lacking(said))
+    if said.get("profile") == settings.PRODUCTION:
+        yield "to start it with the machine: mesh service install"
 
 
 @command("check")

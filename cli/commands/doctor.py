@@ -263,11 +263,13 @@ def _backups(home: Home) -> Iterator[Finding]:
     from mesh.api.hourly import LATE_S, newest_age_s  # noqa: PLC0415 - the node, only when needed
 
     try:
-        folder = (settings.load(home.path) | settings.environment()).get("backup_folder")
+        holds = settings.holding(settings.load(home.path))
     except MeshError as error:
         yield Finding("settings", False, error.message, error.hint)
         return
-    if not folder:
+    for lack in settings.lacking(holds):
+        yield Finding("backups", False, lack.message, lack.hint)
+    if not (folder := holds.get("backup_folder")):
         return
     try:
         age_s = newest_age_s(Path(folder), home)

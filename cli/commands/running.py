@@ -100,12 +100,14 @@ def options_of(
         said["http"] = http
     kept = settings.beside(app.home.path) if reset else settings.load(app.home.path)
     default: dict[str, Any] = {"listen": (LISTEN.convert(LISTEN_DEFAULT, None, None),)}
-    holds = default | kept | settings.environment() | said
+    holds = default | settings.holding(kept) | said
+    for lack in settings.lacking(holds):
+        app.note(f"{lack.message}; {lack.hint}")
     return Options(
         home=str(app.home.path),
         record="" if record is None else str(record.absolute()),
         said=None if settings.has(app.home.path, kept | said) else kept | said,
-        **{name: one for name, one in holds.items() if not settings.SETTINGS[name].is_live},
+        **{name: one for name, one in holds.items() if name in Options._fields},
     )
 
 

@@ -6,6 +6,9 @@ import json
 import time
 from pathlib import Path
 
+import pytest
+
+from cli import settings
 from tests.cli.machine import APART, Machine
 
 
@@ -35,6 +38,35 @@ def test_the_environment_comes_before_the_file_and_is_not_kept(founded: Machine)
     by = {one["name"]: one["from"] for one in founded.ok("config", "get", MESH_REGION="eu")}
     assert (by["region"], by["listen"], by["advertise"]) == ("environment", "file", "default")
     assert "MESH_BEAT_S" in founded.fails(2, "up", MESH_BEAT_S="often")["message"]
+
+
+def test_the_development_profile_keeps_a_node_to_this_machine(founded: Machine) -> None:
+    assert founded.ok("config", "set", "profile", "Development")["value"] == "development"
+    founded.ok("up")
+    status = founded.ok("status")
+    assert status["mdns"] == "off" and [at[:10] for at in status["listen"]] == ["127.0.0.1:"]
+    assert founded.ok("config", "get", "mdns")["from"] == "profile"
+    founded.ok("config", "set", "mdns", "yes")
+    assert founded.ok("config", "get", "mdns") == {"name": "mdns", "value": True, "from": "file"}
+    assert "production" in founded.fails(2, "config", "set", "profile", "live")["message"]
+
+
+def test_the_production_profile_asks_for_back_ups(founded: Machine, tmp_path: Path) -> None:
+    assert founded.ok("config", "get", "alerts", MESH_PROFILE="production")["value"] == ["console"]
+    assert "127.0.0.1:9464" in founded.run("config", "set", "profile", "production").stdout
+    for words in (["config", "check"], ["doctor"]):
+        run = founded.run(*words)
+        assert run.returncode == 1 and "mesh config set backup_folder" in run.stdout
+    founded.ok("config", "set", "backup_folder", str(tmp_path))
+    assert founded.ok("config", "check") == []
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_the_file_is_read_as_windows_saves_it(tmp_path: Path, encoding: str) -> None:
+    file = tmp_path / settings.FILE
+    file.write_text('# Büro\r\nregion = "eu"\r\n', encoding=encoding)
+    settings.write(tmp_path, settings.load(tmp_path) | {"mdns": False})
+    assert file.read_text(encoding="utf-8") == '# Büro\nregion = "eu"\nmdns = false\n'
 
 
 def test_what_is_wrong_is_named_with_the_nearest_name(founded: Machine) -> None:
