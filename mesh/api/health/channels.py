@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import json
 import os
-import smtplib
 import sys
-import urllib.request
-from email.message import EmailMessage
+from functools import partial
 from typing import Any, Final
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 #: Whoever takes an alert must have taken it within this time.
 DELIVER_S: Final = 10.0
@@ -46,6 +44,8 @@ def deliver(channel: str, told: dict[str, Any], mail_server: str) -> None:
     elif channel.startswith(MAIL):
         _mail(channel.removeprefix(MAIL), told, mail_server)
     else:
+        import urllib.request  # noqa: PLC0415 - no start waits for it
+
         request = urllib.request.Request(  # noqa: S310 - `is_channel` lets only the web through
             channel, line.encode(), {"Content-Type": "application/json"}
         )
@@ -61,6 +61,10 @@ def in_words(told: dict[str, Any]) -> str:
 
 
 def _mail(whom: str, told: dict[str, Any], server: str) -> None:
+    import smtplib  # noqa: PLC0415 - no start waits for it
+    import ssl  # noqa: PLC0415 - as above
+    from email.message import EmailMessage  # noqa: PLC0415 - as above
+
     letter = EmailMessage()
     letter["Subject"] = f"[{told['mesh']}] {' '.join(told['found'].split())[:150]}"
     letter["To"] = whom
@@ -68,13 +72,15 @@ def _mail(whom: str, told: dict[str, Any], server: str) -> None:
     letter.set_content(f"{in_words(told)}\n\nat {told['at']}, said by {told['node']}\n")
     place = urlsplit(server if "://" in server else f"smtp://{server}")
     port = place.port or _SMTP_PORT
-    make = smtplib.SMTP_SSL if port == _SMTPS_PORT else smtplib.SMTP
+    # By itself smtplib believes any certificate, and would hand the password to anybody.
+    trust = ssl.create_default_context()
+    make = partial(smtplib.SMTP_SSL, context=trust) if port == _SMTPS_PORT else smtplib.SMTP
     try:
         with make(place.hostname or "localhost", port, timeout=DELIVER_S) as connection:
             if place.username:
                 if port != _SMTPS_PORT:
-                    connection.starttls()
-                connection.login(place.username, place.password or "")
+                    connection.starttls(context=trust)
+                connection.login(unquote(place.username), unquote(place.password or ""))
             connection.send_message(letter)
     except smtplib.SMTPException as error:
         raise OSError(str(error)) from error

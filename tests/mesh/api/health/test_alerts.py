@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import shutil
 import socketserver
+import ssl
+import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
@@ -123,6 +127,41 @@ def test_a_letter_says_what_to_do() -> None:
     assert "rcpt TO:<ops@example.com>" in lines
     assert "Subject: [acme] the disk takes nothing" in lines
     assert any("free space" in line for line in lines)
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is missing")
+def test_a_password_goes_only_to_a_mail_server_that_is_believed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make = (
+        "openssl req -x509 -newkey ed25519 -nodes -keyout key -out certificate -subj /CN=mail "
+        "-addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run(make.split(), cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+    logins: list[bytes] = []
+
+    class Mailbox(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            for line in (b"220 here\r\n", b"250-here\r\n250 STARTTLS\r\n"):
+                self.request.sendall(line)
+                self.request.recv(1024)
+            self.request.sendall(b"220 go on\r\n")
+            with suppress(OSError), context.wrap_socket(self.request, server_side=True) as secret:
+                secret.recv(1024)
+                secret.sendall(b"250-here\r\n250 AUTH PLAIN\r\n")
+                logins.append(base64.b64decode(secret.recv(1024).split()[2]))
+                secret.sendall(b"535 that is all\r\n")
+
+    with _serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
+        server = f"smtp://ada%40example.com:a%2Fb@127.0.0.1:{port}"
+        with pytest.raises(OSError, match="certificate verify failed"):
+            deliver("mailto:ops@example.com", TOLD, server)
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certificate"))
+        with pytest.raises(OSError, match="that is all"):
+            deliver("mailto:ops@example.com", TOLD, server)
+    assert logins == [b"\0ada@example.com\0a/b"]
 
 
 def test_what_is_no_channel_is_not_taken_for_one() -> None:
