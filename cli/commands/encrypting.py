@@ -22,11 +22,11 @@ _WORDS: Final = {
     fscrypt.UNLOCKED: "encrypted, and unlocked until the machine stops",
     fscrypt.LOCKING: "encrypted, and locked but for files that were open: lock it again",
 }
-
-
-def _file_option(name: str = "--passphrase-file") -> Any:
-    told = "Has it in its first line; - is standard input. Without it a terminal asks."
-    return click.option(name, type=click.File("r"), metavar="PATH", help=told)
+_FILE: Final[dict[str, Any]] = {
+    "type": click.File("r"),
+    "metavar": "PATH",
+    "help": "Has it in its first line; - is standard input. Without it a terminal asks.",
+}
 
 
 @click.group("encryption", short_help="Encrypt the home on its disk; lock and unlock it.")
@@ -36,7 +36,7 @@ def group() -> None:
 
 
 @command("on")
-@_file_option()
+@click.option("--passphrase-file", **_FILE)
 def on(app: App, passphrase_file: Any) -> None:
     """
     Encrypt the home, while its node is stopped.
@@ -55,7 +55,7 @@ def on(app: App, passphrase_file: Any) -> None:
 
 
 @command("unlock")
-@_file_option()
+@click.option("--passphrase-file", **_FILE)
 def unlock(app: App, passphrase_file: Any) -> None:
     """Make the home readable, until it is locked or the machine stops."""
     encryption.unlock(app.home, _passphrase(passphrase_file))
@@ -70,8 +70,8 @@ def lock(app: App) -> None:
 
 
 @command("passphrase")
-@_file_option()
-@_file_option("--new-passphrase-file")
+@click.option("--passphrase-file", **_FILE)
+@click.option("--new-passphrase-file", **_FILE)
 def passphrase(app: App, passphrase_file: Any, new_passphrase_file: Any) -> None:
     """Give the home another passphrase; its node may run."""
     old, new = _passphrase(passphrase_file), _passphrase(new_passphrase_file, is_new=True)
