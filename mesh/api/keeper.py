@@ -22,7 +22,7 @@ from mesh.api.finding import refreshed
 from mesh.api.recollection import recollection
 from mesh.api.turns import Turns, caught_up
 from mesh.core.effects import Log
-from mesh.core.errors import Denied, MeshError
+from mesh.core.errors import DamagedRecord, Denied, MeshError
 from mesh.core.writes import FinishTask, Move, ReleaseTask, Write
 from mesh.node.node import Node
 from mesh.observe.processes import lives
@@ -56,6 +56,8 @@ async def keep(node: Node) -> None:
             if not node.replica.held.is_behind:
                 await recollection(node, turns)
                 await refreshed(node, turns)
+        except DamagedRecord as error:
+            node.distrust(error)
         except MeshError as error:
             # The disk refuses, or the home may not write. It is tried again.
             node.log(Log("warning", "session.not_released", (("error", str(error)),)))

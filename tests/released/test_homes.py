@@ -11,6 +11,7 @@ import pytest
 
 from mesh.api.direct import perform
 from mesh.node.node import open_node
+from mesh.storage.salvage import salvage
 from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.store import STATUS
 from tests.released.home import HERE, is_within, views
@@ -51,6 +52,14 @@ def test_it_is_written_to_and_opened_again(release: str, home: Path) -> None:
     assert once["status"]["entries"] > old["status"]["entries"]
     assert once["status"]["state_hash"] != old["status"]["state_hash"]
     assert views(home) == once
+
+
+def test_once_upgraded_it_is_still_read_without_its_first_page(home: Path) -> None:
+    """Tables that came later stand elsewhere in it than in a new home, which lends that page."""
+    entries = views(home)["status"]["entries"]
+    with (home / "mesh.db").open("r+b") as file:
+        file.write(bytes(4096))
+    assert len(salvage(home / "mesh.db").entries) == entries
 
 
 async def test_the_course_of_its_tasks_is_what_was_written_by_hand(home: Path) -> None:

@@ -6,17 +6,20 @@ from pathlib import Path
 
 import pytest
 import trio
+from attrs import evolve
 
 from mesh.api.context import Context
+from mesh.api.keeper import keep
 from mesh.api.operations import OPERATIONS, perform
 from mesh.core.effects import Persist
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
 from mesh.core.records import PutSnapshot
-from mesh.core.writes import SetRegister
+from mesh.core.writes import ClaimTask, SetRegister
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
+from mesh.replica.snapshot import dump
 from mesh.storage import Home, SqliteStore
 from mesh.worknode.text import id_text
 from tests.crash.homes import agree, signer_of
@@ -59,6 +62,27 @@ async def shown(node: Node, worknode: bytes) -> object:
                 return await show(node, worknode)
             except MeshError:
                 await trio.sleep(0.05)
+
+
+async def test_a_node_mends_lost_pages_of_its_entry_table_unasked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mesh.replica.past.PAGE_ENTRIES", 1)
+    _, b, node, _ = await with_task(tmp_path)
+    async with up(b) as beta:
+        await beta.submit([ClaimTask(node, 300_000)])
+        before = beta.replica.state_hash()
+    with SqliteStore(Home(b).database_path) as store:
+        replica = Replica.load(store, signer=signer_of(b), now=Now(0, wall_ms()))
+        replica.held.claims.look()
+        replica.held.claims.open.clear()  # Or the start itself would find it.
+        store.commit([evolve(dump(replica.held, rules=1), pages=())])
+    async with up(b) as beta, trio.open_nursery() as nursery:
+        assert beta.replica.table.past.count
+        nursery.start_soon(keep, beta)
+        await until(lambda: not beta.replica.table.past.count, "it has read its log")
+        assert beta.replica.state_hash() == before
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("how", ["read", "written"])
