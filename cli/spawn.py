@@ -79,7 +79,8 @@ def start(options: Options, borrowed: Callable[[int], None] = lambda _: None) ->
             raise Unknown(
                 f"the node (process {process.pid}) has not said within {START_S_MAX:g} s that it "
                 "is ready",
-                hint=f"see `mesh status` and {log}",
+                hint="it goes on starting: a long log takes minutes where it has to be read whole, "
+                f"as after an upgrade; see `mesh status` and {log}",
             )
         # It has closed its end, by ending.
         raise LocalError(f"the node ended at its start ({_ended(process)})", hint=f"see {log}")

@@ -8,6 +8,7 @@ import sqlite3
 import stat
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -189,6 +190,15 @@ def _home(home: Home) -> Iterator[Finding]:
         )
 
 
+def _take_back_loan(home: Home) -> None:
+    """A join that was killed has left a journal, which only who may write can roll back."""
+    if Path(f"{home.database_path}-journal").exists():
+        from mesh.storage import SqliteStore  # noqa: PLC0415 - only when needed
+
+        with suppress(MeshError), home.lock():
+            SqliteStore(home.database_path).close()
+
+
 def _database(home: Home) -> Iterator[Finding]:
     remedy = _REPAIR
     if home.database_path.exists() and not os.access(home.database_path, os.R_OK):
@@ -206,6 +216,7 @@ def _database(home: Home) -> Iterator[Finding]:
         found = f"the write-ahead log is damaged before {lost} committed transactions"
         yield Finding("integrity", False, f"database: {found}", remedy)
         return
+    _take_back_loan(home)
     try:
         connection = sqlite3.connect(
             f"{home.database_path.as_uri()}?mode=ro", uri=True, timeout=5.0

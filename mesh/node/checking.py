@@ -22,7 +22,7 @@ from capability.entry import decode_entry
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, StorageError
 from mesh.core.pieces import META_BEHIND
-from mesh.core.records import PutMeta, PutSnapshot
+from mesh.core.records import PutMeta
 from mesh.node.driver import Driver
 from mesh.node.loan_problems import SIGNATURES, STATE
 from mesh.node.setup import read_chain
@@ -51,22 +51,17 @@ async def check_loan(store: SqliteStore, driver: Driver[Any], log: Callable[[Log
     while store.meta(META_BEHIND) is not None and store.meta(META_FALSE) is None:  # noqa: ASYNC110
         await trio.sleep(LOOK_S)
     if problem := (store.meta(META_FALSE) or b"").decode(errors="replace"):
-        _throw_away(driver, log, problem, lent)
+        await _throw_away(driver, log, problem, lent)
         return
     folder = store.path.with_name("loan.check")
     try:
         copy = await trio.to_thread.run_sync(_copied, store, folder)
         found = await _checked(copy, STATE)
         if found["state"]:
-            # Here as well as by the driver: the log must not count as checked beside that state.
-            await trio.to_thread.run_sync(store.commit, [PutSnapshot(0, b"")])
-            _throw_away(driver, log, found["state"], lent)
+            await _throw_away(driver, log, found["state"], lent)
         elif not found["log"]:
             log(Log("info", "loan.confirmed", (("entries", lent),)))
         problem = found["log"] or (await _checked(copy, SIGNATURES))["log"]
-        # An engine that is being built anew would not hear of the verdict.
-        while driver.failure is not None:  # noqa: ASYNC110 - as rare as a false state
-            await trio.sleep(LOOK_S)
         verdict = PutMeta(META_FALSE, problem.encode()) if problem else PutMeta(META_LENT, b"")
         await trio.to_thread.run_sync(store.commit, [verdict])
     except (MeshError, OSError, ValueError) as error:
@@ -76,15 +71,28 @@ async def check_loan(store: SqliteStore, driver: Driver[Any], log: Callable[[Log
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     if problem:
-        _throw_away(driver, log, problem, lent)
+        await _throw_away(driver, log, problem, lent)
     else:
-        driver.engine.replica.held.lent_n = 0
+        (await _running(driver)).replica.held.lent_n = 0
         log(Log("info", "loan.checked", (("entries", lent),)))
 
 
-def _throw_away(driver: Driver[Any], log: Callable[[Log], None], problem: str, lent: int) -> None:
+async def _throw_away(
+    driver: Driver[Any], log: Callable[[Log], None], problem: str, lent: int
+) -> None:
     log(Log("error", "loan.false", (("found", problem), ("entries", lent))))
+    # One that is being built anew after a failure hears nothing, and may have loaded the same.
+    false = await _running(driver)
     driver.distrust(StorageError(f"what this node was lent is false: {problem}"))
+    while await _running(driver) is false:  # noqa: ASYNC110 - as rare as a lie
+        await trio.sleep(LOOK_S)
+
+
+async def _running(driver: Driver[Any]) -> Any:
+    """The engine, as soon as no other is being built."""
+    while driver.failure is not None:  # noqa: ASYNC110 - as rare as a failure
+        await trio.sleep(LOOK_S)
+    return driver.engine
 
 
 async def _checked(copy: Path, what: str) -> dict[str, str]:

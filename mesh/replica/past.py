@@ -65,6 +65,8 @@ class Past:
     contents: Contents = field(factory=Contents)
     #: The bytes of a full page by its number, empty if there is none.
     read: Callable[[int], bytes] = lambda _: b""
+    #: The lane of each local number, as the table has it.
+    lanes: bytearray = field(factory=bytearray, repr=False)
     #: What was read stays: 53 bytes an entry. A last page that is not full is here from the start.
     opened: dict[int, TablePage] = field(factory=dict, repr=False)
 
@@ -81,10 +83,20 @@ class Past:
                 raise DamagedRecord.of(
                     "its entries", f"page {number} is not the one that was written"
                 )
-            try:
-                page = self.opened[number] = TablePage.decode(data, PAGE_ENTRIES)
-            except (CodecError, TypeError, ValueError) as error:
-                raise DamagedRecord.of("its entries", f"page {number}: {error}") from error
+            page = self.open(number, data)
+        return page
+
+    def open(self, number: int, data: bytes) -> TablePage:
+        """Take the bytes of a page, whose lanes are those that the check of a loan looks at."""
+        rows = numbers_of(number)
+        lanes = self.lanes[rows.start : min(rows.stop, self.count + 1)]
+        try:
+            page = TablePage.decode(data, len(lanes))
+        except (CodecError, TypeError, ValueError) as error:
+            raise DamagedRecord.of("its entries", f"page {number}: {error}") from error
+        if page.lanes.tobytes() != lanes:
+            raise DamagedRecord.of("its entries", f"page {number} has other lanes")
+        self.opened[number] = page
         return page
 
     def row(self, n: int) -> tuple[TablePage, int]:

@@ -20,7 +20,6 @@ from crdt.codec import Value
 from mesh.replica.bookkeeping import Held
 from mesh.replica.past import Contents, Past, PastOfLane, Summary, numbers_of
 from mesh.replica.table import EntryTable
-from mesh.replica.table_page import TablePage
 
 #: Pages of the table by number.
 Pages = tuple[tuple[int, bytes], ...]
@@ -59,12 +58,10 @@ def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted
     """
     *listed, rest, kept = found
     table, contents = held.table, _contents(*listed)
-    past = Past(len(verdicts) - 1, contents, held.reader.table_page)
+    past = Past(len(verdicts) - 1, contents, held.reader.table_page, table.lanes)
     last = numbers_of(len(contents.full))
     if past.count + 1 not in last:
         raise ValueError(f"{len(contents.full)} pages of {past.count} entries")
-    if past.count in last:
-        past.opened[len(contents.full)] = TablePage.decode(rest, last.index(past.count) + 1)
     table.begin_after(past)
     table.lanes += bytes((LANE_DATA,)) * past.count
     table.required, table.verdicts = bytearray(required), bytearray(verdicts)
@@ -72,6 +69,12 @@ def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted
     for n in table.adopted:
         table.verdicts[n] = Verdict.COUNTS
     held.kept = {n: decode_entry(data) for n, data in kept}
+    for n, entry in held.kept.items():
+        if not 0 < entry.header.seq <= n <= table.last:
+            raise ValueError(f"there is no entry {n}")
+        table.number[entry.id], table.lanes[n] = n, entry.header.lane
+    if past.count in last:
+        past.open(len(contents.full), rest)
     _restore_ledger(held)
 
 
@@ -86,10 +89,7 @@ def _contents(full: Any, starts: Any, cited: Any) -> Contents:
 
 def _restore_ledger(held: Held) -> None:
     table, tips = held.table, []
-    for n, entry in held.kept.items():
-        if not 0 < entry.header.seq <= n <= table.last:
-            raise ValueError(f"there is no entry {n}")
-        table.number[entry.id], table.lanes[n] = n, entry.header.lane
+    for entry in held.kept.values():
         if entry.header.lane == LANE_AUTHORITY:
             held.ledger.add(entry)
         else:

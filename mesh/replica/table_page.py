@@ -71,6 +71,8 @@ class TablePage:
         plain = inflate(packed, count * _ROW_BYTES + 1)
         if len(plain) != count * _ROW_BYTES or set(map(type, names)) != {bytes}:
             raise ValueError(f"{len(data)} bytes are no page of {count} entries")
+        if len(set(names)) < len(names):
+            raise ValueError("a page has a name twice")
         columns = []
         for code in _TYPES:
             columns.append(column := _column(code, plain, count))

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import sqlite3
+import subprocess
+import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
 from attrs import evolve
 
 from crdt.codec import encode
+from mesh.core.errors import MeshError, StorageError
 from mesh.core.records import PutProof
 from mesh.core.squeezing import expand
-from mesh.node import borrowing
+from mesh.node import borrowing, checking
 from mesh.node.borrowing import borrow
+from mesh.node.driver import Driver
 from mesh.node.loan_problems import SIGNATURES, STATE, problems
 from mesh.node.node import Node
 from mesh.replica import lending
@@ -23,6 +28,7 @@ from mesh.replica.bookkeeping import META_LENT
 from mesh.storage import Home, SqliteStore
 from mesh.storage.bundles import pack_entries, unpack_entries
 from mesh.storage.rules import bundle_checksum, snapshot_checksum
+from tests.cli.machine import ROOT, Machine
 from tests.crash.homes import agree, found, invite
 from tests.mesh.replica.altered import altered
 from tests.worst.homes import labelled, tokens, until, up, write
@@ -188,6 +194,57 @@ async def test_a_state_that_was_lent_falsely_gives_way_to_the_log(tmp_path: Path
             await until(lambda: tokens(beta) == ["a0", "a1", "a2", "mine"], "it is right")
             await agree(alpha, beta)
             assert labelled(beta) == labelled(alpha) == {"a0", "a1", "a2", "mine"}
+
+
+async def test_a_false_state_goes_also_if_it_is_found_out_while_the_disk_refuses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_paused, refuse_for = trio.Event(), Driver._refuse_for
+
+    async def pause(driver: Any, pause_s: float) -> None:
+        is_paused.set()
+        await refuse_for(driver, pause_s)
+
+    async def checked(copy: Path, what: str) -> dict[str, str]:
+        await is_paused.wait()
+        return problems(copy, what)
+
+    monkeypatch.setattr(Driver, "_refuse_for", pause)
+    monkeypatch.setattr(checking, "_checked", checked)
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await lent(alpha, tmp_path / "b")
+    falsify_state(Home(home).database_path)
+    commit = SqliteStore.commit
+
+    def refusing(store: SqliteStore, records: Any) -> None:
+        if not is_paused.is_set():
+            raise StorageError("the disk is full")
+        commit(store, records)
+
+    async with up(home) as beta:
+        monkeypatch.setattr(SqliteStore, "commit", refusing)
+        while not is_paused.is_set():
+            with suppress(MeshError):
+                await write(beta, "mine")
+            await trio.sleep(0.01)
+        await until(lambda: is_checked(beta), "it is checked")
+        assert "a1" in tokens(beta) and "xx" not in tokens(beta)
+
+
+def test_a_join_that_is_killed_while_it_writes_leaves_no_damage(tmp_path: Path) -> None:
+    home = found(tmp_path / "a")
+    program = """
+import os, pathlib, sys
+from mesh.storage import SqliteStore
+store = SqliteStore(pathlib.Path(sys.argv[1]))
+with store.in_bulk():
+    much = "UPDATE log SET body = randomblob(20000000)"
+    store.begin_anew(lambda connection: (connection.execute(much), os._exit(0)))
+"""
+    subprocess.run([sys.executable, "-c", program, home / "mesh.db"], cwd=ROOT, check=True)
+    assert (home / "mesh.db-journal").exists()
+    said = Machine(home).run("doctor").stdout
+    assert "database: ok" in said and "--repair" not in said
 
 
 @pytest.mark.parametrize("falsify", [falsify_log, falsify_early_signature, falsify_bytes])

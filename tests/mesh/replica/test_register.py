@@ -146,6 +146,16 @@ def test_a_damaged_page_is_told_and_made_anew_from_the_log(stage: Stage, data: b
     assert loaded(node).table.ids[9] == node.log()[8].id
 
 
+def test_a_page_cannot_take_an_entry_out_of_its_lane(stage: Stage) -> None:
+    old = stage.node.replica.table.past
+    page = old.page(3)
+    with pytest.raises(DamagedRecord, match="a name twice"):
+        old.open(3, evolve(page, names=[*page.names, page.names[-1]]).encode())
+    page.lanes[2] ^= 1
+    with pytest.raises(DamagedRecord, match="other lanes"):
+        old.open(3, page.encode())
+
+
 def _hides_a_page(held: Held) -> None:
     del held.table.past.contents.cited[held.table.leaves[held.table.last]][3]
 
