@@ -11,6 +11,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -81,10 +82,14 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
     if plan.folder == "/":
         raise Precondition("in a sandbox it writes in its folder alone, and / is all", hint="cd")
     doors = () if socket is None else ("--ro-bind", str(socket.parent), str(socket.parent))
+    # The empty /tmp must not hide `mesh` itself, where that is installed there.
+    ours = (Path(sys.prefix), Path(__file__).parents[3])
+    hidden = [str(folder) for folder in ours if Path("/tmp") in folder.parents]  # noqa: S108
     # It reads the machine, writes in its own folder, and never sees the node's key.
     return (
         *plain,
         *(bwrap, "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),  # noqa: S108
+        *(word for folder in hidden for word in ("--ro-bind", folder, folder)),
         *("--bind", plan.folder, plan.folder),
         *("--ro-bind", str(home.path), str(home.path)),
         *doors,
