@@ -8,7 +8,6 @@ kept; what is typed comes before both. A profile changes the defaults, and so co
 
 from __future__ import annotations
 
-import codecs
 import ipaddress
 import json
 import os
@@ -22,13 +21,15 @@ from typing import Any, Final, NamedTuple
 import click
 
 from cli.addresses import ADDRESS, HERE, LISTEN, LISTEN_DEFAULT, Address, AddressType
-from cli.parameter_types import RegionType, SecondsType
+from cli.parameter_types import RegionType, SecondsType, read_text
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 
 FILE: Final = "config.toml"
 #: Where earlier versions kept it; read until something is written.
 FORMER: Final = "up.json"
+#: Of the file. A guess: a thousand times what people write.
+_CHARACTERS_MAX: Final = 262_144
 _NOTHING: Final = "none"
 _HEAD: Final = "How this node starts: `mesh config get` lists what may stand here."
 
@@ -196,14 +197,14 @@ def _read(home: Path) -> tuple[Path, dict[str, Any]]:
         path = former
         found = json.loads(_text(path))
         return path, {name: value for name, value in found.items() if name in SETTINGS}
-    except (OSError, ValueError, AttributeError) as error:
+    except (OSError, ValueError, AttributeError, UsageError) as error:
         raise _wrong(path, str(error)) from error
 
 
 def _text(path: Path) -> str:
     """Also as editors of Windows save it."""
-    is_wide = path.read_bytes().startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return path.read_text(encoding="utf-16" if is_wide else "utf-8-sig")
+    with path.open(encoding="utf-8") as file:
+        return read_text(file, characters_max=_CHARACTERS_MAX)
 
 
 def of_profile(said: Mapping[str, Any]) -> dict[str, Any]:
@@ -372,7 +373,7 @@ def write(home: Path, said: Mapping[str, Any]) -> None:
 
     try:
         document = tomlkit.parse(_text(path))
-    except (FileNotFoundError, UnicodeDecodeError, TOMLKitError):
+    except (FileNotFoundError, UsageError, TOMLKitError):
         document = tomlkit.document()
         document.add(tomlkit.comment(_HEAD))
     for name in [name for name in document if name not in said]:

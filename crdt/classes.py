@@ -1,5 +1,5 @@
 """
-Classes by attrs that are made in two thirds of the time.
+Classes by attrs that are made in less time.
 
 A node loads some four hundred of them as it starts. attrs compiles a `__repr__` for each, which is
 looked at in a log or a debugger, if ever, and `__eq__` and `__hash__`, which few of them need: here

@@ -152,7 +152,7 @@ def borrowed(data: bytes, *, depth_max: int) -> Value:
 
 
 def encode_own(value: object) -> bytes:
-    """`encode` of what this program has made itself: to look at it would take ten times as long."""
+    """`encode` of what this program has made itself: types and ranges are not checked."""
     # By a packer of its own, since the shared one would keep a buffer of this size for ever.
     data: bytes = msgpack.packb(value)
     return data

@@ -58,6 +58,7 @@ def on(app: App, passphrase_file: Any) -> None:
 @click.option("--passphrase-file", **_FILE)
 def unlock(app: App, passphrase_file: Any) -> None:
     """Make the home readable, until it is locked or the machine stops."""
+    encryption.require_encrypted(app.home)
     encryption.unlock(app.home, _passphrase(passphrase_file))
     _tell(app, "✓ ")
 
@@ -74,7 +75,9 @@ def lock(app: App) -> None:
 @click.option("--new-passphrase-file", **_FILE)
 def passphrase(app: App, passphrase_file: Any, new_passphrase_file: Any) -> None:
     """Give the home another passphrase; its node may run."""
-    old, new = _passphrase(passphrase_file), _passphrase(new_passphrase_file, is_new=True)
+    encryption.require_encrypted(app.home)
+    old = _passphrase(passphrase_file)
+    new = _passphrase(new_passphrase_file, is_new=True, option="--new-passphrase-file")
     encryption.change_passphrase(app.home, old=old, new=new)
     _tell(app, "✓ the passphrase is changed; ")
 
@@ -87,14 +90,14 @@ def status(app: App) -> None:
 
 def _tell(app: App, done: str, *more: str) -> None:
     home, left = app.home.path, encryption.leftover(app.home)
-    state = fscrypt.state(home)
+    state = encryption.state(app.home)
     if is_left := left.exists():
         more += (f"{left} is left of an interrupted run, and may be plain: mesh encryption on",)
     data = {"home": str(home), "state": state, "leftover": str(left) if is_left else None}
     app.done(data, "\n  ".join((f"{done}{home} is {_WORDS[state]}", *more)))
 
 
-def _passphrase(file: Any, *, is_new: bool = False) -> bytes:
+def _passphrase(file: Any, *, is_new: bool = False, option: str = "--passphrase-file") -> bytes:
     """The same bytes, whether it was typed or saved, and by whichever editor."""
     what, text = "new passphrase" if is_new else "passphrase", ""
     if file is not None:
@@ -104,7 +107,7 @@ def _passphrase(file: Any, *, is_new: bool = False) -> bytes:
         with interrupts.raising():
             text = click.prompt(what, hide_input=True, confirmation_prompt=is_new, err=True)
     if not (lines := text.strip().splitlines()):
-        raise UsageError(f"no {what}", hint="type it at a terminal, or name a file: see --help")
+        raise UsageError(f"no {what}", hint=f"type it at a terminal, or name a file: {option} PATH")
     return unicodedata.normalize("NFC", lines[0].strip()).encode()
 
 

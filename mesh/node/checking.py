@@ -82,9 +82,9 @@ async def _throw_away(
 ) -> None:
     log(Log("error", "loan.false", (("found", problem), ("entries", lent))))
     # One that is being built anew after a failure hears nothing, and may have loaded the same.
-    false = await _running(driver)
+    distrusted = await _running(driver)
     driver.distrust(StorageError(f"what this node was lent is false: {problem}"))
-    while await _running(driver) is false:  # noqa: ASYNC110 - as rare as a lie
+    while await _running(driver) is distrusted:  # noqa: ASYNC110 - as rare as a lie
         await trio.sleep(LOOK_S)
 
 

@@ -2,7 +2,7 @@
 The part of the entry table that stays on disk: a page is read when somebody asks for a row of it.
 
 A snapshot has the `Contents` alone, by which the page of a number, of a place in a lane, of a
-grant or of a time is found. So a start costs the same for a thousand entries and for a million.
+grant or of a time is found. So a start reads only the pages that its tail needs.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """
 A node's own snapshot of its fold: what start-up reads instead of folding the whole log again.
 
-It is labelled with the fold's version and with the verdicts on which it
-rests; where those differ from what the ledger says now, the Worknodes concerned are folded again.
+It is labelled with the fold's version and with the verdicts on which it rests; where those differ
+from what the ledger says now, the Worknodes concerned are folded again.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from capability.verdict import Reason, Verdict
 from crdt.classes import define, field
 from mesh.replica.numbers import Numbers
 from mesh.replica.past import Contents, Past, numbers_of
-from mesh.replica.table_page import Facts, TablePage
+from mesh.replica.table_page import TablePage, TableRow
 from mesh.worknode.cells import DOT_INDEX_BITS, DOT_INDEX_MASK, Dot
 
 Item = TypeVar("Item")
@@ -174,7 +174,7 @@ class EntryTable:
         # `dot_entry` and `dot_index`, which each hash of a state would call once per value.
         return self.ids[at >> DOT_INDEX_BITS] + (at & DOT_INDEX_MASK).to_bytes(2, "big")
 
-    def header_facts(self, n: int) -> Facts:
+    def header_facts(self, n: int) -> TableRow:
         """(author, lane, seq, hlc, leaf)."""
         return self.authors[n], self.lanes[n], self.seqs[n], self.hlcs[n], self.leaves[n]
 

@@ -28,7 +28,7 @@ _TYPES: Final = "QQHHB"
 _ROW_BYTES: Final = sum(array(code).itemsize for code in _TYPES)
 
 #: An entry's author, lane, seq, hlc and leaf.
-Facts = tuple[bytes, int, int, int, bytes]
+TableRow = tuple[bytes, int, int, int, bytes]
 
 
 @define(eq=False)
@@ -45,7 +45,7 @@ class TablePage:
     _written: dict[bytes, array[int]] = field(factory=dict, init=False, repr=False)
 
     @classmethod
-    def of(cls, ids: Sequence[bytes], rows: Sequence[Facts]) -> TablePage:
+    def of(cls, ids: Sequence[bytes], rows: Sequence[TableRow]) -> TablePage:
         """The page of these entries, of which there is one at least."""
         authors, lanes, seqs, hlcs, leaves = zip(*rows, strict=True)
         names = sorted({*authors, *leaves})

@@ -25,7 +25,7 @@ from mesh.storage.keyfile import sync_folder
 
 _ATTRIBUTE: Final = "user.worknode-mesh.key"
 #: Of renameat2(2).
-_HERE, _EXCHANGE = -100, 2
+_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 
 def leftover(home: Home) -> Path:
@@ -71,7 +71,9 @@ def _replace(home: Home, stage: Path, passphrase: bytes) -> None:
         _begin(stage, key)
         # Nobody is to begin in the new one while the old one is being deleted.
         with Home(stage).lock():
-            shutil.copytree(home.path, stage, True, copy_function=_copy, dirs_exist_ok=True)
+            shutil.copytree(
+                home.path, stage, symlinks=True, copy_function=_copy, dirs_exist_ok=True
+            )
             for folder, _, _ in os.walk(stage):
                 sync_folder(Path(folder))
             _keep(stage, key, passphrase)
@@ -105,7 +107,7 @@ def _copy(source: str, target: str) -> None:
 def _exchange(one: Path, other: Path) -> None:
     """Two folders change names in one step, for which Python has no call."""
     rename = ctypes.CDLL(None, use_errno=True).renameat2
-    if rename(_HERE, bytes(one), _HERE, bytes(other), _EXCHANGE):
+    if rename(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE):
         code = ctypes.get_errno()
         raise OSError(code, f"it cannot be replaced: {os.strerror(code)}", str(one))
     sync_folder(one.parent)
@@ -117,17 +119,26 @@ def _keep(folder: Path, key: bytes, passphrase: bytes) -> None:
     sync_folder(folder)
 
 
-def _sealed_key(home: Home) -> bytes:
-    if fscrypt.state(home.path) == fscrypt.OFF:
+def state(home: Home) -> str:
+    """As `fscrypt.state`. Raises HomeMissing where there is neither a node nor encryption."""
+    found = fscrypt.state(home.path)
+    if found == fscrypt.OFF:
+        Home.open(home.path)
+    return found
+
+
+def require_encrypted(home: Home) -> None:
+    """Raises HomeMissing or Precondition unless a passphrase of this program opens *home*."""
+    if state(home) == fscrypt.OFF:
         raise Precondition(f"{home.path} is not encrypted", hint="mesh encryption on")
     if _ATTRIBUTE not in os.listxattr(home.path):
         raise Precondition(f"another program has encrypted {home.path}", hint="use that one")
-    return os.getxattr(home.path, _ATTRIBUTE)
 
 
 def _key(home: Home, passphrase: bytes) -> bytes:
+    require_encrypted(home)
     try:
-        return b"".join(opened(BytesIO(_sealed_key(home)), passphrase))
+        return b"".join(opened(BytesIO(os.getxattr(home.path, _ATTRIBUTE)), passphrase))
     except WrongPassphrase as error:
         raise Denied(
             f"that is not the passphrase of {home.path}",
@@ -153,7 +164,7 @@ def lock(home: Home) -> None:
         Precondition: It is not encrypted.
         Conflict: Its node runs, or something of it can still be read.
     """
-    _sealed_key(home)
+    require_encrypted(home)
     if fscrypt.state(home.path) == fscrypt.UNLOCKED:
         home.lock().release()
     # Whether the key has gone is asked below.

@@ -257,8 +257,8 @@ def open_writer(path: Path, migrations: Sequence[Migration] = MIGRATIONS) -> sql
         for pragma in ("synchronous = FULL", "fullfsync = ON", "checkpoint_fullfsync = ON"):
             connection.execute(f"PRAGMA {pragma}")
         connection.execute(f"PRAGMA journal_size_limit = {WAL_BYTES_KEPT_MAX}")
-        # Some builds fill each freed page with zeros, which doubles what a snapshot costs. What is
-        # small, as a ticket's key, is still wiped.
+        # Some builds fill each freed page with zeros, which doubles what a snapshot costs.
+        # What is deleted within a page that stays in use is still wiped.
         connection.execute("PRAGMA secure_delete = FAST")
         _upgrade(connection, migrations)
     except sqlite3.Error as error:

@@ -71,6 +71,11 @@ def test_the_disk_has_nothing_to_read_and_the_passphrase_opens_it(
     assert titles(machine) == ["Buy the competitor"]
 
 
+def test_a_mistyped_home_is_named_before_a_passphrase_is_asked_for(tmp_path: Path) -> None:
+    for verb in ("status", "lock", "unlock", "passphrase"):
+        assert Machine(tmp_path / "typo").fails(3, "encryption", verb)["code"] == "no_home"
+
+
 def test_a_home_that_has_run_is_encrypted_locked_and_given_another_passphrase(
     machine: Machine, tmp_path: Path
 ) -> None:

@@ -18,7 +18,7 @@ from mesh.replica import past
 from mesh.replica.bookkeeping import Held
 from mesh.replica.sameness import difference
 from mesh.replica.snapshot import dump
-from mesh.replica.table_page import Facts, TablePage
+from mesh.replica.table_page import TablePage, TableRow
 from mesh.storage.memory import MemoryStore
 from tests.mesh.replica.checks import observer, situation
 from tests.mesh.replica.hand import hand, put
@@ -30,24 +30,26 @@ names = st.sampled_from((b"", b"a" * 32, b"b" * 32))
 rows = st.lists(st.tuples(names, st.integers(0, 1), numbers, numbers, names), min_size=1)
 
 
-def page_of(facts: list[Facts]) -> TablePage:
+def page_of(facts: list[TableRow]) -> TablePage:
     return TablePage.of([at.to_bytes(32) for at in range(len(facts))], facts)
 
 
-def facts_of(page: TablePage) -> list[Facts]:
+def facts_of(page: TablePage) -> list[TableRow]:
     each = enumerate(page.lanes)
     return [(page.author(at), lane, page.seq(at), page.hlc(at), page.leaf(at)) for at, lane in each]
 
 
 @given(rows)
-def test_a_page_comes_back(facts: list[Facts]) -> None:
+def test_a_page_comes_back(facts: list[TableRow]) -> None:
     page = TablePage.decode(page_of(facts).encode(), len(facts))
     assert facts_of(page) == facts
     assert page.id(len(facts) - 1) == (len(facts) - 1).to_bytes(32)
 
 
 @given(rows, st.integers(1, 120), st.binary(max_size=3))
-def test_other_bytes_are_refused_or_have_all_rows(facts: list[Facts], at: int, new: bytes) -> None:
+def test_other_bytes_are_refused_or_have_all_rows(
+    facts: list[TableRow], at: int, new: bytes
+) -> None:
     data = page_of(facts).encode()
     with suppress(CodecError, TypeError, ValueError):
         page = TablePage.decode(data[: -at - 1] + new + data[-at:], len(facts))
