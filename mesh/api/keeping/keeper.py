@@ -33,6 +33,8 @@ RESTART_S: Final = 1.0
 STEADY_S: Final = 60.0
 #: Times in a row that a process may not answer before it counts as failed.
 UNANSWERED_MAX: Final = 3
+#: How long a look at the processes waits for those that are being started.
+BEGIN_S_MAX: Final = 5.0
 
 
 @frozen
@@ -59,7 +61,7 @@ class Kept:
     is_healthy: bool | None = None
     child: trio.Process | None = None
     scope: trio.CancelScope = field(factory=trio.CancelScope)
-    #: Set when there is a process, or will be none.
+    #: Set when the first try to start it is over, or none will be made.
     begun: trio.Event = field(factory=trio.Event)
     #: Set when nothing of it runs, and nothing will be started.
     over: trio.Event = field(factory=trio.Event)
@@ -129,6 +131,13 @@ class Keeper:
             raise NotFound(f"no process {name!r:.80} at this node", hint="mesh ps --all")
         return self.kept[name]
 
+    async def launched(self) -> dict[str, Kept]:
+        """All by name, once those that are being started run: the node answers before they do."""
+        with trio.move_on_after(BEGIN_S_MAX):
+            for kept in list(self.kept.values()):
+                await kept.begun.wait()
+        return self.kept
+
     async def stop(self, kept: Kept) -> None:
         """End it, for good; returns when nothing of it runs."""
         kept.state.is_wanted = False
@@ -172,6 +181,7 @@ class Keeper:
                 break
             state.status = "starting"
             self._note(kept)
+            kept.begun.set()
             await trio.sleep(RESTART_S * 2**failures)
             failures += 1
             state.restarts += 1

@@ -120,7 +120,7 @@ def _health(text: str | None, every: str) -> Health | None:
 async def ps(context: Context, given: dict[str, Any]) -> Any:
     """Processes that are there; with `all` also those that were, and those of silent nodes."""
     node = context.node
-    own = keeper_of(node).kept if context.is_running else {}
+    own = await keeper_of(node).launched() if context.is_running else {}
     found = [_own(context, kept) for kept in own.values()]
     for one in told(node):
         if one.node != node.node_key:

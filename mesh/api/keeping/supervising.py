@@ -10,7 +10,7 @@ import trio
 
 from mesh.api.keeping import launch
 from mesh.api.keeping.keeper import LOOK_S, Keeper
-from mesh.api.keeping.plan import FOLDER, Plan, State, read_all
+from mesh.api.keeping.plan import FOLDER, THERE, Plan, State, read_all
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, Precondition
 from mesh.node.node import Node
@@ -58,7 +58,7 @@ def _take_up(keeper: Keeper, plan: Plan, state: State) -> None:
     if state.process is None and (
         not state.is_wanted or not plan.is_ours or plan.restart == "never"
     ):
-        if known is not None:
+        if state.status in THERE:
             state.status, state.reason = "stopped", "it ended while the node did not run"
         state.is_wanted = False
         keeper.remember(plan, state)
@@ -67,7 +67,11 @@ def _take_up(keeper: Keeper, plan: Plan, state: State) -> None:
         node.log(Log("info", "process.found", (("name", plan.name), ("pid", known.pid))))
     state.status = "starting"
     try:
-        keeper.begin(plan, state)
+        kept = keeper.begin(plan, state)
     except MeshError as error:
         state.status, state.reason, state.is_wanted = "failed", error.message, False
         keeper.remember(plan, state)
+        return
+    if not state.is_wanted:
+        # The node was killed while it stopped this one.
+        kept.scope.cancel()
