@@ -61,5 +61,7 @@ def _direct(
     # Asking for the lock first costs nothing; loading the node to learn that it runs costs 0.5 s.
     app.home.lock().release()
     from mesh.api.direct import perform  # noqa: PLC0415 - trio and the node, only when needed
+    from mesh.core.progress import reported_to  # noqa: PLC0415 - as above
 
-    return perform(app.home.path, name, arguments, told=told)
+    with reported_to(app.progress):
+        return perform(app.home.path, name, arguments, told=told)

@@ -24,6 +24,7 @@ from typing import Any, Final, NamedTuple
 from cli.supervision import Supervisor
 from mesh.core.errors import LocalError, MeshError, Precondition
 from mesh.core.limits import BEAT_MS
+from mesh.core.progress import Report, reported_to
 
 Told = Callable[[Mapping[str, Any]], None]
 
@@ -71,14 +72,14 @@ class Options(NamedTuple):
         return cls(**found)
 
 
-def run(options: Options, ready: Told, borrowed: Callable[[int], None] = lambda _: None) -> None:
+def run(options: Options, ready: Told, progress: Report = lambda _: None) -> None:
     """
     Run the node until it is asked to stop.
 
     Args:
         options: How it is to run.
         ready: Called once, when the node can be spoken to, with its `node_id` and `listen`.
-        borrowed: Called before that with the bytes that a new member has been lent so far.
+        progress: Called before that, from any thread, with how far a long start has come.
 
     Raises:
         MeshError: It could not start, or could not go on.
@@ -90,24 +91,39 @@ def run(options: Options, ready: Told, borrowed: Callable[[int], None] = lambda 
     from mesh.storage.keyfile import disable_core_dumps  # noqa: PLC0415 - as above
 
     disable_core_dumps()
+    supervisor, is_starting = Supervisor.take(), True
+
+    def report(text: str) -> None:
+        # A node that runs reads its log again after a failure; nobody waits for that here.
+        if is_starting:
+            supervisor.tell(f"STATUS={text}")
+            progress(text)
+
+    def started(data: Mapping[str, Any]) -> None:
+        nonlocal is_starting
+        is_starting = False
+        ready(data)
+
     try:
-        trio.run(_run, options, ready, borrowed)
+        with reported_to(report):
+            trio.run(_run, options, supervisor, started, report)
     except BaseExceptionGroup as group:
         raise _first(group) from group
 
 
-async def _run(options: Options, ready: Told, borrowed: Callable[[int], None]) -> None:
+async def _run(options: Options, supervisor: Supervisor, ready: Told, report: Report) -> None:
     import trio  # noqa: PLC0415 - as above
 
     from mesh.api.beside import lasting  # noqa: PLC0415 - as above
     from mesh.api.doors import bind_socket, serve  # noqa: PLC0415 - as above
+    from mesh.api.saving import save_rebuilt  # noqa: PLC0415 - as above
     from mesh.api.web.entrance import bind_web  # noqa: PLC0415 - as above
     from mesh.node.borrowing import borrow  # noqa: PLC0415 - as above
     from mesh.node.node import open_node  # noqa: PLC0415 - as above
     from mesh.transport import tcp  # noqa: PLC0415 - as above
 
-    stop, supervisor = trio.Event(), Supervisor.take()
-    await borrow(Path(options.home), options.peers, borrowed)
+    stop = trio.Event()
+    await borrow(Path(options.home), options.peers, partial(_report_loan, report))
     async with open_node(
         options.home,
         listen=options.listen,
@@ -118,6 +134,7 @@ async def _run(options: Options, ready: Told, borrowed: Callable[[int], None]) -
         advertise=options.advertise,
         beat_s=options.beat_s,
     ) as node:
+        await save_rebuilt(node, report)
         web = await bind_web(node, options.http)
         with bind_socket(node.home) as listener:
             async with trio.open_nursery() as nursery:
@@ -148,6 +165,10 @@ async def _run(options: Options, ready: Told, borrowed: Callable[[int], None]) -
                 await serve(node, listener, stop, web)
                 supervisor.tell("STOPPING=1")
                 nursery.cancel_scope.cancel()
+
+
+def _report_loan(report: Report, size: int) -> None:
+    report(f"{size / (1 << 20):.1f} MiB of the log have come")
 
 
 def collect_garbage() -> None:
@@ -278,7 +299,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         # It outlives the folder in which the command was typed.
         os.chdir("/")
-        run(options, lambda data: tell({"data": data}), lambda size: say({"borrowed": size}))
+        run(options, lambda data: tell({"data": data}), lambda text: say({"progress": text}))
     except MeshError as error:
         tell({"error": _described(error), "exit_code": error.exit_code})
         return error.exit_code

@@ -22,7 +22,7 @@ from mesh.core.errors import LocalError, Unknown
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home, HomeLock
 
-#: Loading a log of a hundred thousand entries takes seconds on a slow disk.
+#: Of silence: a start that says how far it has come may take as long as it needs.
 START_S_MAX: Final = 60.0
 STOP_S_MAX: Final = 15.0
 #: For one that has said that it stops: it writes down what it knows, on whatever disk.
@@ -47,13 +47,13 @@ def take(home: Home) -> HomeLock:
         time.sleep(_POLL_S)
 
 
-def start(options: Options, borrowed: Callable[[int], None] = lambda _: None) -> dict[str, Any]:
+def start(options: Options, progress: Callable[[str], None] = lambda _: None) -> dict[str, Any]:
     """
     Start a node in the background and wait until it can be spoken to.
 
     Args:
         options: How it is to run.
-        borrowed: Told how many bytes of the log a member has lent so far.
+        progress: Told how far a long start has come.
 
     Returns:
         Its `node_id`, `listen` and `pid`.
@@ -71,16 +71,15 @@ def start(options: Options, borrowed: Callable[[int], None] = lambda _: None) ->
             socket.send_fds(node, [b"\n"], [lock.fileno()])
             node.sendall(options.encode().encode() + b"\n")
     with node:
-        while (line := _read_line(node.fileno())) and line.startswith(b'{"borrowed"'):
-            borrowed(json.loads(line)["borrowed"])
+        while (line := _read_line(node.fileno())) and line.startswith(b'{"progress"'):
+            progress(json.loads(line)["progress"])
     log = Home(Path(options.home)).log_path
     if not line:
         if line is None:
             raise Unknown(
                 f"the node (process {process.pid}) has not said within {START_S_MAX:g} s that it "
                 "is ready",
-                hint="it goes on starting: a long log takes minutes where it has to be read whole, "
-                f"as after an upgrade; see `mesh status` and {log}",
+                hint=f"it goes on starting; see `mesh status` and {log}",
             )
         # It has closed its end, by ending.
         raise LocalError(f"the node ended at its start ({_ended(process)})", hint=f"see {log}")

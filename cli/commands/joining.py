@@ -19,7 +19,6 @@ import click
 from cli import interrupts
 from cli.addresses import Address
 from cli.answers.meshing import join_progress
-from cli.answers.processes import size
 from cli.app import App, in_words
 from cli.commands.founding import host_name
 from cli.commands.running import options_of, run_here, running_options
@@ -188,7 +187,7 @@ def _join_behind(app: App, options: Options, timeout_s: float) -> None:
     )
     try:
         with interrupts.ending(interrupts.FAILED, *in_words(app, goes_on)):
-            spawn.start(options, lambda came: app.progress(f"{size(came)} of the log have come"))
+            spawn.start(options, app.progress)
             data = wait_for_copy(app, timeout_s)
     except Denied:
         _stop(app)

@@ -170,7 +170,7 @@ def up(
         hint="see `mesh status`, or stop it: mesh down",
     )
     with interrupts.ending(interrupts.FAILED, *in_words(app, goes_on)):
-        data = spawn.start(options)
+        data = spawn.start(options, app.progress)
     web = f"\n  programs come in at http://{data['http'][0]}" if data["http"] else ""
     app.done(data, f"✓ node {data['node_id'][:8]} is up at {', '.join(data['listen'])}{web}")
     if options.http and not data["http"]:
@@ -190,7 +190,7 @@ def run_here(app: App, options: Any) -> None:
             app.note("Ctrl-C stops it")
 
     app.home.keep(spawn.take(app.home))
-    noded.run(options, ready)
+    noded.run(options, ready, app.progress)
     if sys.stdin.isatty():
         # In a line of its own, behind the "^C" that the terminal shows.
         app.note("\nthe node is stopped")

@@ -9,6 +9,7 @@ import trio
 
 from crdt.classes import define
 from mesh.core.errors import MeshError
+from mesh.core.progress import Report
 from mesh.node.node import Node
 
 #: How often it is looked.
@@ -41,6 +42,15 @@ class Saver:
             await self.node.seal()
             now_s = trio.current_time()
             self._not_before_s = now_s + min(PAUSE_TIMES * (now_s - began_s), PAUSE_S_MAX)
+
+
+async def save_rebuilt(node: Node, report: Report) -> None:
+    """Save a state that was built from a whole long log: else the first caller waits for that."""
+    if not node.replica.snapshot_n and node.replica.table.last >= TAIL_ENTRIES_MAX:
+        report("saving the state, so that the next start is quick")
+        # The driver has said why the disk refuses.
+        with suppress(MeshError):
+            await node.seal()
 
 
 async def keep_saved(node: Node) -> None:

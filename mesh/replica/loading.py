@@ -24,6 +24,7 @@ from mesh.core.errors import DamagedRecord, StorageError
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.pieces import META_BEHIND
 from mesh.core.ports import LogReader
+from mesh.core.progress import counted
 from mesh.replica import snapshot
 from mesh.replica.bookkeeping import META_LENT, META_PARKED, Held
 from mesh.replica.fold import facts_of
@@ -84,11 +85,13 @@ def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: in
     else:
         _judge(held, wall_ms, after=0)
     held.fold.is_quiet = True
+    unsaved = range(held.saved_n + 1, table.last + 1)
+    tail = counted("building the state (3/3)", unsaved, len(unsaved))
     if parts is None:
-        for n in range(1, table.last + 1):
+        for n in tail:
             _fold_one(held, n)
     else:
-        _fold_tail(held, snapshot.restore(held, parts), range(folded + 1, table.last + 1))
+        _fold_tail(held, snapshot.restore(held, parts), tail)
     held.found_n = table.last
     held.store.displaced()  # All of that was told before.
     held.fold.is_quiet = False
@@ -110,7 +113,8 @@ def _fold_tail(held: Held, basis: snapshot.Basis, tail: Iterable[int]) -> None:
 def _load_ledger(held: Held, *, after: int) -> list[Change]:
     """Feed the log after *after* to ledger and table; what that changes of verdicts."""
     changes: list[Change] = []
-    for stored in held.reader.entries(after):
+    total = held.reader.last_n() - after
+    for stored in counted("reading the log (1/3)", held.reader.entries(after), total):
         entry = stored.entry
         try:
             if (change := held.ledger.add(entry)) and after:
@@ -171,7 +175,8 @@ def _judge(held: Held, wall_ms: int, *, after: int, again: Iterable[int] = ()) -
     table = held.table
     if after:
         _observe(held, wall_ms, until=after)
-    for n in chain(again, range(after + 1, table.last + 1)):
+    new = range(after + 1, table.last + 1)
+    for n in chain(again, counted("checking rights (2/3)", new, len(new))):
         # Reading the log again would cost as much as the rest of the start.
         header = table.header(n)
         table.judged(n, *held.ledger.judge(header, table.ids[n]))

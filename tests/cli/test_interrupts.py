@@ -271,7 +271,7 @@ def test_after_its_answer_a_command_has_its_own_exit_code(
 def test_while_the_node_starts_behind_it_that_is_said(founded: Machine) -> None:
     program = (
         "import os, signal\nfrom cli import interrupts, spawn\ninterrupts.install()\n"
-        f"spawn.start = lambda _: {INTERRUPT}\n"
+        f"spawn.start = lambda *_: {INTERRUPT}\n"
         f"from cli.main import main\nmain(['--home', {str(founded.home)!r}, 'up'])"
     )
     run = execute(program)

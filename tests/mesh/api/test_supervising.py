@@ -66,8 +66,11 @@ async def test_no_look_waits_for_a_pause_between_two_tries(
 async def test_a_start_that_hangs_holds_up_no_look_for_ever(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    async def never(*_: object) -> None:
+        await trio.sleep_forever()
+
     monkeypatch.setattr(keeper, "BEGIN_S_MAX", 0.05)
-    monkeypatch.setattr(launch, "start", lambda *_: trio.sleep_forever())
+    monkeypatch.setattr(launch, "start", never)
     async with started(tmp_path, Plan("one", "agent", SLEEP), State()) as anna:
         (one,) = await anna.do("ps")
         assert (one["status"], one["pid"]) == ("starting", None)

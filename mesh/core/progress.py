@@ -1,0 +1,35 @@
+"""How far a long pass over the log has come, for whoever waits. No result depends on it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final, TypeVar
+
+#: Entries between two reports: about half a second of folding.
+REPORT_EVERY: Final = 4_096
+
+T = TypeVar("T")
+Report = Callable[[str], None]
+
+_WAITING: Final[ContextVar[Report | None]] = ContextVar("waiting", default=None)
+
+
+@contextmanager
+def reported_to(report: Report) -> Iterator[None]:
+    """Have *report* called with a line for people now and then, in the thread that works."""
+    token = _WAITING.set(report)
+    try:
+        yield
+    finally:
+        _WAITING.reset(token)
+
+
+def counted(what: str, entries: Iterable[T], total: int) -> Iterator[T]:
+    """The *entries*, of which there are *total*, while it is reported that *what* goes on."""
+    report = _WAITING.get()
+    for done, entry in enumerate(entries, 1):
+        yield entry
+        if report is not None and done % REPORT_EVERY == 0:
+            report(f"{what}: {done:,} of {total:,} entries")
