@@ -86,12 +86,12 @@ def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: in
         _judge(held, wall_ms, after=0)
     held.fold.is_quiet = True
     unsaved = range(held.saved_n + 1, table.last + 1)
-    tail = counted("building the state (3/3)", unsaved, len(unsaved))
+    numbers = counted("building the state (3/3)", unsaved, len(unsaved))
     if parts is None:
-        for n in tail:
+        for n in numbers:
             _fold_one(held, n)
     else:
-        _fold_tail(held, snapshot.restore(held, parts), tail)
+        _fold_tail(held, snapshot.restore(held, parts), numbers)
     held.found_n = table.last
     held.store.displaced()  # All of that was told before.
     held.fold.is_quiet = False
