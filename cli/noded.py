@@ -167,8 +167,10 @@ async def _run(options: Options, supervisor: Supervisor, ready: Told, report: Re
                 nursery.cancel_scope.cancel()
 
 
-def _report_loan(report: Report, size: int) -> None:
-    report(f"{size / (1 << 20):.1f} MiB of the log have come")
+def _report_loan(report: Report, came: int) -> None:
+    from cli.answers.processes import size  # noqa: PLC0415 - for a new member alone
+
+    report(f"{size(came)} of the log have come")
 
 
 def collect_garbage() -> None:
