@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final, TextIO
 
 from cli import interrupts
-from mesh.api.version import SCHEMA_VERSION
 from mesh.core.errors import LocalError, MeshError
+from mesh.operations.version import SCHEMA_VERSION
 from mesh.storage.home import Home, default_home
 
 #: Work that takes longer than this shows its progress, if standard error is a terminal.
@@ -134,7 +134,7 @@ class App:
         Raises:
             MeshError: What the operation answered.
         """
-        from cli import dispatch  # noqa: PLC0415 - `--help` needs no sockets
+        from cli.client import dispatch  # noqa: PLC0415 - `--help` needs no sockets
 
         given = {key: value for key, value in (arguments or {}).items() if value is not None}
         if self.session:

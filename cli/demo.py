@@ -24,7 +24,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from cli import client
+from cli.client import socket as client
 from mesh.storage.home import Home
 
 #: Workers of each node.
@@ -183,7 +183,7 @@ def _exports(data: Path | None, folder: Path) -> list[Path]:
 
 
 def _sample(folder: Path) -> Path:
-    from mesh.api.importers.sample import sample_tracker  # noqa: PLC0415 - only without --data
+    from mesh.features.imports.sample import sample_tracker  # noqa: PLC0415 - only without --data
 
     path = folder / "sample.jsonl"
     path.write_bytes(sample_tracker(issues=120))

@@ -10,47 +10,48 @@ from typing import Final
 
 import click
 
-from cli import interrupts, mistakes, quick
+from cli import interrupts
 from cli.app import App
-from cli.options import global_options, pass_app
-from mesh.api.table import FAMILIES, GROUPS, OPERATIONS
-from mesh.api.version import VERSION
+from cli.parsing import fast_path, suggestions
+from cli.parsing.options import global_options, pass_app
 from mesh.core.errors import LocalError
+from mesh.operations.specs import FAMILIES, GROUPS, OPERATIONS
+from mesh.operations.version import VERSION
 from mesh.storage.errors import HomeMissing
 
 #: Commands that have much life of their own: where each is, and its line in the help. The others
 #: are rows of the table of operations.
 BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Mesh and nodes": {
-        "init": ("cli.commands.founding:init", "Make a new mesh; this node is its root."),
-        "invite": ("cli.commands.mesh:invite", OPERATIONS["invite"].help),
-        "join": ("cli.commands.joining:join", "Enter a mesh with a ticket, and copy it whole."),
-        "up": ("cli.commands.running:up", "Start the node in the background."),
-        "down": ("cli.commands.running:down", OPERATIONS["down"].help),
+        "init": ("cli.commands.init:init", "Make a new mesh; this node is its root."),
+        "invite": ("cli.commands.invite_sync:invite", OPERATIONS["invite"].help),
+        "join": ("cli.commands.join:join", "Enter a mesh with a ticket, and copy it whole."),
+        "up": ("cli.commands.up_down:up", "Start the node in the background."),
+        "down": ("cli.commands.up_down:down", OPERATIONS["down"].help),
         "status": ("cli.commands.status:status", OPERATIONS["status"].help),
-        "sync": ("cli.commands.mesh:sync", OPERATIONS["sync"].help),
-        "leave": ("cli.commands.rights:leave", OPERATIONS["leave"].help),
-        "config": ("cli.commands.configuring:config", "How the node starts."),
+        "sync": ("cli.commands.invite_sync:sync", OPERATIONS["sync"].help),
+        "leave": ("cli.commands.access:leave", OPERATIONS["leave"].help),
+        "config": ("cli.commands.config:config", "How the node starts."),
         "service": ("cli.commands.service:service", "Start the node with the machine."),
-        "upgrade": ("cli.commands.upgrading:upgrade", OPERATIONS["upgrade"].help),
-        "backup": ("cli.commands.keeping:backup", OPERATIONS["backup"].help),
-        "restore": ("cli.commands.keeping:restore", "Make a home of a back-up."),
-        "encryption": ("cli.commands.encrypting:group", "Encrypt the home on its disk."),
+        "upgrade": ("cli.commands.upgrade:upgrade", OPERATIONS["upgrade"].help),
+        "backup": ("cli.commands.backup:backup", OPERATIONS["backup"].help),
+        "restore": ("cli.commands.backup:restore", "Make a home of a back-up."),
+        "encryption": ("cli.commands.encryption:group", "Encrypt the home on its disk."),
         "doctor": ("cli.commands.doctor:doctor", "Look for what is wrong, and say the remedy."),
     },
     "Rights": {
-        "approve": ("cli.commands.nearby:approve", OPERATIONS["approve"].help),
-        "revoke": ("cli.commands.rights:revoke", OPERATIONS["revoke"].help),
-        "recover": ("cli.commands.rights:recover", OPERATIONS["recover"].help),
-        "adopt": ("cli.commands.rights:adopt", OPERATIONS["adopt"].help),
-        "audit": ("cli.commands.rights:audit", OPERATIONS["audit"].help),
+        "approve": ("cli.commands.approve:approve", OPERATIONS["approve"].help),
+        "revoke": ("cli.commands.access:revoke", OPERATIONS["revoke"].help),
+        "recover": ("cli.commands.access:recover", OPERATIONS["recover"].help),
+        "adopt": ("cli.commands.access:adopt", OPERATIONS["adopt"].help),
+        "audit": ("cli.commands.access:audit", OPERATIONS["audit"].help),
     },
     "Work": {
         "agents": ("cli.commands.status:agents", OPERATIONS["agents"].help),
-        "work": ("cli.commands.working:work", "Run a command for each task that is ready."),
+        "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
     },
     "Queue": {
-        "wait": ("cli.commands.waiting:wait", OPERATIONS["wait"].help),
+        "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),
     },
     "Agents and memory": {
         "setup": ("cli.commands.setup:setup", "Tell a coding agent of the mesh, by its hooks."),
@@ -67,22 +68,22 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Health": {
         "health": ("cli.commands.health:health", OPERATIONS["health"].help),
     },
-    "Worknodes": {"export": ("cli.commands.exporting:export", OPERATIONS["export"].help)},
-    "Questions": {"sql": ("cli.commands.asking_sql:sql", OPERATIONS["sql"].help)},
+    "Worknodes": {"export": ("cli.commands.export:export", OPERATIONS["export"].help)},
+    "Questions": {"sql": ("cli.commands.sql:sql", OPERATIONS["sql"].help)},
     "Imports": {
         "import": (
-            "cli.commands.importing:import_",
+            "cli.commands.imports:import_",
             "Bring in another tracker's export, or a list.",
         ),
-        "migrate": ("cli.commands.importing:migrate", "Move a file of tasks into this mesh."),
-        "bridge": ("cli.commands.bridging:bridge", "Share tasks with agents of another tool."),
+        "migrate": ("cli.commands.imports:migrate", "Move a file of tasks into this mesh."),
+        "bridge": ("cli.commands.bridge:bridge", "Share tasks with agents of another tool."),
     },
-    "Programs and pages": {"ui": ("cli.commands.page:ui", OPERATIONS["ui"].help)},
+    "Programs and pages": {"ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help)},
     "Simulation": {
-        "sim": ("cli.commands.simulating:sim", "What happens under faults, in virtual time."),
+        "sim": ("cli.commands.sim:sim", "What happens under faults, in virtual time."),
     },
     "Help": {
-        "help": ("cli.commands.topics:help_", "Help on a command or a topic (exit-codes)."),
+        "help": ("cli.commands.help:help_", "Help on a command or a topic (exit-codes)."),
     },
 }
 
@@ -124,21 +125,21 @@ class _Commands(click.Group):
                 found = getattr(importlib.import_module(module), attribute)
                 assert isinstance(found, click.Command)
                 return found
-        from cli.rows import command_of, group_of  # noqa: PLC0415 - `--help` needs none
+        from cli.parsing.from_spec import command_of, group_of  # noqa: PLC0415 - `--help` needs none
 
         if cmd_name in GROUPS:
-            return group_of(cmd_name, quick.run_of)
+            return group_of(cmd_name, fast_path.run_of)
         operation = OPERATIONS.get(cmd_name)
         if operation is None or not operation.is_command or len(operation.words) > 1:
             return None
-        return command_of(operation, quick.run_of(operation))
+        return command_of(operation, fast_path.run_of(operation))
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if not name.startswith("-") and self.get_command(ctx, name) is None:
-            raise mistakes.no_command(name, self.list_commands(ctx))
+            raise suggestions.no_command(name, self.list_commands(ctx))
         return super().resolve_command(ctx, args)
 
     def format_commands(
@@ -183,7 +184,7 @@ def run(app: App, arguments: Sequence[str]) -> int:
         print(error.format_message())
         return 2 if arguments else 0
     except click.ClickException as error:
-        raise mistakes.explained(error) from None
+        raise suggestions.explained(error) from None
     except click.Abort:
         raise LocalError(interrupts.INTERRUPTED) from None
     return result if isinstance(result, int) else 0

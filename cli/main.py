@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from cli import interrupts, quick
+from cli import interrupts
 from cli.app import App, OutputClosed, answer_lost, discard, in_words, print_error
+from cli.parsing import fast_path
 from mesh.core.errors import Denied, LocalError, MeshError, UsageError
 
 
@@ -58,8 +59,8 @@ def _is_hook(words: Sequence[str]) -> bool:
 
 def _run(app: App, arguments: list[str]) -> int:
     try:
-        if (call := quick.parse(app, arguments)) is not None:
-            return quick.run_of(call[0])(app, *call)
+        if (call := fast_path.parse(app, arguments)) is not None:
+            return fast_path.run_of(call[0])(app, *call)
         from cli import group  # noqa: PLC0415 - click takes longer than the call
 
         return group.run(app, arguments)

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from cli.render import cut, known, lasted, one_line, seconds_since, short, table
-from cli.session import find_session
+from cli.client.session import find_session
+from cli.output.render import cut, known, lasted, one_line, seconds_since, short, table
 
 if TYPE_CHECKING:
     from cli.app import App

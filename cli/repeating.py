@@ -35,7 +35,7 @@ def ask(app: App, operation: str) -> Any:
     Raises:
         Unavailable: It does not run, or does not answer.
     """
-    from cli import client  # noqa: PLC0415 - what `--help` saves
+    from cli.client import socket as client  # noqa: PLC0415 - what `--help` saves
 
     socket_path = app.home.find_socket()
     try:

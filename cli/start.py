@@ -21,7 +21,7 @@ def main() -> NoReturn:
     """Load the command and run it."""
     interrupts.install()
     if "up" in sys.argv or "join" in sys.argv:
-        from cli.launching import launch_ahead  # noqa: PLC0415 - for these alone
+        from cli.daemon.prefork import launch_ahead  # noqa: PLC0415 - for these alone
 
         # The command tries again, and says what is wrong.
         with contextlib.suppress(OSError):

@@ -1,1 +1,1 @@
-"""The place of the simulator, which will host `mesh.engine` in virtual time. Nothing yet."""
+"""The place of the simulator, which will host `mesh.engine.engine` in virtual time. Nothing yet."""

@@ -19,8 +19,8 @@ from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.worknode.cells import dot_entry
-from mesh.worknode.course import Course, Step
 from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import Course, Step
 from simulations.watch import Watcher
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from capability.entry import Entry
 from crdt.hlc import COUNTER_BITS, milliseconds
 from mesh.core.inputs import Received, Seal
 from mesh.core.limits import SKEW_MS_MAX
+from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Message
-from mesh.wire import encode_message
 from simulations.clock import WALL_MS_START
 from simulations.host import RESTART_US
 from simulations.overlay import are_connected

@@ -2,7 +2,7 @@
 Whoever runs `mesh doctor --repair`: finds hosts that need it, some time later, and mends them.
 
 A home of which something cannot be read is rebuilt from the rest, and one that peers have found to
-be behind is led back, by the same code as in life (`mesh.replica.rebuilding`); files and their
+be behind is led back, by the same code as in life (`mesh.replica.repair.rebuild`); files and their
 checksums are what a simulation has not. A home waits until every member has said what it holds of
 the home's log; members that are no hosts never do, nor hosts that are never linked to it. When only
 these are left, and its log is back, it is told not to wait for them (`--accept-absent`).
@@ -21,17 +21,17 @@ from capability.errors import CapabilityError
 from capability.form import record
 from crdt.codec import decode
 from mesh.core.records import PutEvents, PutMeta
-from mesh.replica.founding import META_MESH, META_MESH_NAME, META_NAME
-from mesh.replica.pending import META_EARLY
-from mesh.replica.rebuilding import Rebuilt, Remains, rebuild
-from mesh.replica.recovery import (
+from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild
+from mesh.replica.repair.recovery import (
     META_BLOCKED,
     META_KEPT,
     META_RECOVER,
     WAIT_FOR_ALL,
     WAIT_FOR_ONE,
 )
-from mesh.replica.startup_rows import META_FOUND
+from mesh.replica.repair.startup_rows import META_FOUND
+from mesh.replica.write.genesis import META_MESH, META_MESH_NAME, META_NAME
+from mesh.replica.write.pending import META_EARLY
 
 if TYPE_CHECKING:
     from simulations.disk import Store

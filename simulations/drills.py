@@ -14,7 +14,7 @@ from typing import Final
 
 from attrs import evolve, frozen
 
-from mesh.replica.judge import COUNTS
+from mesh.replica.state.authorize import COUNTS
 from simulations import mistakes
 from simulations.mistakes import never, plant
 from simulations.run import Plan, simulate
@@ -86,8 +86,8 @@ def hunt(drill: Drill, seeds: Iterable[int]) -> Finding | None:
 
 DRILLS: Final[dict[str, Drill]] = {
     "refold skipped": Drill(
-        "what was folded of a lane stays when its fork is proven (`mesh.replica.fold`)",
-        plant("mesh.replica.fold:Fold", "fold_again", never(None)),
+        "what was folded of a lane stays when its fork is proven (`mesh.replica.state.fold`)",
+        plant("mesh.replica.state.fold:Fold", "fold_again", never(None)),
         evolve(_CALM, load=Load(forks=True)),
         ("agreement", "authority", "exactly once"),
     ),
@@ -117,8 +117,8 @@ DRILLS: Final[dict[str, Drill]] = {
         ("agreement",),
     ),
     "all covered": Drill(
-        "operations are folded whatever the grant says (`mesh.replica.judge`)",
-        plant("mesh.replica.fold", "judge", never(COUNTS)),
+        "operations are folded whatever the grant says (`mesh.replica.state.authorize`)",
+        plant("mesh.replica.state.fold", "judge", never(COUNTS)),
         _CALM,
         ("authority",),
     ),
@@ -129,8 +129,8 @@ DRILLS: Final[dict[str, Drill]] = {
         ("convergence",),
     ),
     "rows sealed twice": Drill(
-        "LOCAL rows wait on after they were sealed (`mesh.replica.pending`)",
-        plant("mesh.replica.pending:PendingRows", "drain", mistakes.keeps_rows),
+        "LOCAL rows wait on after they were sealed (`mesh.replica.write.pending`)",
+        plant("mesh.replica.write.pending:PendingRows", "drain", mistakes.keeps_rows),
         _CALM,
         ("exactly once", "acknowledged"),
     ),
@@ -142,8 +142,8 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=1,
     ),
     "stamps come again": Drill(
-        "a start does not read the own stamps of the log (`mesh.replica.bookkeeping`)",
-        plant("mesh.replica.bookkeeping:Held", "observe", mistakes.forgets_own_stamps),
+        "a start does not read the own stamps of the log (`mesh.replica.state.entry_store`)",
+        plant("mesh.replica.state.entry_store:Held", "observe", mistakes.forgets_own_stamps),
         evolve(_KILLS, faults=("kill", "step"), load=Load(eventual_per_s=1.0)),
         # The lane itself refuses to be continued by a stamp that is not later.
         (ASSERTION, "stamps"),
@@ -162,8 +162,8 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=2,
     ),
     "repaired in haste": Drill(
-        "a home is repaired and writes when one peer has spoken (`mesh.replica.recovery`)",
-        plant("mesh.replica.recovery:Recovery", "absent", never([])),
+        "a home is repaired and writes when one peer has spoken (`mesh.replica.repair.recovery`)",
+        plant("mesh.replica.repair.recovery:Recovery", "absent", never([])),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
         # On a disk that has both branches one entry does not follow the last; and rows that were
         # sealed already are sealed again.
@@ -171,21 +171,21 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=2,
     ),
     "repaired and alone": Drill(
-        "a home is repaired and writes before it has met a peer (`mesh.replica.recovery`)",
-        plant("mesh.replica.recovery:Recovery", "is_over", never(value=True)),
+        "a home is repaired and writes before it has met a peer (`mesh.replica.repair.recovery`)",
+        plant("mesh.replica.repair.recovery:Recovery", "is_over", never(value=True)),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
         ("no fork", "acknowledged", "exactly once", "convergence", ASSERTION),
         seed=1,
     ),
     "rows in haste": Drill(
-        "rows that a start finds are sealed before a peer has spoken (`mesh.replica.startup_rows`)",
-        plant("mesh.replica.startup_rows:FoundRows", "load", mistakes.releases_rows),
+        "rows that a start finds are sealed before a peer has spoken (`mesh.replica.repair.startup_rows`)",
+        plant("mesh.replica.repair.startup_rows:FoundRows", "load", mistakes.releases_rows),
         evolve(_KILLS, faults=("put_back",)),
         ("exactly once",),
     ),
     "rows said again": Drill(
-        "what found rows became is signed anew with what the log has (`mesh.replica.startup_rows`)",
-        plant("mesh.replica.startup_rows:FoundRows", "without_sealed", mistakes.keeps_body),
+        "what found rows became is signed anew with what the log has (`mesh.replica.repair.startup_rows`)",
+        plant("mesh.replica.repair.startup_rows:FoundRows", "without_sealed", mistakes.keeps_body),
         evolve(
             _KILLS,
             minutes=3.0,
@@ -196,14 +196,14 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=4,
     ),
     "no mark": Drill(
-        "own entries leave and nothing on disk says so (`mesh.engine`)",
-        plant("mesh.engine:Engine", "_mark_sent", never([])),
+        "own entries leave and nothing on disk says so (`mesh.engine.engine`)",
+        plant("mesh.engine.engine:Engine", "_mark_sent", never([])),
         _CALM,
         ("durability",),
     ),
     "nothing parked": Drill(
-        "stamps of any time are taken for the present (`mesh.replica.bookkeeping`)",
-        plant("mesh.replica.bookkeeping:Held", "observe", mistakes.parks_nothing),
+        "stamps of any time are taken for the present (`mesh.replica.state.entry_store`)",
+        plant("mesh.replica.state.entry_store:Held", "observe", mistakes.parks_nothing),
         evolve(_CALM, nodes=5, strikes=(_lying("future"),)),
         ("stamps",),
     ),
@@ -234,7 +234,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "deaf to stamps": Drill(
         "what is written over a value that was read may be older than it (`replica.bookkeeping`)",
-        plant("mesh.replica.bookkeeping:Held", "observe", mistakes.hears_no_stamps),
+        plant("mesh.replica.state.entry_store:Held", "observe", mistakes.hears_no_stamps),
         evolve(_KILLS, faults=("step",)),
         ("stamps",),
     ),
@@ -246,15 +246,15 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=6,
     ),
     "rows in the way": Drill(
-        "a write does not wait for the LOCAL ones before it (`mesh.replica.writer`)",
-        plant("mesh.replica.writer:Writer", "_overlays", never(value=False)),
+        "a write does not wait for the LOCAL ones before it (`mesh.replica.write.writer`)",
+        plant("mesh.replica.write.writer:Writer", "_overlays", never(value=False)),
         evolve(_CALM, load=Load(eventual_per_s=1.0).in_bursts(8)),
         ("read your writes",),
         seed=4,
     ),
     "woken in silence": Drill(
-        "subscribers do not hear of what had waited for a birth (`mesh.replica.fold`)",
-        plant("mesh.replica.fold:Fold", "_wake", mistakes.wakes_in_silence),
+        "subscribers do not hear of what had waited for a birth (`mesh.replica.state.fold`)",
+        plant("mesh.replica.state.fold:Fold", "_wake", mistakes.wakes_in_silence),
         evolve(_CALM, strikes=(_SPLIT,), load=Load(eventual_per_s=0.5)),
         ("events",),
         seed=29,
@@ -266,63 +266,65 @@ DRILLS: Final[dict[str, Drill]] = {
         ("authority",),
     ),
     "taken back in silence": Drill(
-        "subscribers do not hear of what a fork has undone (`mesh.replica.fold`)",
-        plant("mesh.replica.fold:Fold", "fold_due", mistakes.takes_back_in_silence),
+        "subscribers do not hear of what a fork has undone (`mesh.replica.state.fold`)",
+        plant("mesh.replica.state.fold:Fold", "fold_due", mistakes.takes_back_in_silence),
         # So that hardly anybody writes over what was taken back.
         evolve(_CALM, load=Load(0.02, 0.02, forks=True)),
         ("events",),
         seed=17,
     ),
     "steps as they come": Drill(
-        "a claim that comes late is not put in its place (`mesh.worknode.course`)",
-        plant("mesh.worknode.course:Course", "follows", never(value=True)),
+        "a claim that comes late is not put in its place (`mesh.worknode.task_state`)",
+        plant("mesh.worknode.task_state:Course", "follows", never(value=True)),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("one course",),
     ),
     "words know everything": Drill(
-        "a status undoes a result that its author did not know (`mesh.worknode.course`)",
-        plant("mesh.worknode.course:Course", "_cites", mistakes.knows_all),
+        "a status undoes a result that its author did not know (`mesh.worknode.task_state`)",
+        plant("mesh.worknode.task_state:Course", "_cites", mistakes.knows_all),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("reopened knowingly",),
         seed=1,
     ),
     "old work counts": Drill(
-        "what was claimed before a reopening completes the task again (`mesh.worknode.course`)",
-        plant("mesh.worknode.course:Course", "_is_new", never(value=True)),
+        "what was claimed before a reopening completes the task again (`mesh.worknode.task_state`)",
+        plant("mesh.worknode.task_state:Course", "_is_new", never(value=True)),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("new work",),
         seed=29,
     ),
     "one result is enough": Drill(
-        "results that do not stand are forgotten (`mesh.worknode.course`)",
-        plant("mesh.worknode.course:Course", "_result", mistakes.drops_alternates),
+        "results that do not stand are forgotten (`mesh.worknode.task_state`)",
+        plant("mesh.worknode.task_state:Course", "_result", mistakes.drops_alternates),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("results kept",),
     ),
     "held for ever": Drill(
-        "a task is never taken over (`mesh.worknode.course`)",
-        plant("mesh.worknode.course:Course", "_claim", mistakes.never_takes_over),
+        "a task is never taken over (`mesh.worknode.task_state`)",
+        plant("mesh.worknode.task_state:Course", "_claim", mistakes.never_takes_over),
         _AT_WORK,
         ("claimable",),
     ),
     "equal tokens": Drill(
-        "two who claim at once get the same token (`mesh.worknode.course`)",
+        "two who claim at once get the same token (`mesh.worknode.task_state`)",
         plant(
-            "mesh.worknode.course", "token_of", lambda _: lambda claim, _: f"{claim.attempt:040x}"
+            "mesh.worknode.task_state",
+            "token_of",
+            lambda _: lambda claim, _: f"{claim.attempt:040x}",
         ),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("tokens",),
         seed=8,
     ),
     "kept in mind": Drill(
-        "who has lost a task does not give it back (`mesh.replica.lost_claims`)",
+        "who has lost a task does not give it back (`mesh.replica.write.lost_claims`)",
         plant("mesh.replica.replica", "give_back", never([])),
         _AT_WORK,
         ("told to stop",),
     ),
     "words cite nothing": Drill(
-        "a status that is set by hand names nothing that it takes back (`mesh.replica.course`)",
-        plant("mesh.replica.course:CoursePlanner", "word", mistakes.cites_nothing),
+        "a status that is set by hand names nothing that it takes back (`mesh.replica.write.task_ops`)",
+        plant("mesh.replica.write.task_ops:CoursePlanner", "word", mistakes.cites_nothing),
         _AT_WORK,
         ("read your writes",),
     ),
@@ -346,14 +348,14 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=1,
     ),
     "taken from the living": Drill(
-        "whoever holds a task is taken for dead (`mesh.swarm.beats`)",
+        "whoever holds a task is taken for dead (`mesh.swarm.heartbeats`)",
         mistakes.takes_from_the_living,
         evolve(_HELPING, load=evolve(_HELPING.load, tasks=(("us-east", 6),))),
         ("begun once",),
     ),
     "left with the lost": Drill(
-        "who is not heard any more is waited for (`mesh.swarm.beats`)",
-        plant("mesh.swarm.beats:Beats", "silent", never(value=False)),
+        "who is not heard any more is waited for (`mesh.swarm.heartbeats`)",
+        plant("mesh.swarm.heartbeats:Beats", "silent", never(value=False)),
         evolve(
             _HELPING,
             nodes=6,

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Source: `mesh.api.controlling.LOOK_S` and `LIVE_S`.
+#: Source: `mesh.features.automation.runner.LOOK_S` and `LIVE_S`.
 LOOK_US: Final = 1_000_000
 LIVE_S: Final = 60.0
 #: Who runs for so long with the right clock has had his turn.

@@ -12,7 +12,7 @@ from capability.limits import NEVER_MS
 from capability.ticket import Ticket, verify_ticket
 from mesh.core.inputs import IssueGrant
 from mesh.core.records import PutEntry, PutMeta, Record
-from mesh.replica.founding import (
+from mesh.replica.write.genesis import (
     META_MESH,
     META_MESH_NAME,
     META_NAME,

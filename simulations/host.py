@@ -21,7 +21,7 @@ from mesh.core.errors import MeshError, RemoteError, StorageError
 from mesh.core.inputs import Address, Found, Input, Now, Submit, Tick
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
 from mesh.core.records import Record
-from mesh.engine import Engine, EngineConfig
+from mesh.engine.engine import Engine, EngineConfig
 from simulations.clock import HostClock
 from simulations.disk import Disk
 

@@ -21,7 +21,7 @@ from capability.entry import Entry, SignedHeader, decode_entry, verify_entry
 from capability.keys import SIGNATURE_BYTES, SeedSigner, Signer, verify
 from capability.notary import Notary, data_of
 from capability.ops import Op
-from mesh.wire import Message, Unknown, decode_message
+from mesh.engine.wire import Message, Unknown, decode_message
 
 #: Decoded messages that are kept for the other receivers of the same bytes. A push goes to at most
 #: as many links as a node has, at about the same time; a few of each host are enough.

@@ -27,10 +27,10 @@ from crdt.hlc import COUNTER_BITS, milliseconds
 from mesh.core.inputs import EVENTUAL, IssueGrant, Received
 from mesh.core.records import PutEntry, Record
 from mesh.core.writes import Create
+from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Push
-from mesh.replica.founding import META_MESH
-from mesh.replica.writer import Submitted
-from mesh.wire import encode_message
+from mesh.replica.write.genesis import META_MESH
+from mesh.replica.write.writer import Submitted
 from simulations.clock import WALL_MS_START
 from simulations.identity import seed_of
 from simulations.watch import Watcher

@@ -270,6 +270,6 @@ def takes_from_the_living() -> Iterator[None]:
     """Whoever holds a task is taken for dead."""
     with (
         patched("mesh.swarm.offers", "missing", lambda _: lambda beats, *_: set(beats.heard)),
-        patched("mesh.swarm.beats:Beats", "silent", never(value=True)),
+        patched("mesh.swarm.heartbeats:Beats", "silent", never(value=True)),
     ):
         yield

@@ -19,7 +19,7 @@ from attrs import define, field
 from mesh.core.effects import Effect, Persist
 from mesh.core.inputs import Input, Now
 from mesh.core.records import Record
-from mesh.hellos import EngineConfig
+from mesh.engine.hello import EngineConfig
 from simulations.host import Host
 
 

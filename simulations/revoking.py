@@ -16,7 +16,7 @@ from capability.entry import KIND_REVOKE, LANE_AUTHORITY, Entry, make_entry
 from capability.reserved import Cut
 from mesh.core.inputs import Revoke
 from mesh.gossip.messages import Push
-from mesh.replica.revoking import membership_of, plan_of
+from mesh.replica.authority.revoke import membership_of, plan_of
 from simulations.strike import SECOND_US
 from simulations.watch import Watcher
 

@@ -15,7 +15,7 @@ from attrs import define, evolve, field, frozen
 
 from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from simulations.agents import Agents
 from simulations.helping import Helping
 from simulations.intruder import Intruder

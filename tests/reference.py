@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from mesh.api.table import FAMILIES
-from mesh.api.table.row import Argument, Family, Operation
+from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.specs import FAMILIES
 
 PAGE = Path(__file__).parent.parent / "docs" / "cli.md"
 

@@ -72,12 +72,23 @@ def test_client_commands_start_without_trio_and_the_server() -> None:
 
 def test_what_agents_call_at_every_turn_loads_next_to_nothing() -> None:
     banned = rules.HEAVY_FOR_CLIENTS | {"attrs", "click", "msgpack", "nacl", "subprocess"}
-    for name in ("cli.main", "cli.session", "cli.hook", "cli.relay", "cli.client"):
+    for name in (
+        "cli.main",
+        "cli.client.session",
+        "cli.coding_agents.hook",
+        "cli.coding_agents.mcp_stdio",
+        "cli.client.socket",
+    ):
         assert rules.heavy_at_import(name, modules(), banned) == []
 
 
 def test_a_node_starts_without_the_http_server() -> None:
-    for name in ("mesh.api.doors", "mesh.api.controlling", "mesh.api.keeper", "mesh.node.node"):
+    for name in (
+        "mesh.api.socket.server",
+        "mesh.features.automation.runner",
+        "mesh.features.tasks.claim_reaper",
+        "mesh.node.node",
+    ):
         loaded = rules.heavy_at_import(name, modules(), rules.SERVERS)
         # Lazy names are there for commands; a node needs what is behind them.
         assert [each for each in loaded if not each.endswith("(lazy)")] == []
@@ -118,14 +129,14 @@ def test_the_project_speaks_of_itself_alone() -> None:
         ("mesh.gossip.broadcast", "from mesh.replica import log"),
         ("mesh.gossip.broadcast", "from ..replica import log"),
         ("mesh.gossip.broadcast", "from .. import replica"),
-        ("mesh.wire", "import mesh.engine"),
+        ("mesh.engine.wire", "import mesh.engine.engine"),
         ("mesh.storage.sqlite", "from mesh.transport import tcp"),
-        ("mesh.node.node", "import mesh.api.http"),
+        ("mesh.node.node", "import mesh.api.http.app"),
         ("mesh.node.node", "from mesh import open_node"),
         ("mesh.node.node", "if TYPE_CHECKING:\n    import cli"),
         ("mesh", "from cli import main"),
-        ("mesh.api.http", "import simulations"),
-        ("mesh.api.http", "from tests import conftest"),
+        ("mesh.api.http.app", "import simulations"),
+        ("mesh.api.http.app", "from tests import conftest"),
         ("simulations.host", "from mesh.storage import sqlite"),
         ("simulations.host", "from mesh.node import driver"),
         ("simulations.host", "import cli"),
@@ -141,11 +152,17 @@ def test_imports_up_and_sideways_are_found(name: str, source: str) -> None:
     ("name", "source"),
     [
         ("capability.chain", "import crdt, hashlib\nfrom capability import errors"),
-        ("mesh.engine", "from mesh import wire\nfrom mesh.gossip.broadcast import Broadcast"),
+        (
+            "mesh.engine.engine",
+            "from mesh import wire\nfrom mesh.gossip.broadcast import Broadcast",
+        ),
         ("mesh.gossip.broadcast", "from . import membership\nfrom ..core.effects import Send"),
         ("mesh", "def __getattr__(name):\n    from mesh.api import sdk"),
         ("cli.main", "from mesh import open_node\nfrom simulations import scenarios"),
-        ("simulations.host", "from mesh.storage.memory import MemoryStore\nimport mesh.engine"),
+        (
+            "simulations.host",
+            "from mesh.storage.memory import MemoryStore\nimport mesh.engine.engine",
+        ),
     ],
 )
 def test_imports_down_are_free(name: str, source: str) -> None:

@@ -14,16 +14,17 @@ from typing import Any, Final
 
 import click
 
-from cli import findings, interrupts
-from cli.agent_files import EVENTS
+from cli import interrupts
 from cli.app import App
-from cli.findings import Finding
-from cli.hook_findings import of_hooks
-from cli.options import command
-from cli.parameter_types import read_text
-from cli.render import one_line
-from mesh.api.version import VERSION
+from cli.coding_agents.agent_files import EVENTS
+from cli.coding_agents.diagnostics import of_hooks
+from cli.output import diagnostics as findings
+from cli.output.diagnostics import Finding
+from cli.output.render import one_line
+from cli.parsing.options import command
+from cli.parsing.parameter_types import read_text
 from mesh.core.errors import MeshError, UsageError
+from mesh.operations.version import VERSION
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 from mesh.storage.wal import lost_commits
@@ -270,8 +271,8 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
 
 def _backups(home: Home) -> Iterator[Finding]:
     """Whether those are made that the node is to make by itself."""
-    from cli import settings  # noqa: PLC0415 - beside its use
-    from mesh.api.hourly import LATE_S, newest_age_s  # noqa: PLC0415 - the node, only when needed
+    from cli.daemon import settings  # noqa: PLC0415 - beside its use
+    from mesh.features.backup.schedule import LATE_S, newest_age_s  # noqa: PLC0415 - the node, only when needed
 
     try:
         holds = settings.holding(settings.load(home.path))

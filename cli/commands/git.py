@@ -18,13 +18,13 @@ from typing import Any, Final
 import click
 
 from cli.app import App
-from cli.mesh_command import mesh_command
-from cli.options import command
-from cli.programs import git
-from cli.render import short
-from cli.session import find_session
-from mesh.api.arguments import ITEMS_MAX
+from cli.client.session import find_session
+from cli.coding_agents.mesh_command import mesh_command
+from cli.output.render import short
+from cli.parsing.options import command
+from cli.worker.programs import git
 from mesh.core.errors import LocalError, MeshError, Precondition, UsageError
+from mesh.operations.arguments import ITEMS_MAX
 
 #: Lines of a failing check that the task keeps.
 LINES_MAX: Final = 100

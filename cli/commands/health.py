@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.answers.health import health as shown
 from cli.app import App
-from cli.rows import by_hand
-from mesh.api.table.row import Operation
+from cli.output.health import health as shown
+from cli.parsing.from_spec import by_hand
+from mesh.operations.spec import Operation
 
 
 @by_hand("health")

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli import interrupts
-from cli.answers.processes import spawn as shown
 from cli.app import App
-from cli.programs import find_program
-from cli.rows import by_hand
-from mesh.api.table.row import Operation
+from cli.output.processes import spawn as shown
+from cli.parsing.from_spec import by_hand
+from cli.worker.programs import find_program
 from mesh.core.errors import UsageError
+from mesh.operations.spec import Operation
 
 #: How often a log that is followed is looked at.
 _FOLLOW_S: Final = 0.3

@@ -12,8 +12,8 @@ from typing import Any, Final
 import click
 
 from cli.app import App
-from cli.options import command, global_options
-from cli.services import Service, service_of
+from cli.daemon.service_files import Service, service_of
+from cli.parsing.options import command, global_options
 from mesh.core.errors import LocalError, NotFound, Unavailable
 from mesh.storage.home import Home
 

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import click
 
-from cli import heard
-from cli.agent_files import Part, is_set_up, parts_of, server_of
 from cli.app import App
-from cli.mesh_command import mesh_command
-from cli.options import command
-from mesh.api.hook_forms import TOOLS
+from cli.coding_agents import hook_activity
+from cli.coding_agents.agent_files import Part, is_set_up, parts_of, server_of
+from cli.coding_agents.mesh_command import mesh_command
+from cli.parsing.options import command
 from mesh.core.errors import LocalError, UsageError
+from mesh.operations.specs.memory import TOOLS
 from mesh.storage.errors import HomeMissing
 
 _NEXT = {
@@ -63,7 +63,7 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     for part, new in changed:
         _write(part, new)
     with suppress(HomeMissing):
-        heard.set_up(app.home.open(app.home.path).path, agent, folder, is_there=not remove)
+        hook_activity.set_up(app.home.open(app.home.path).path, agent, folder, is_there=not remove)
     names = ", ".join(files) or "nothing to change"
     lines = [f"✓ {agent} {'is told no more' if remove else 'is told of the mesh'}: {names}"]
     lines += [f"  {_NEXT[agent]}"] if agent in _NEXT and not remove else []

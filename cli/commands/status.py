@@ -6,11 +6,11 @@ from typing import Any
 
 import click
 
-from cli import screen
-from cli.answers import work
 from cli.app import App
-from cli.options import command
-from cli.parameter_types import SecondsType
+from cli.output import status as screen
+from cli.output import tasks
+from cli.parsing.options import command
+from cli.parsing.parameter_types import SecondsType
 from cli.repeating import INTERVAL_S_MIN, ask, repeat
 
 _WATCH = click.option("--watch", is_flag=True, help="Again and again, until interrupted.")
@@ -51,7 +51,7 @@ def agents(app: App, *, watch: bool, interval: float) -> None:
 
 
 def _agents(found: list[dict[str, Any]], left: dict[str, int]) -> tuple[Any, str]:
-    lines = [work.backlog(left), "", work.agents(found)]
+    lines = [tasks.backlog(left), "", tasks.agents(found)]
     if left["stuck"]:
         lines += ["", "what is stuck waits for a person: mesh ready --explain"]
     return found, "\n".join(lines)

@@ -1,1 +1,1 @@
-"""Floor 8: what doors share: one table of operations, HTTP over a Unix socket, importers."""
+"""Interfaces to the operations: Unix socket, HTTP, MCP, the Python SDK and the bridge."""

@@ -12,15 +12,15 @@ from typing import Any, Final
 import trio
 
 from crdt.classes import define, field
-from mesh.api.context import Context
-from mesh.api.envelope import as_mesh_error, failure, status_of, success
-from mesh.api.operations import OPERATIONS, perform
-from mesh.api.table.row import Operation
-from mesh.api.version import VERSION
 from mesh.core.effects import Log
 from mesh.core.errors import BackPressure, MeshError, NotFound, UsageError
 from mesh.core.timing import Timing
 from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.envelope import as_mesh_error, failure, status_of, success
+from mesh.operations.spec import Operation
+from mesh.operations.version import VERSION
 
 #: Operations that run at once, and streams besides; beyond, callers are told to come again.
 OPERATIONS_AT_ONCE_MAX: Final = 256

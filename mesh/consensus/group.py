@@ -30,8 +30,8 @@ from mesh.consensus import (
 )
 from mesh.consensus.effects import Effect as Step
 from mesh.consensus.holdings import Claim, Ended, Held, Leaving, command_of
-from mesh.consensus.keeping import COMPACTED_AFTER, Kept, Meta
 from mesh.consensus.messages import Answer, Ask, AskChange, AskSuccession, Question, Said, Vouched
+from mesh.consensus.persistence import COMPACTED_AFTER, Kept, Meta
 from mesh.consensus.registers import REGISTERS_MAX, Change, key_of
 from mesh.consensus.registers import command_of as command_of_change
 from mesh.consensus.state import Came, State, asker_of

@@ -14,7 +14,7 @@ from attrs import evolve
 
 from crdt.classes import define, field, frozen
 from crdt.codec import Value, encode
-from mesh.consensus.form import ITEMS_MAX, read, write
+from mesh.consensus.codec import ITEMS_MAX, read, write
 
 #: Tasks of one group that are held at once.
 HELD_MAX: Final = ITEMS_MAX

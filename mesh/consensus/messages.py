@@ -7,8 +7,8 @@ from typing import Final, TypeAlias, get_args
 from capability.form import Value, array
 from capability.succession import read_voters
 from crdt.classes import frozen
+from mesh.consensus.codec import read_one, write_one
 from mesh.consensus.effects import RaftMessage
-from mesh.consensus.form import read_one, write_one
 
 #: Of one `Ballot`; more go in several. Each is work for whoever hears it. A guess.
 SAID_MAX: Final = 16

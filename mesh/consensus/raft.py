@@ -19,7 +19,6 @@ from __future__ import annotations
 from random import Random
 from typing import assert_never
 
-from mesh.consensus.checking import STATE_BYTES_MAX, check, check_command
 from mesh.consensus.effects import (
     Append,
     Appended,
@@ -39,10 +38,11 @@ from mesh.consensus.effects import (
 )
 from mesh.consensus.election import Election
 from mesh.consensus.errors import NotLeader
-from mesh.consensus.leading import Leading
+from mesh.consensus.leader import Leading
 from mesh.consensus.log import Entry, Log, Saved
-from mesh.consensus.pieces import Pieces
+from mesh.consensus.snapshot_chunks import Pieces
 from mesh.consensus.timing import BEAT_MS, ELECTION_MS_MAX
+from mesh.consensus.validation import STATE_BYTES_MAX, check, check_command
 from mesh.core.errors import UsageError
 
 

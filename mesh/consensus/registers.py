@@ -21,7 +21,7 @@ from capability.values import check_value
 from crdt.classes import define, field, frozen
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
-from mesh.consensus.form import read, write
+from mesh.consensus.codec import read, write
 from mesh.consensus.holdings import Ended
 from mesh.consensus.messages import AskChange
 

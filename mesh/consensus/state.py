@@ -19,7 +19,7 @@ from capability.succession import statement as succession_statement
 from crdt.classes import define, field, frozen
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
-from mesh.consensus.form import read, write
+from mesh.consensus.codec import read, write
 from mesh.consensus.holdings import (
     HELD_MAX,
     LEFT_MAX,

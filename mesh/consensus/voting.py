@@ -21,8 +21,8 @@ from capability.keys import Signer
 from crdt.classes import define, field
 from crdt.errors import CodecError
 from mesh.consensus.effects import Append
+from mesh.consensus.forwarding import Passing
 from mesh.consensus.group import Group, MeshLog, Says
-from mesh.consensus.keeping import Kept, Meta
 from mesh.consensus.messages import (
     SAID_MAX,
     Answer,
@@ -36,7 +36,7 @@ from mesh.consensus.messages import (
     Said,
     Vouched,
 )
-from mesh.consensus.passing import Passing
+from mesh.consensus.persistence import Kept, Meta
 from mesh.consensus.timing import ELECTION_MS_MAX
 from mesh.core.effects import Disconnect, Effect, Reply, Send
 from mesh.core.errors import Conflict, MeshError, ProtocolViolation, Unavailable, Unknown

@@ -118,7 +118,7 @@ class DamagedRecord(StorageError):
 
 
 class NotHereYet(StorageError):
-    """An old entry that a new member is still being lent (`mesh.replica.following`)."""
+    """An old entry that a new member is still being lent (`mesh.replica.bootstrap.backfill`)."""
 
     code = "unavailable"
     exit_code = 7

@@ -147,7 +147,7 @@ class Peer:
 
 
 class LinkMachine(Protocol):
-    """A machine beside the flow of entries; see `mesh.machines`, where they stand in a list."""
+    """A machine beside the flow of entries; see `mesh.engine.machines`, where they stand in a list."""
 
     @property
     def hears(self) -> tuple[type, ...]:

@@ -37,7 +37,7 @@ from mesh.core.inputs import (
 )
 from mesh.core.limits import LINKS_MAX, PEERS_MAX
 from mesh.core.records import PutPeer
-from mesh.gossip.crossing import HeldLink, newer_wins
+from mesh.gossip.duplicate_links import HeldLink, newer_wins
 from mesh.gossip.limits import (
     DIAL_MS_MAX,
     DIALS_MAX,

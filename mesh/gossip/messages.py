@@ -1,5 +1,5 @@
 """
-What peers say to each other. Bytes are `mesh.wire`'s; meaning is docs/formats-wire.md's.
+What peers say to each other. Bytes are `mesh.engine.wire`'s; meaning is docs/formats-wire.md's.
 
 A message here has the right form and nothing more: whoever handles it decides what it is worth.
 """

@@ -77,7 +77,7 @@ class Target:
     is_member: bool = False
     #: It is not dialled before others; see `mesh.gossip.views`.
     rests: bool = False
-    #: Until when somebody here needs a link with it; see `mesh.gossip.needed`.
+    #: Until when somebody here needs a link with it; see `mesh.gossip.pinned_links`.
     needed_ms: int = 0
     #: It is alive, and there are links enough without it.
     is_spare: bool = False

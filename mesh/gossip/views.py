@@ -9,7 +9,7 @@ Up to `ALL_PAIRS_MAX` nodes every pair is linked. Above, and in each region that
 - Between two regions a few pairs of nodes are linked, the *gateways*. Rendezvous hashing tells
   everybody the same ones among those that are alive, so that nobody has to choose, and the next
   ones take over when one dies.
-- No node keeps more than `LINKS_KEPT_MAX`: see `mesh.gossip.room`.
+- No node keeps more than `LINKS_KEPT_MAX`: see `mesh.gossip.eviction`.
 - Who is not heard any more is looked for, one at a time: two sides that were parted and have enough
   links each would never meet again otherwise.
 
@@ -32,6 +32,7 @@ from mesh.core.effects import Disconnect, Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.limits import ADDRESSES_MAX, REDIAL_MS_MAX
 from mesh.core.ports import Peer
+from mesh.gossip.eviction import Held, surplus
 from mesh.gossip.limits import (
     ALL_PAIRS_MAX,
     DENSE_MIN,
@@ -48,8 +49,7 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Message, Peers, Told
-from mesh.gossip.needed import is_needed
-from mesh.gossip.room import Held, surplus
+from mesh.gossip.pinned_links import is_needed
 from mesh.gossip.targets import Target
 
 #: Who is alive is looked up so often at most, in ms.

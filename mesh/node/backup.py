@@ -22,10 +22,10 @@ from typing import Any, BinaryIO, Final
 from capability.keys import SeedSigner
 from capability.passphrase import SALT_BYTES, sealed
 from crdt.classes import frozen
+from mesh.core.chunks import META_BEHIND
 from mesh.core.errors import Conflict, NotHereYet, StorageError, UsageError
-from mesh.core.pieces import META_BEHIND
 from mesh.core.version import VERSION
-from mesh.replica.founding import META_MESH
+from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import storage_error

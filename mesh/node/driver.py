@@ -40,13 +40,13 @@ from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
 from mesh.core.records import PutSnapshot, Record
 from mesh.node import step
 from mesh.node.clock import Clock, system_now
+from mesh.node.commit_thread import Worker
 from mesh.node.crashpoints import is_armed, reach
 from mesh.node.inbox import Inbox
 from mesh.node.ports import EnginePort, StorePort
 from mesh.node.readers import Readers
 from mesh.node.requests import REQUEST_S_MAX, Requests
 from mesh.node.step import BatchFailed
-from mesh.node.worker import Worker
 
 #: A batch ends when the engine has worked this long, so that links and doors get their turn.
 BATCH_MS_MAX: Final = 50

@@ -1,7 +1,7 @@
 """
 One connection after its handshake: a reader and a writer around one channel.
 
-It asks whether the other side is there when `mesh.node.heart` looks at it, as at all links at once.
+It asks whether the other side is there when `mesh.node.keepalive` looks at it, as at all links at once.
 
 Nothing that happens here leaves it except as inputs: bad bytes, a dead socket or a mistake of ours
 end this link with a reason, and touch no other.

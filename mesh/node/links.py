@@ -19,16 +19,16 @@ from mesh.channel import Channel, ChannelError, OtherNode, OwnNode
 from mesh.core.effects import Log
 from mesh.core.inputs import Address, DialFailed, LinkClosed, LinkOpened
 from mesh.core.limits import LINKS_MAX
+from mesh.engine.status import LINK_NAME_BYTES
 from mesh.node.handshake import (
     HANDSHAKE_MESSAGE_S_MAX,
     Authenticated,
     ChannelKeys,
     shake_hands,
 )
-from mesh.node.heart import Heart
+from mesh.node.keepalive import Heart
 from mesh.node.link import CLOSE_S_MAX, Link, Put
-from mesh.status import LINK_NAME_BYTES
-from mesh.transport.pace import HandshakePace
+from mesh.transport.rate_limit import HandshakePace
 from mesh.transport.tcp import (
     DialError,
     HandshakeGate,

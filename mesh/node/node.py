@@ -45,16 +45,16 @@ from mesh.node.parts import Options, Parts, assemble, open_log
 from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
-from mesh.replica.founding import META_MESH
 from mesh.replica.replica import Replica
+from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
-from mesh.swarm.beats import Beats
+from mesh.swarm.heartbeats import Beats
 from mesh.swarm.waiting import Waiting
 from mesh.transport import tcp
 from mesh.transport.discovery import Request
-from mesh.worknode.astray import Astray
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.cards import name_on_card
+from mesh.worknode.node_profile import name_on_card
+from mesh.worknode.orphans import Astray
 
 #: Every interface, and a port that the system chooses.
 LISTEN: Final = ((tcp.EVERYWHERE, 0),)

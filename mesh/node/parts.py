@@ -24,8 +24,8 @@ from mesh.core.errors import Precondition
 from mesh.core.inputs import Address, Now
 from mesh.core.limits import BEAT_MS
 from mesh.core.version import DISTRIBUTION, VERSION
-from mesh.engine import Engine, EngineConfig
-from mesh.node.checking import check_loan, load_lent
+from mesh.engine.engine import Engine, EngineConfig
+from mesh.node.bootstrap_verify import check_loan, load_lent
 from mesh.node.clock import system_now
 from mesh.node.driver import Driver
 from mesh.node.handshake import ChannelKeys
@@ -36,8 +36,8 @@ from mesh.node.replay import ReplayResult, replay_with
 from mesh.node.subscriptions import Subscriptions
 from mesh.observe.limiter import LogLimiter
 from mesh.observe.logs import NodeLog
-from mesh.replica.bookkeeping import META_LENT
-from mesh.replica.founding import META_MESH, META_MESH_NAME, META_NAME
+from mesh.replica.state.entry_store import META_LENT
+from mesh.replica.write.genesis import META_MESH, META_MESH_NAME, META_NAME
 from mesh.storage import Home, SqliteStore
 from mesh.transport.discovery import Announcement, Discovery
 from mesh.transport.interfaces import nearest_first, own_addresses, reachable_at

@@ -13,7 +13,7 @@ from mesh.core.records import Record
 
 
 class EnginePort(Protocol):
-    """The machine that decides; see `mesh.engine`."""
+    """The machine that decides; see `mesh.engine.engine`."""
 
     def start(self, now: Now) -> list[Effect]:
         """What is to be done first, once after loading."""

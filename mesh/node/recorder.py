@@ -28,7 +28,7 @@ from mesh.core.effects import Effect, Log
 from mesh.core.errors import Conflict, StorageError
 from mesh.core.inputs import Input, Now
 from mesh.node.ports import StorePort
-from mesh.node.structure import digest, pack, unpack
+from mesh.node.recording_codec import digest, pack, unpack
 
 VERSION: Final = 1
 DATABASE: Final = "mesh.db"

@@ -5,7 +5,7 @@ Nobody but a member can admit the new key, so it comes with a ticket; the old ke
 successor in, but only where its authority log is not in doubt, and of a home that ran twice nobody
 on this machine can say that. The old files and the old key are kept aside. The new home begins as a
 member's does, with all entries of others that are held here, and with the data of the old key set
-aside (`mesh.replica.succession`).
+aside (`mesh.replica.repair.rekey`).
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from mesh.core.records import PutMeta, Record
 from mesh.node.repair import lay_database, read_files, refuse_unusable, remains_of
 from mesh.node.setup import META_TICKET_PEERS, read_ticket, refuse_expired
 from mesh.node.swap import keep_aside, keep_key_aside, new_database, new_key, put_in_place, remove
-from mesh.replica.founding import META_JOIN_SEED, META_NAME, member_grant, membership
-from mesh.replica.recovery import META_FORMER, WAIT_FOR_ALL, WAIT_FOR_ONE, with_former
-from mesh.replica.succession import Estate
+from mesh.replica.repair.recovery import META_FORMER, WAIT_FOR_ALL, WAIT_FOR_ONE, with_former
+from mesh.replica.repair.rekey import Estate
+from mesh.replica.write.genesis import META_JOIN_SEED, META_NAME, member_grant, membership
 from mesh.storage import Home
 from mesh.storage.keyfile import create_key
 from mesh.storage.salvage import Salvage

@@ -3,8 +3,8 @@ Repair: a home whose database is damaged, or whose pen was stopped, is led back 
 
 `repair_home` keeps the old files aside as they are, and puts a new database in their place with
 everything that could be read: each entry is checked by its hash and its signature before it is
-believed (`mesh.replica.rebuilding`). The rest comes back from the peers. Until they have said what
-they hold of this node's own log it writes nothing (`mesh.replica.recovery`), so a repaired home
+believed (`mesh.replica.repair.rebuild`). The rest comes back from the peers. Until they have said what
+they hold of this node's own log it writes nothing (`mesh.replica.repair.recovery`), so a repaired home
 cannot fork it.
 """
 
@@ -31,9 +31,8 @@ from mesh.node.swap import (
     remove,
     was_whole,
 )
-from mesh.replica.founding import META_MESH
-from mesh.replica.rebuilding import Remains, rebuild
-from mesh.replica.recovery import (
+from mesh.replica.repair.rebuild import Remains, rebuild
+from mesh.replica.repair.recovery import (
     META_BLOCKED,
     META_RECOVER,
     META_RESTORED,
@@ -41,7 +40,8 @@ from mesh.replica.recovery import (
     WAIT_FOR_NOBODY,
     WAIT_FOR_ONE,
 )
-from mesh.replica.reissue import META_REISSUE
+from mesh.replica.repair.reissue import META_REISSUE
+from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
 from mesh.storage.salvage import Salvage, lay_events, salvage
 from mesh.storage.schema import is_unusable, repair_mark, storage_error

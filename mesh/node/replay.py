@@ -21,7 +21,7 @@ from mesh.core.records import Record
 from mesh.node import step
 from mesh.node.ports import EnginePort, StorePort
 from mesh.node.recorder import DATABASE, INPUTS, VERSION, frames
-from mesh.node.structure import digest
+from mesh.node.recording_codec import digest
 
 
 @frozen

@@ -4,7 +4,7 @@ A home made of a back-up, which may run again without harm.
 It has the key of the home that was backed up, whose log went on since: its next entry would stand
 where another one stands already. So it is treated like a home that `mesh doctor --repair` has
 mended: it writes when every member has said what it holds of this log, and all of that is back
-(`mesh.replica.recovery`). Until then it also learns whether the original is still at work.
+(`mesh.replica.repair.recovery`). Until then it also learns whether the original is still at work.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from mesh.node.backup import (
 )
 from mesh.node.repair import repair_home
 from mesh.node.swap import remove
-from mesh.replica.recovery import META_BLOCKED, META_RESTORED
+from mesh.replica.repair.recovery import META_BLOCKED, META_RESTORED
 from mesh.storage import Home, HomeExists, SqliteStore
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import storage_error

@@ -26,7 +26,7 @@ from crdt.errors import CodecError
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.records import PutMeta, Record
-from mesh.replica.founding import (
+from mesh.replica.write.genesis import (
     META_JOIN_SEED,
     META_MESH,
     META_MESH_NAME,

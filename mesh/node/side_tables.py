@@ -20,11 +20,11 @@ from capability.form import record
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.node.setup import read_chain
-from mesh.replica.founding import META_JOIN_CHAIN
-from mesh.replica.pending import decode_row
-from mesh.replica.rebuilding import Remains
-from mesh.replica.recovery import META_KEPT, decode_kept
-from mesh.replica.reissue import META_REISSUED, META_STRANDED, progress
+from mesh.replica.repair.rebuild import Remains
+from mesh.replica.repair.recovery import META_KEPT, decode_kept
+from mesh.replica.repair.reissue import META_REISSUED, META_STRANDED, progress
+from mesh.replica.write.genesis import META_JOIN_CHAIN
+from mesh.replica.write.pending import decode_row
 from mesh.storage import SqliteStore
 from mesh.storage.packing import unpack_events
 
@@ -36,7 +36,7 @@ _NAMED: Final[dict[str, Callable[[bytes], object]]] = {
     META_REISSUED: progress,
     META_JOIN_CHAIN: read_chain,
 }
-#: What comes of bytes in no order, as in `mesh.replica.snapshot`.
+#: What comes of bytes in no order, as in `mesh.replica.state.snapshot`.
 _DISORDER: Final = (CapabilityError, CodecError, AssertionError, TypeError, ValueError)
 
 

@@ -6,7 +6,7 @@ Admission: what becomes of an entry that a peer has sent (the table at the end o
     author not introduced             waiting room
     gap before it                     deferred; ask from my head
     another entry where prev should be  reported; a bisection by headers finds the fork
-    chained and introduced            held (`mesh.replica.bookkeeping`)
+    chained and introduced            held (`mesh.replica.state.entry_store`)
 
 Every entry that is kept anywhere has a verified signature, so a stranger cannot fill a room with
 noise under somebody else's name.
@@ -32,7 +32,7 @@ from mesh.core.limits import (
     WAITING_ENTRIES_MAX,
 )
 from mesh.core.records import PutEntry, Record
-from mesh.replica.bookkeeping import Held
+from mesh.replica.state.entry_store import Held
 from mesh.replica.waiting_rooms import LaneKey, Room
 
 _REFUSED: Final = {

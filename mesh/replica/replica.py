@@ -24,20 +24,20 @@ from mesh.core.events import Event
 from mesh.core.inputs import IssueGrant, Now, Submit
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEvents, PutMeta, PutProof, Record
-from mesh.replica import snapshot
 from mesh.replica.admission import Admission, BadEntry, Outcome
-from mesh.replica.bookkeeping import Held, LaneKey
-from mesh.replica.grants import label_of
-from mesh.replica.loading import load_held
-from mesh.replica.lost_claims import give_back
-from mesh.replica.pending import PendingRows
-from mesh.replica.recovery import META_BLOCKED, PARTED, Recovery, called
-from mesh.replica.reissue import Reissue
+from mesh.replica.repair.recovery import META_BLOCKED, PARTED, Recovery, called
+from mesh.replica.repair.reissue import Reissue
+from mesh.replica.repair.startup_rows import FoundRows, load_rows
 from mesh.replica.serving import Serving
-from mesh.replica.startup_rows import FoundRows, load_rows
-from mesh.replica.table import EntryTable
-from mesh.replica.writer import Writer
-from mesh.worknode.cards import name_on_card
+from mesh.replica.state import snapshot
+from mesh.replica.state.entry_index import EntryTable
+from mesh.replica.state.entry_store import Held, LaneKey
+from mesh.replica.state.load import load_held
+from mesh.replica.write.grants import label_of
+from mesh.replica.write.lost_claims import give_back
+from mesh.replica.write.pending import PendingRows
+from mesh.replica.write.writer import Writer
+from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.store import Store
 
 #: The rules of verdicts and fold that this program follows.

@@ -15,7 +15,7 @@ from capability.frontier import Frontier, FrontierRow, row_of
 from capability.notary import ED25519, Notary
 from crdt.classes import define, field
 from mesh.core.errors import NotHereYet
-from mesh.replica.bookkeeping import Held
+from mesh.replica.state.entry_store import Held
 
 #: Entries that one read looks up, whatever a peer asks for; their bytes end it long before.
 _ENTRIES_AT_ONCE_MAX: Final = 4_096

@@ -14,8 +14,8 @@ from typing import Any, Final
 
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
+from mesh.core.compression import expand, squeeze
 from mesh.core.events import Event
-from mesh.core.squeezing import expand, squeeze
 
 #: Events in one row: what a page of a subscriber reads.
 EVENTS_PER_ROW: Final = 256

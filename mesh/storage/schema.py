@@ -13,7 +13,7 @@ The tables of one home's database, how they came to be, and how a connection to 
     peer      node, data
     proof     author, lane, data: fork proofs
     snapshot  one row: n, checksum, data
-    page      number, data: the entry table of the snapshot (see `mesh.replica.past`)
+    page      number, data: the entry table of the snapshot (see `mesh.replica.state.paged_index`)
     fence     one row, rewritten after a commit that failed (see `mesh.storage.sqlite`)
 
 The log is keyed by an ascending integer, so a commit appends; with random ids as keys it would

@@ -25,14 +25,14 @@ from typing import Any, Final, Self
 
 from capability.entry import Entry
 from crdt.errors import CodecError
+from mesh.core.chunks import META_BEHIND
+from mesh.core.compression import expand
 from mesh.core.errors import Conflict, StorageError
 from mesh.core.events import Event
-from mesh.core.pieces import META_BEHIND
 from mesh.core.ports import StoredEntry
 from mesh.core.records import Record
-from mesh.core.squeezing import expand
 from mesh.core.timing import Timing
-from mesh.storage.loans import lend, lend_log, lend_state, table_page
+from mesh.storage.bootstrap import lend, lend_log, lend_state, table_page
 from mesh.storage.log import Log
 from mesh.storage.packing import unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged
@@ -242,7 +242,7 @@ class SqliteStore:
         return self._log.glance(n)
 
     def lend(self) -> Iterator[bytes]:
-        """All that is committed, in pieces for a new member (`mesh.storage.loans`)."""
+        """All that is committed, in pieces for a new member (`mesh.storage.bootstrap`)."""
         # Which is the last entry is asked when the first piece is.
         yield from lend(self._log, self._saved(), self.last_n())
 

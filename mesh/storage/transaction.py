@@ -6,8 +6,9 @@ import sqlite3
 from collections.abc import Sequence
 from typing import Final, assert_never
 
+from mesh.core.chunks import META_BEHIND
+from mesh.core.compression import squeeze
 from mesh.core.events import Event
-from mesh.core.pieces import META_BEHIND
 from mesh.core.records import (
     DeletePending,
     OwnRecord,
@@ -22,7 +23,6 @@ from mesh.core.records import (
     PutTouches,
     Record,
 )
-from mesh.core.squeezing import squeeze
 from mesh.storage.bundles import BUNDLE_ENTRIES, fitting
 from mesh.storage.log import bundle_row, entry_row, read_entry
 from mesh.storage.packing import EVENTS_PER_ROW, pack_events, pack_numbers, unpack_events

@@ -14,9 +14,9 @@ from random import Random
 
 from crdt.classes import define, field
 from mesh.core.inputs import Now
-from mesh.swarm.beats import Beats
-from mesh.swarm.choosing import choose, missing
+from mesh.swarm.heartbeats import Beats
 from mesh.swarm.regions import is_patient, task_to_help_with, whom_to_help
+from mesh.swarm.selection import choose, missing
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.cells import dot_entry
 from mesh.worknode.store import Store

@@ -16,7 +16,7 @@ from typing import Final
 
 from crdt.classes import frozen
 from mesh.core.inputs import Now
-from mesh.swarm.beats import MISSED_MIN, Beats
+from mesh.swarm.heartbeats import MISSED_MIN, Beats
 from mesh.worknode.backlog import Backlog
 
 #: Helpers choose among so many of the least urgent tasks, since a region's own agents begin with

@@ -32,13 +32,13 @@ from mesh.triggers.trigger import Trigger
 from mesh.worknode.cells import SET
 from mesh.worknode.compose import create_writes
 from mesh.worknode.folders import folder_named
+from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.parsing import Door
 from mesh.worknode.reading import Readable, look
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, node_value
-from mesh.worknode.wording import searchable
 
 _KEY: Final = b"worknode-mesh firing"
 #: The birth key of the folder of processes, below the root.

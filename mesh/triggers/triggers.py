@@ -21,11 +21,11 @@ from mesh.triggers.effects import Cause, effects, generation_of, is_made_by, key
 from mesh.triggers.moments import following, missed
 from mesh.triggers.seen import Seen, is_open, is_open_task
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
-from mesh.worknode.course import FREE, is_word
 from mesh.worknode.names import above, is_archived
 from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
+from mesh.worknode.task_state import FREE, is_word
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of, walk
 

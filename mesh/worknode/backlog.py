@@ -22,12 +22,12 @@ from typing import Final
 
 from capability.ids import TRASH
 from crdt.classes import define, field
-from mesh.worknode.course import ENDED, FREE, MARKS
 from mesh.worknode.holders import Holders
 from mesh.worknode.names import above
 from mesh.worknode.record import is_over
 from mesh.worknode.store import Store
 from mesh.worknode.task import Row, Waits, row_of
+from mesh.worknode.task_state import ENDED, FREE, MARKS
 
 #: Urgency is inherited over so many dependencies. A guess; in a circle it would go round for ever.
 _INHERITED_MAX: Final = 64

@@ -28,12 +28,12 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.worknode.cells import SET
+from mesh.worknode.fuzzy_match import alternatives, nearest
 from mesh.worknode.parsing import Door, integer, parse, text_of
 from mesh.worknode.reading import Sight
 from mesh.worknode.schema import Field, FieldType, Kind
 from mesh.worknode.text import Json, node_value, to_json
 from mesh.worknode.view import HIDDEN
-from mesh.worknode.wording import alternatives, nearest
 
 #: A title is a line, not a text; the description has room. A guess.
 TITLE_BYTES_MAX: Final = 1_024

@@ -11,6 +11,9 @@ from capability.ops import NS_PLAIN
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.worknode.store import Store
 
+#: The folder that contains alerts.
+ALERTS = "alerts"
+
 
 def folder_named(store: Store, name: str) -> bytes:
     """The folder of this name, whether it exists or not."""

@@ -9,7 +9,7 @@ from typing import Final
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.worknode.cells import Order, dot_entry
-from mesh.worknode.course import Step
+from mesh.worknode.task_state import Step
 
 #: Claims that are remembered in the order in which they came.
 LATELY_MAX: Final = 64

@@ -19,9 +19,9 @@ from capability.ops import NS_COMMENT, NS_CONFIG, NS_SELF, NS_WORK
 from capability.values import Value
 from mesh.core.errors import UsageError
 from mesh.worknode.cells import REGISTER, RegisterCell
+from mesh.worknode.fuzzy_match import alternatives, as_choice
 from mesh.worknode.schema import Field, FieldType, Kind, SchemaError, ValueType
 from mesh.worknode.store import Store
-from mesh.worknode.wording import alternatives, as_choice
 
 #: Names of the registers, in the namespace `config` of the root, that define kinds.
 KIND_PREFIX: Final = "kind:"

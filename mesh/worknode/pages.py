@@ -15,7 +15,7 @@ from typing import Final
 from capability.ids import ZERO_ID
 from crdt.classes import define, field
 from crdt.codec import encode_bytes, unpack
-from mesh.core.squeezing import expand, squeeze
+from mesh.core.compression import expand, squeeze
 
 #: Records of one page: to read one is to open all, which takes 0.5 ms.
 PAGE_RECORDS: Final = 256

@@ -16,6 +16,7 @@ from attrs import frozen
 from capability.values import TAG_PAIRS, Value
 from mesh.core.errors import UsageError
 from mesh.worknode.dates import parse_instant
+from mesh.worknode.fuzzy_match import alternatives, choice_of, priority_of
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.schema import Field, ValueType
 from mesh.worknode.text import (
@@ -26,7 +27,6 @@ from mesh.worknode.text import (
     parse_decimal,
     parse_duration,
 )
-from mesh.worknode.wording import alternatives, choice_of, priority_of
 
 _TRUE: Final = frozenset({"true", "yes", "on", "1"})
 _FALSE: Final = frozenset({"false", "no", "off", "0"})

@@ -20,16 +20,16 @@ from typing import Any, Final
 from crdt.classes import define, field, frozen
 from mesh.core.errors import UsageError
 from mesh.worknode.compose import NEW
-from mesh.worknode.parsing import Door, parse
-from mesh.worknode.schema import Field, ValueType
-from mesh.worknode.text import Json, iso, parse_duration, to_json
-from mesh.worknode.wording import (
+from mesh.worknode.fuzzy_match import (
     FIELD_WORDS,
     as_choice,
     choice_of,
     nearest,
     searchable,
 )
+from mesh.worknode.parsing import Door, parse
+from mesh.worknode.schema import Field, ValueType
+from mesh.worknode.text import Json, iso, parse_duration, to_json
 
 #: Characters of one condition, and brackets inside of one another. Guesses: nobody types more.
 CONDITION_CHARACTERS_MAX: Final = 2_000

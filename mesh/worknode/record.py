@@ -23,7 +23,7 @@ from mesh.worknode.cells import (
     RegisterCell,
     dot_entry,
 )
-from mesh.worknode.course import COMPLETED, Course, Step
+from mesh.worknode.task_state import COMPLETED, Course, Step
 
 #: A field's value nests 13 deep and stands 4 deep in a record.
 _DEPTH_MAX: Final = 24

@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 
 from capability.ids import TRASH
 from mesh.core.errors import NotFound, UsageError
+from mesh.worknode.fuzzy_match import composed, searchable
 from mesh.worknode.names import (
     index_of,
     name_of,
@@ -26,7 +27,6 @@ from mesh.worknode.names import (
 from mesh.worknode.reading import Readable
 from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME
-from mesh.worknode.wording import composed, searchable
 
 Same: TypeAlias = Callable[[str], str]
 

@@ -16,8 +16,8 @@ from capability.values import TAG_PAIRS, Value
 from crdt.classes import frozen
 from mesh.core.errors import UsageError
 from mesh.worknode.cells import REGISTER, RegisterCell
+from mesh.worknode.fuzzy_match import alternatives, as_choice
 from mesh.worknode.store import Store
-from mesh.worknode.wording import alternatives, as_choice
 
 #: Names of the registers, in the namespace `config` of the root, that define roles.
 ROLE_PREFIX: Final = "role:"

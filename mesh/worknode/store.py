@@ -21,8 +21,6 @@ from capability.ops import NS_WORK, OP_REGISTER
 from crdt.classes import define, field
 from crdt.codec import Value
 from crdt.tree import MovableTree, Move
-from mesh.worknode.births import Birth, Births
-from mesh.worknode.born import Born
 from mesh.worknode.cells import (
     DOT_INDEX_BITS,
     REGISTER,
@@ -37,7 +35,8 @@ from mesh.worknode.cells import (
     dot_index,
     new_cell,
 )
-from mesh.worknode.course import Course, Step
+from mesh.worknode.origin_index import Born
+from mesh.worknode.origins import Birth, Births
 from mesh.worknode.record import (
     Creation,
     Worknode,
@@ -48,8 +47,9 @@ from mesh.worknode.record import (
     unpack_creates,
     unpack_record,
 )
-from mesh.worknode.shelf import Shelf
+from mesh.worknode.record_cache import Shelf
 from mesh.worknode.siblings import Siblings
+from mesh.worknode.task_state import Course, Step
 
 __all__ = ["Birth", "Births", "Creation", "Store", "Worknode"]
 

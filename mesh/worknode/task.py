@@ -11,9 +11,9 @@ from capability.values import TAG_INSTANT
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.worknode.cells import REGISTER, SET, Cell, CellKey, DotCell, RegisterCell
-from mesh.worknode.course import FREE, Course, Step
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.store import STATUS, Store
+from mesh.worknode.task_state import FREE, Course, Step
 from mesh.worknode.text import node_of
 
 DAY_MS: Final = 86_400_000

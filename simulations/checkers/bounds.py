@@ -22,7 +22,7 @@ from simulations.checkers.checker import Checker
 if TYPE_CHECKING:
     from mesh.core.effects import Effect
     from mesh.core.inputs import Input
-    from mesh.engine import Engine
+    from mesh.engine.engine import Engine
     from mesh.gossip.session import Session
     from mesh.gossip.tree import Link
     from simulations.host import Host

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from attrs import define, evolve, field, frozen
 
 from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT
-from mesh.worknode import course as rules
+from mesh.worknode import task_state as rules
 from mesh.worknode.cells import REGISTER, RegisterCell, dot, dot_entry
-from mesh.worknode.course import Course, Step
 from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import Course, Step
 from simulations.checkers.checker import Checker
 from simulations.checkers.promises import Promises
 from simulations.watch import Watcher

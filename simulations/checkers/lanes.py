@@ -17,10 +17,10 @@ from capability.ids import ZERO_ID
 from crdt.hlc import milliseconds
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutEntry, PutMeta, PutPending, Record
-from mesh.replica.pending import decode_row
-from mesh.replica.recovery import META_RECOVER
-from mesh.replica.table import EntryTable
-from mesh.replica.writer import Submitted
+from mesh.replica.repair.recovery import META_RECOVER
+from mesh.replica.state.entry_index import EntryTable
+from mesh.replica.write.pending import decode_row
+from mesh.replica.write.writer import Submitted
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from capability.entry import LANE_DATA
 from crdt.codec import decode
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.records import PutEntry, PutMeta, Record
+from mesh.engine.wire import TAGS
 from mesh.gossip.messages import Entries, Push
-from mesh.replica.writer import Submitted
-from mesh.wire import TAGS
+from mesh.replica.write.writer import Submitted
 from simulations.checkers.checker import Checker
 from simulations.identity import tag_of
 

@@ -27,9 +27,9 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.replica.pending import decode_row
-from mesh.replica.recovery import META_KEPT, decode_kept
-from mesh.replica.writer import Submitted
+from mesh.replica.repair.recovery import META_KEPT, decode_kept
+from mesh.replica.write.pending import decode_row
+from mesh.replica.write.writer import Submitted
 from mesh.worknode.store import STATUS
 from simulations.watch import Watcher
 

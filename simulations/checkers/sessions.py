@@ -29,7 +29,7 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
 from mesh.worknode.cells import MULTI, SET
 from mesh.worknode.store import STATUS

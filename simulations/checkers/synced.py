@@ -22,8 +22,8 @@ from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import Received
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.records import PutEntry, PutProof, Record
+from mesh.engine.wire import TAGS
 from mesh.gossip.messages import Roots, RootsReply
-from mesh.wire import TAGS
 from simulations.checkers.checker import Checker
 from simulations.identity import tag_of
 

@@ -20,8 +20,8 @@ from capability.entry import Entry
 from crdt.codec import encode
 from mesh.core.records import DeletePending, PutEntry, PutPending, Record
 from mesh.core.writes import AddToSet, Append, Increment, SetRegister
-from mesh.replica.pending import Row, decode_row
-from mesh.replica.writer import Submitted
+from mesh.replica.write.pending import Row, decode_row
+from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
 from mesh.worknode.cells import MULTI, SET
 from simulations.checkers import births

@@ -10,6 +10,7 @@ from capability.frontier import FrontierRow
 from capability.ids import ID_BYTES
 from capability.keys import PUBLIC_BYTES
 from crdt.codec import Value, encode
+from mesh.engine.wire import TAGS
 from mesh.gossip.messages import (
     Get,
     GetById,
@@ -24,7 +25,6 @@ from mesh.gossip.messages import (
     Roots,
     Rows,
 )
-from mesh.wire import TAGS
 
 if TYPE_CHECKING:
     from simulations.byzantine import Liar

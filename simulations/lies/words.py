@@ -12,8 +12,8 @@ from capability.ids import ID_BYTES, ZERO_ID, entry_id
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import MESSAGE_BYTES_MAX
+from mesh.engine.wire import Message, Unknown, encode_message
 from mesh.gossip.messages import Goodbye, Have, Held, Hello, Roots, RootsReply, Rows
-from mesh.wire import Message, Unknown, encode_message
 
 if TYPE_CHECKING:
     from simulations.byzantine import Liar

@@ -30,7 +30,7 @@ from capability.keys import SIGNATURE_BYTES
 from mesh.core.effects import Reply
 from mesh.core.writes import AddToSet, Create, Increment, SetRegister, Write
 from mesh.gossip.messages import Entries, Push
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from simulations.host import RESTART_US, Host
 from simulations.literature.experiment import CHECK_MS, GO_MS_MAX, INTERVAL_MS
 from simulations.literature.topology import Topology, links

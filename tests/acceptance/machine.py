@@ -205,7 +205,7 @@ def _runs_on(number: int, path: Path) -> bool:
         arguments = Path(f"/proc/{number}/cmdline").read_bytes()
     except OSError:
         return False
-    return b"cli.noded" in arguments and os.fsencode(path) in arguments
+    return b"cli.daemon.main" in arguments and os.fsencode(path) in arguments
 
 
 def _end(number: int) -> None:

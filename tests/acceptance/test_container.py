@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.client import is_served
+from cli.client.socket import is_served
 from mesh.storage.home import Home
 from tests.acceptance.systemd import why_not
 from tests.cli.machine import APART, ROOT, Machine

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from mesh.api.importers.sample import sample_tracker
+from mesh.features.imports.sample import sample_tracker
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import REPOSITORY, wait_equal, wait_until
 from tests.acceptance.netns import Host

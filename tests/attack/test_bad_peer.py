@@ -22,6 +22,7 @@ from mesh.channel import ChannelError
 from mesh.core.effects import Effect
 from mesh.core.inputs import Address, Input
 from mesh.core.writes import SetRegister
+from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Get, Hello, Push, Range, Roots, Rows
 from mesh.node.clock import wall_ms
 from mesh.node.driver import Driver
@@ -30,7 +31,6 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home
 from mesh.transport import tcp
-from mesh.wire import encode_message
 from tests.mesh.node.test_node import LOOPBACK, equal, founded, ticket_from
 from tests.mesh.replica.hand import Hand, put
 from tests.mesh.replica.world import Mesh

@@ -15,8 +15,8 @@ from capability.notary import data_of
 from capability.ops import Op
 from crdt.hlc import pack
 from crdt.tree import MovableTree, Move
-from mesh.replica.fold import Fold
-from mesh.replica.judge import judge as real_judge
+from mesh.replica.state.authorize import judge as real_judge
+from mesh.replica.state.fold import Fold
 from mesh.worknode.store import Birth, Births, Store
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.hand import create, hand, move, put, root_hand
@@ -63,7 +63,7 @@ def test_operations_that_wait_are_not_judged_again_at_each_birth(
         judged += 1
         return real_judge(*args, **named)  # type: ignore[arg-type]
 
-    monkeypatch.setattr("mesh.replica.fold.judge", judge)
+    monkeypatch.setattr("mesh.replica.state.fold.judge", judge)
     for birth in reversed(births):
         stage.node.receive([stage.bob.data(birth)])
     assert stage.node.replica.store.exists(births[-1].node)

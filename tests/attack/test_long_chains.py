@@ -8,10 +8,10 @@ from capability.bodies import Scope
 from capability.ids import CLASS_SHARED, root_worknode, worknode_id
 from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
+from mesh.engine.hello import Caller, EngineConfig, read_chain, say
+from mesh.engine.wire import encode_message
 from mesh.gossip.limits import HELLO_BYTES_MAX
-from mesh.hellos import Caller, EngineConfig, read_chain, say
 from mesh.storage import MemoryStore
-from mesh.wire import encode_message
 from tests.mesh.replica.world import TODAY_MS, Mesh, admit, new_mesh, node_of, seed
 
 

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from capability.frontier import FrontierRow
 from mesh.core.effects import Effect, Log, Send
 from mesh.core.inputs import Now
+from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.limits import IN_FLIGHT_MS_MAX
 from mesh.gossip.messages import Entries, Get, Rows
 from mesh.gossip.reconcile import Reconcile
-from mesh.wire import decode_message, encode_message
 from tests.mesh.gossip.world import SIZE_MAX, FakeReplica, chain, name
 
 ROOT = b"r" * 32

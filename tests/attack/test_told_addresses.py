@@ -8,12 +8,12 @@ from capability.keys import SeedSigner
 from mesh.core.effects import Connect
 from mesh.core.inputs import Now
 from mesh.core.ports import Peer
+from mesh.engine.peer_exchange import Introductions
+from mesh.engine.wire import encode_message
 from mesh.gossip.limits import PEERS_TOLD_MAX, SETTLE_MS, TOLD_INTERVAL_MS
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Peers, Told
-from mesh.introductions import Introductions
 from mesh.replica.replica import Replica
-from mesh.wire import encode_message
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed
 
 LINK = 1

@@ -12,7 +12,7 @@ from __future__ import annotations
 import gc
 from functools import partial
 
-from cli.noded import COLLECT_AFTER
+from cli.daemon.main import COLLECT_AFTER
 from mesh.worknode.cells import REGISTER, RegisterCell
 from tests.bench.corpus import KEYS, UPDATES, Writer, disk, state_of, tasks, updates
 from tests.bench.measure import RUNS, Answer, Curve, Row, Took, best, took

@@ -62,11 +62,11 @@ def _titles() -> Iterator[tuple[str, int]]:
 @contextmanager
 def on_a_file(folder: Path) -> Iterator[Place]:
     """One SQLite file."""
-    from mesh.api.arguments import check
-    from mesh.api.onefile.schema import TaskFile
-    from mesh.api.onefile.views import Desk
-    from mesh.api.onefile.worknodes import create
-    from mesh.api.table import OPERATIONS
+    from mesh.api.sdk.sqlite.schema import TaskFile
+    from mesh.api.sdk.sqlite.views import Desk
+    from mesh.api.sdk.sqlite.worknodes import create
+    from mesh.operations.arguments import check
+    from mesh.operations.specs import OPERATIONS
 
     path = folder / "tasks.db"
     file = TaskFile(path)
@@ -109,11 +109,11 @@ def on_nodes(folder: Path, count: int) -> Iterator[Place]:
 def _door(place: str, session: str) -> Ask:
     """What one agent asks by; the same as `mesh.connect` does, without an event loop."""
     if place.startswith("sqlite:"):
-        from mesh.api.arguments import check
-        from mesh.api.onefile.schema import TaskFile
-        from mesh.api.onefile.session import HANDLERS
-        from mesh.api.onefile.views import Desk
-        from mesh.api.table import OPERATIONS
+        from mesh.api.sdk.sqlite.schema import TaskFile
+        from mesh.api.sdk.sqlite.session import HANDLERS
+        from mesh.api.sdk.sqlite.views import Desk
+        from mesh.operations.arguments import check
+        from mesh.operations.specs import OPERATIONS
 
         file = TaskFile(Path(place.removeprefix("sqlite:")))
 
@@ -123,7 +123,7 @@ def _door(place: str, session: str) -> Ask:
                 return HANDLERS[name](Desk.of(database, given, "bench"), given)
 
         return ask_file
-    from cli import client
+    from cli.client import socket as client
     from mesh.storage.home import Home
 
     path = Home(Path(place)).find_socket()

@@ -23,7 +23,7 @@ from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
-from mesh.worknode.catalogue import Catalogue, brief
+from mesh.worknode.search_index import Catalogue, brief
 from mesh.worknode.view import Glance, Views, walk, worknode_view
 from tests.bench.corpus import Disk, Writer, filled, tasks
 from tests.bench.measure import Answer, Curve, Row, best, rss_bytes, took

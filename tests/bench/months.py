@@ -23,7 +23,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from mesh.api.saving import TAIL_ENTRIES_MAX
+from mesh.features.backup.snapshots import TAIL_ENTRIES_MAX
 from tests.bench.aged import add_tail, aged
 from tests.bench.measure import Answer, Curve, Row, table
 

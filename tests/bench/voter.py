@@ -21,14 +21,14 @@ import trio
 from attrs import define
 
 from capability.succession import Seat
-from cli.noded import COLLECT_AFTER
-from mesh.api.context import Context
-from mesh.api.operations import OPERATIONS, perform
+from cli.daemon.main import COLLECT_AFTER
 from mesh.core.errors import Conflict, MeshError, Unavailable
 from mesh.core.inputs import Decide
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.text import id_bytes
 from tests.bench.joined import LOOPBACK
 

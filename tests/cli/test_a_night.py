@@ -13,11 +13,11 @@ from pathlib import Path
 import trio
 from attrs import define
 
-from mesh.api.controlling import Runner
-from mesh.api.doors import bind_socket, serve
+from mesh.api.socket.server import bind_socket, serve
+from mesh.features.automation.runner import Runner
 from mesh.node.node import open_node
 from tests.cli.machine import ROOT
-from tests.mesh.api.test_triggers import Clock, clock, look
+from tests.mesh.features.automation.test_triggers import Clock, clock, look
 from tests.mesh.node.test_node import founded
 
 __all__ = ["clock"]

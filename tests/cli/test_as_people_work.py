@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cli.programs import find_program
-from cli.session import _reads
+from cli.client.session import _reads
+from cli.worker.programs import find_program
 from mesh.core.errors import NotFound
 from tests.cli.machine import Machine
 

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from cli import asking, overview
+from cli import overview
 from cli.app import App
+from cli.client import invoke
 from cli.main import main
-from mesh.api.table import OPERATIONS
+from mesh.operations.specs import OPERATIONS
 from tests.mesh.node.test_node import founded
 
 
@@ -35,7 +36,7 @@ def test_a_title_will_do_at_a_terminal(
     assert "Build it" in claim("build it", 0)
     assert "did you mean" in claim("paint", 3)
     given = {"title": "House", "under": "house", "after": ["Paint it", "build it"]}
-    asking.ask(app, OPERATIONS["create"], given)
+    invoke.ask(app, OPERATIONS["create"], given)
     (made,) = app.call("search", {"text": "House", "kind": "task"})
     assert made["path"].endswith("/House/House") and len(made["fields"]["depends_on"]) == 2
 

@@ -16,10 +16,10 @@ import pytest
 from cli import exit_codes
 from cli.app import App
 from cli.group import COMMANDS, mesh
-from mesh.api.table.worknodes import WORKNODES_MAX
-from mesh.api.version import VERSION
 from mesh.core import errors
 from mesh.core.errors import MeshError
+from mesh.operations.specs.worknodes import WORKNODES_MAX
+from mesh.operations.version import VERSION
 from tests.cli.machine import APART, ROOT, Machine
 
 NAMES = [name for section in COMMANDS.values() for name in section]

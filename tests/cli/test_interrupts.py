@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from cli import spawn
-from cli.noded import Options
+from cli.daemon import spawn
+from cli.daemon.main import Options
 from mesh.core.errors import LocalError
 from tests.cli.machine import APART, ROOT, Machine
 
@@ -238,7 +238,8 @@ def execute(program: str, **more: Any) -> subprocess.CompletedProcess[str]:
 def test_under_json_the_answer_is_one_document(founded: Machine) -> None:
     """It is asked for at the start of the work, and never begun to be given."""
     slow = (
-        "import os, signal\nfrom cli import interrupts, dispatch\ninterrupts.install()\n"
+        "import os, signal\nfrom cli import interrupts\n"
+        "from cli.client import dispatch\ninterrupts.install()\n"
         f"dispatch.call = lambda *_, **__: {INTERRUPT}\n"
         f"from cli.main import main\nmain(['--home', {str(founded.home)!r}, '--json', 'list'])"
     )
@@ -270,7 +271,8 @@ def test_after_its_answer_a_command_has_its_own_exit_code(
 
 def test_while_the_node_starts_behind_it_that_is_said(founded: Machine) -> None:
     program = (
-        "import os, signal\nfrom cli import interrupts, spawn\ninterrupts.install()\n"
+        "import os, signal\nfrom cli import interrupts\n"
+        "from cli.daemon import spawn\ninterrupts.install()\n"
         f"spawn.start = lambda *_: {INTERRUPT}\n"
         f"from cli.main import main\nmain(['--home', {str(founded.home)!r}, 'up'])"
     )

@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
-from cli import earlier, session
 from cli.app import App
-from cli.client import Answered
-from cli.session import find_session
+from cli.client import legacy_claims, session
+from cli.client.session import find_session
+from cli.client.socket import Answered
 from mesh.core import sessions
 from mesh.core.errors import MeshError
 from mesh.core.sessions import Process
 from mesh.observe.processes import Found
 from tests.cli.machine import ROOT
 
-_PROBE = "from cli.session import find_session as f; print(*f(), sep='|')"
+_PROBE = "from cli.client.session import find_session as f; print(*f(), sep='|')"
 
 
 def test_a_terminal_is_the_users_and_a_script_is_its_own(tmp_path: Path) -> None:
@@ -98,8 +98,8 @@ def test_what_an_earlier_version_gave_to_the_shell_is_still_theirs() -> None:
         return {"id": given["node"]}
 
     shell = find_session(is_by_process=True)[0]
-    assert earlier.call(app, ask, {"node": "old", "claim_next": True}) == {"id": "old"}
-    assert earlier.call(app, ask, {"node": ["new", "old"]}) == [{"id": "new"}, {"id": "old"}]
+    assert legacy_claims.call(app, ask, {"node": "old", "claim_next": True}) == {"id": "old"}
+    assert legacy_claims.call(app, ask, {"node": ["new", "old"]}) == [{"id": "new"}, {"id": "old"}]
     assert asked == [("@ana", "old"), (shell, "old"), ("@ana", ["new", "old"]), (shell, "old")]
     assert app.session == "@ana"
 
@@ -107,9 +107,11 @@ def test_what_an_earlier_version_gave_to_the_shell_is_still_theirs() -> None:
         raise Answered({"code": "conflict", "message": f"refused to {app.session}"}, 409)
 
     with pytest.raises(MeshError, match="refused to @ana"):
-        earlier.call(app, refuse, {"node": "other"})
+        legacy_claims.call(app, refuse, {"node": "other"})
 
     def give(_: dict[str, Any]) -> Any:
         return {"by": app.session} if app.session == "ana" else refuse({})
 
-    assert earlier.call(app, give, {"node": "mine"}) == {"by": "ana"}, "by MESH_SESSION, until then"
+    assert legacy_claims.call(app, give, {"node": "mine"}) == {"by": "ana"}, (
+        "by MESH_SESSION, until then"
+    )

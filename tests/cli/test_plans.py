@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from mesh.api.hook_forms import TOOLS, files_of
+from mesh.features.coding_agents.hook_formats import files_of
+from mesh.operations.specs.memory import TOOLS
+from tests.cli.commands.test_git import Git, git, repository
 from tests.cli.machine import Machine
-from tests.cli.test_git_hooks import Git, git, repository
-from tests.mesh.api.documented import read
+from tests.mesh.features.documented import read
 
 __all__ = ["git", "repository"]
 

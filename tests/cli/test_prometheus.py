@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
+from tests.cli.commands.test_health import _free_port, _get
 from tests.cli.machine import APART, Machine
-from tests.cli.test_health import _free_port, _get
 
 if shutil.which("prometheus") is None:
     pytest.skip(

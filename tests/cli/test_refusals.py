@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cli.app import App
-from cli.commands.joining import wait_for_copy
+from cli.commands.join import wait_for_copy
 from mesh.core.errors import Denied
 
 REFUSED = [{"node_id": "ab" * 32, "code": 3, "text": "this ticket has expired"}]

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cli import client, spawn
+from cli.client import socket as client
+from cli.daemon import spawn
 from cli.main import main
 from mesh.storage import Home
 from mesh.storage.errors import HomeInUse

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from cli import app, render
+from cli import app
+from cli.output import render
 from tests.cli.machine import APART, ROOT, Machine
 
 needs_full = pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs Linux's /dev/full")

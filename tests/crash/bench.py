@@ -21,14 +21,14 @@ from mesh.core.effects import Log, Reply
 from mesh.core.events import Event
 from mesh.core.inputs import Address, LinkOpened, Now, Received
 from mesh.core.records import PutEntry, PutMeta, PutPending, Record
-from mesh.engine import Engine, EngineConfig
+from mesh.engine.engine import Engine, EngineConfig
+from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.messages import Entries, Hello, Push
 from mesh.node.driver import Driver
 from mesh.node.requests import Requests
-from mesh.replica.pending import decode_row
-from mesh.replica.writer import Submitted
+from mesh.replica.write.pending import decode_row
+from mesh.replica.write.writer import Submitted
 from mesh.storage.memory import MemoryStore
-from mesh.wire import decode_message, encode_message
 from tests.mesh.replica.world import TODAY_MS, Mesh, admit, new_mesh, seed
 
 LINK = 1

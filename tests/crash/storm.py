@@ -44,13 +44,13 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
+from mesh.engine.wire import decode_message
 from mesh.gossip.messages import Entries, Push
 from mesh.node.clock import wall_ms
 from mesh.node.links import Links
 from mesh.node.node import Node, open_node
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from mesh.transport.tcp import parse_address
-from mesh.wire import decode_message
 from tests.crash.homes import grant_join, is_member, signer_of
 
 WRITERS = 4

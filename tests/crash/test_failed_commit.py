@@ -20,7 +20,7 @@ from mesh.core.events import Event
 from mesh.core.inputs import LOCAL, IssueGrant, LinkOpened, Submit
 from mesh.core.writes import Append, Create, Increment, SetRegister
 from mesh.node.node import Node, open_node
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from tests.crash.bench import LINK, Bench, running
 from tests.crash.homes import LOOPBACK, agree, found, full, invite, is_member
 from tests.crash.model import Held

@@ -19,11 +19,11 @@ from capability.keys import SeedSigner
 from mesh.core.effects import Connect, Effect, Persist, Reply, Send
 from mesh.core.inputs import EVENTUAL, LOCAL, DialFailed, Found, LinkOpened, Now, Received, Submit
 from mesh.core.writes import Append, Create, SetRegister
-from mesh.engine import Engine, EngineConfig
+from mesh.engine.engine import Engine, EngineConfig
+from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Hello
 from mesh.node.node import Node, open_node
 from mesh.transport.tcp import text_of
-from mesh.wire import encode_message
 from tests.crash.homes import LOOPBACK, found, invite
 from tests.crash.rounds import ROOT
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed

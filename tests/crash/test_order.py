@@ -9,7 +9,7 @@ from capability.permissions import MEMBER
 from mesh.core.effects import Effect, Reply
 from mesh.core.inputs import LOCAL, IssueGrant, Seal, Submit, SyncNow
 from mesh.core.writes import Append, Create, Increment
-from mesh.engine import Engine
+from mesh.engine.engine import Engine
 from mesh.gossip.messages import Push
 from mesh.node.driver import Driver
 from tests.crash.bench import Bench, running

@@ -22,7 +22,7 @@ import pytest
 from mesh.core.errors import Conflict, MeshError
 from mesh.node.repair import repair_home
 from mesh.node.setup import init_mesh
-from mesh.replica.recovery import decode_kept, encode_kept
+from mesh.replica.repair.recovery import decode_kept, encode_kept
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import Disk, Step, read_trace, traced

@@ -35,10 +35,10 @@ from crdt import codec
 from crdt.errors import CodecError
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import MESSAGE_BYTES_MAX
+from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.messages import Hello, Peers
 from mesh.gossip.targets import decode_target
-from mesh.replica.pending import decode_row
-from mesh.wire import Unknown, decode_message, encode_message
+from mesh.replica.write.pending import decode_row
 from tests.fuzz.mending import Mender, mended
 from tests.fuzz.target import KIB, ROOT, Broken, Target
 

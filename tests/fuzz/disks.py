@@ -18,9 +18,9 @@ from mesh.core.errors import StorageError
 from mesh.core.inputs import LOCAL, Now
 from mesh.core.records import PutSnapshot
 from mesh.core.writes import Append, Create, Increment, Move, SetRegister
-from mesh.engine import Engine, EngineConfig
-from mesh.replica import snapshot
+from mesh.engine.engine import Engine, EngineConfig
 from mesh.replica.replica import RULES_VERSION, Replica
+from mesh.replica.state import snapshot
 from mesh.storage.sqlite import SqliteStore
 from tests.fuzz.packed import pack, unpack
 from tests.fuzz.scene import ANN, BOB, KEYS, copy_of, scene

@@ -22,6 +22,7 @@ from mesh.core.inputs import (
     Tick,
 )
 from mesh.core.writes import AddToSet, Append, Create, SetRegister
+from mesh.engine.wire import encode_message
 from mesh.gossip.messages import (
     Entries,
     ForkProof,
@@ -45,7 +46,6 @@ from mesh.gossip.messages import (
     RootsReply,
     Rows,
 )
-from mesh.wire import encode_message
 from tests.fuzz.mending import Mender, mended
 from tests.fuzz.packed import pack, unpack
 from tests.fuzz.scene import ANN, BOB, EVE, KEYS, LEAD, MAD, NEW, Stage, proof_of, scene

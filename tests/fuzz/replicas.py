@@ -11,7 +11,7 @@ from capability.errors import FormError
 from capability.keys import SeedSigner
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import MESSAGE_BYTES_MAX
-from mesh.wire import decode_message
+from mesh.engine.wire import decode_message
 from tests.fuzz.mending import Mender
 from tests.fuzz.packed import pack, unpack
 from tests.fuzz.target import KIB, Broken, Target

@@ -22,9 +22,9 @@ from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Input, IssueGrant, LinkOpened, Now, Received
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.writes import Create, Increment, SetRegister
+from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.messages import Hello, Join, Roots
 from mesh.storage.memory import MemoryStore
-from mesh.wire import Unknown, decode_message, encode_message
 from tests.fuzz.target import Broken
 from tests.mesh.replica.hand import Hand, add, append, create, inc, move, multi, put, rem
 from tests.mesh.replica.world import TODAY_MS, Mesh, seed

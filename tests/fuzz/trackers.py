@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from mesh.api.importers.beads import BATCH_WRITES_MAX, plan_import, read_lines
+from mesh.features.imports.beads import BATCH_WRITES_MAX, plan_import, read_lines
 from mesh.worknode.kinds import KindRegistry
 from tests.fuzz.target import KIB, Broken, Target
-from tests.mesh.api.tracker import a_node, child, issue, lines, link
+from tests.mesh.features.tracker import a_node, child, issue, lines, link
 
 _REGISTRY: Final = KindRegistry()
 

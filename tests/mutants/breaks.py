@@ -48,7 +48,7 @@ BREAKS: Final = (
     Break(
         "P1",
         "an operation before its Worknode's birth is dropped",
-        "mesh/replica/fold.py",
+        "mesh/replica/state/fold.py",
         "            self.waiting.setdefault(found.missing, {})[(facts.n, index)] = None\n",
         "",
         (_ORDER,),
@@ -64,7 +64,7 @@ BREAKS: Final = (
     Break(
         "P1",
         "a restart forgets what came after the snapshot",
-        "mesh/replica/loading.py",
+        "mesh/replica/state/load.py",
         "        for n in tail:\n            _fold_one(held, n)\n",
         "",
         (_ORDER, "tests/mesh/replica/test_restart.py"),
@@ -96,10 +96,10 @@ BREAKS: Final = (
     Break(
         "P2",
         "a restart forgets what waits to be sealed",
-        "mesh/replica/pending.py",
+        "mesh/replica/write/pending.py",
         "            self._put(slot, decode_row(data))\n",
         "            decode_row(data)\n",
-        ("tests/mesh/replica/test_pending.py",),
+        ("tests/mesh/replica/write/test_pending.py",),
     ),
     Break(
         "P3",
@@ -160,7 +160,7 @@ BREAKS: Final = (
     Break(
         "P3",
         "a grant holds outside its scope",
-        "mesh/replica/judge.py",
+        "mesh/replica/state/authorize.py",
         '        return _void("outside the grant\'s scope")\n',
         "        return COUNTS\n",
         ("tests/mesh/replica/test_hostile.py",),
@@ -197,7 +197,7 @@ BREAKS: Final = (
         "mesh/gossip/broadcast.py",
         "if is_missing and state.unanswered < UNANSWERED_MAX:",
         "if is_missing:",
-        ("tests/mesh/gossip/test_lazy.py", "tests/mesh/test_engine_push.py"),
+        ("tests/mesh/gossip/test_lazy.py", "tests/mesh/engine/test_push.py"),
     ),
     Break(
         "P4",
@@ -250,7 +250,7 @@ BREAKS: Final = (
     Break(
         "P5",
         "an answer waits until a peer has answered",
-        "mesh/engine.py",
+        "mesh/engine/engine.py",
         "        effects = again + self.replica.seal() + self._push(now)\n",
         "        effects = again + self.replica.seal() + self._push(now)\n"
         "        if self.links:\n"
@@ -260,11 +260,11 @@ BREAKS: Final = (
     Break(
         "P5",
         "a local write wakes the network",
-        "mesh/engine.py",
+        "mesh/engine/engine.py",
         "                return self.replica.submit(input, now)\n",
         "                asked = self.reconcile.sync_now(now)\n"
         "                return [*asked, *self.replica.submit(input, now)]\n",
-        ("tests/mesh/test_engine.py",),
+        ("tests/mesh/engine/test_engine.py",),
     ),
     Break(
         "P6",
@@ -272,7 +272,7 @@ BREAKS: Final = (
         "mesh/gossip/session.py",
         "equal = self.equal_version is not None and self.equal_version == version",
         "equal = True",
-        ("tests/mesh/gossip/test_reconcile.py", "tests/mesh/test_engine_status.py"),
+        ("tests/mesh/gossip/test_reconcile.py", "tests/mesh/engine/test_status.py"),
     ),
     Break(
         "P6",
@@ -280,7 +280,7 @@ BREAKS: Final = (
         "mesh/gossip/comparison.py",
         "equal = roots == (message.auth_root, message.data_root)",
         "equal = True",
-        ("tests/mesh/gossip", "tests/mesh/test_engine_status.py"),
+        ("tests/mesh/gossip", "tests/mesh/engine/test_status.py"),
     ),
     Break(
         "P6",
@@ -293,10 +293,10 @@ BREAKS: Final = (
     Break(
         "P6",
         "what was not measured is said to be so",
-        "mesh/status.py",
+        "mesh/engine/status.py",
         "if sync is not None and sync.compared_ms is not None else None",
         "if sync is not None else None",
-        ("tests/mesh/test_engine_status.py",),
+        ("tests/mesh/engine/test_status.py",),
     ),
     Break(
         "P7",
@@ -309,7 +309,7 @@ BREAKS: Final = (
     Break(
         "P7",
         "a machine looks at the clock",
-        "mesh/replica/writer.py",
+        "mesh/replica/write/writer.py",
         "            hlc = self.held.clock.tick(now.wall_ms)\n            slot",
         "            hlc = self.held.clock.tick(__import__('time').time_ns() // 1_000_000)\n"
         "            slot",
@@ -361,7 +361,7 @@ BREAKS: Final = (
         "mesh/api/calls.py",
         "        except Exception as error:  # noqa: BLE001 - one call's mistake",
         "        except ZeroDivisionError as error:  # one call's mistake",
-        ("tests/mesh/api/test_http.py",),
+        ("tests/mesh/api/http/test_app.py",),
     ),
     Break(
         "one link",

@@ -25,9 +25,9 @@ from typing import Any
 import trio
 
 from mesh import open_node
-from mesh.api.context import Context
-from mesh.api.operations import OPERATIONS, perform
 from mesh.core.writes import SetRegister
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.kinds import NS_CONFIG
 from mesh.worknode.schema import Field, Kind
 

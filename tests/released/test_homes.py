@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mesh.api.direct import perform
+from mesh.api.offline import perform
 from mesh.node.node import open_node
 from mesh.storage.salvage import salvage
 from mesh.worknode.cells import REGISTER, RegisterCell

@@ -17,8 +17,8 @@ from mesh.core.writes import AddToSet, Append, Create, Increment, Move, RemoveFr
 from mesh.node.node import Node, open_node
 from mesh.node.parts import replay
 from mesh.node.recorder import DATABASE, INPUTS, frames
+from mesh.node.recording_codec import pack
 from mesh.node.replay import ReplayResult
-from mesh.node.structure import pack
 from tests.crash.homes import LOOPBACK, agree, found, full, invite, is_member, signer_of
 
 Frame = tuple[object, ...]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from mesh.node.recorder import DATABASE, INPUTS, frames
-from mesh.node.structure import digest
+from mesh.node.recording_codec import digest
 from mesh.storage import Home, SqliteStore
 from simulations.disk import Disk
 from simulations.playback import Playback

@@ -7,8 +7,8 @@ from functools import lru_cache
 import pytest
 
 from mesh.core.writes import Create
+from mesh.engine.wire import encode_message
 from mesh.gossip.messages import RootsReply
-from mesh.wire import encode_message
 from simulations.byzantine import HOSTS_PER_LIAR, Liar
 from simulations.faults import GROUPS
 from simulations.faults.liars import LIES

@@ -9,10 +9,10 @@ from mesh.core.effects import Effect, Persist, Send
 from mesh.core.inputs import LinkOpened, Received, Tick
 from mesh.core.records import PutEntry, PutPending
 from mesh.core.writes import Create, Increment
+from mesh.engine.wire import encode_message
 from mesh.gossip.limits import HAVE_DELAY_MS, HAVE_LINKS_MAX
 from mesh.gossip.messages import Have, Held, Prune, Push, Roots
-from mesh.replica.pending import Row
-from mesh.wire import encode_message
+from mesh.replica.write.pending import Row
 from mesh.worknode import reading
 from simulations.checkers import writes
 from simulations.checkers.lanes import Stamps

@@ -108,6 +108,6 @@ def test_a_thousand_histories(first: int) -> None:
 
 def test_a_mistake_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader that takes every holder for gone."""
-    monkeypatch.setattr("mesh.machines._is_over", lambda _replica, _held: True)
+    monkeypatch.setattr("mesh.engine.machines._is_over", lambda _replica, _held: True)
     with pytest.raises(Violation, match="is held by host"):
         suffer(0, hosts=5, tasks=3, minutes=5)

@@ -7,9 +7,9 @@ import pytest
 from mesh.core.inputs import LOCAL
 from mesh.core.records import PutMeta
 from mesh.core.writes import Append, Create, Increment
-from mesh.replica.pending import META_EARLY
-from mesh.replica.startup_rows import META_FOUND
-from mesh.replica.writer import Submitted
+from mesh.replica.repair.startup_rows import META_FOUND
+from mesh.replica.write.pending import META_EARLY
+from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
 from mesh.worknode.cells import LOG
 from simulations.disk import Disk

@@ -17,8 +17,8 @@ from mesh.core.inputs import (
 )
 from mesh.core.limits import HEARTBEAT_MS, OUTBOX_BYTES_MAX, SILENCE_MS_MAX
 from mesh.core.writes import Create, SetRegister
-from mesh.hellos import NO_HELLO
-from mesh.replica.writer import Submitted
+from mesh.engine.hello import NO_HELLO
+from mesh.replica.write.writer import Submitted
 from simulations.host import Host
 from simulations.latency import HeavyTail, Latency
 from simulations.network import FIRST_MESSAGE_US_MAX

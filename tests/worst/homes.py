@@ -13,7 +13,7 @@ import trio
 from capability.ids import root_worknode
 from mesh.core.writes import AddToSet, Append, Create, RemoveFromSet, SetRegister
 from mesh.node.node import Node, open_node
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from mesh.storage import Home, SqliteStore
 from mesh.worknode.cells import LOG, SET, DotCell
 from tests.crash.homes import LOOPBACK, agree, found, invite, is_member

@@ -20,9 +20,9 @@ from mesh.core.writes import Increment
 from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home, why_damaged
-from mesh.replica.pending import Row
-from mesh.replica.recovery import META_KEPT, decode_kept
-from mesh.replica.reissue import META_REISSUED, META_STRANDED
+from mesh.replica.repair.recovery import META_KEPT, decode_kept
+from mesh.replica.repair.reissue import META_REISSUED, META_STRANDED
+from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_mark
 from tests.cli.machine import Machine

@@ -256,7 +256,7 @@ async def test_steps_that_were_cut_off_go_on_where_they_stood(
     async with up(a) as alpha:
         rekey_home(Home(b), await ticket_of(alpha), wall_ms())
         # The set's removals name additions that an earlier step has said.
-        monkeypatch.setattr("mesh.replica.reissue.STEP_ENTRIES_MAX", 1)
+        monkeypatch.setattr("mesh.replica.repair.reissue.STEP_ENTRIES_MAX", 1)
         for stop in (2, 15, 30):
             async with up(b, alpha) as beta:
                 reissue = beta.replica.reissue

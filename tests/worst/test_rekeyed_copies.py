@@ -14,7 +14,7 @@ from mesh.core.writes import Increment
 from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
-from mesh.replica.pending import Row
+from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import agree, ticket_of
 from tests.worst.homes import copy_home, labelled, pair, settle, tokens, until, up, write
@@ -35,7 +35,7 @@ async def test_home_put_back_to_before_the_work_was_said_again_does_not_say_it_t
     async with up(a) as alpha:
         rekey_home(Home(b), await ticket_of(alpha), wall_ms())
         with monkeypatch.context() as patch:
-            patch.setattr("mesh.replica.reissue.STEP_ENTRIES_MAX", 1)
+            patch.setattr("mesh.replica.repair.reissue.STEP_ENTRIES_MAX", 1)
             if stop:
                 async with up(b, alpha) as beta:
                     reissue = beta.replica.reissue

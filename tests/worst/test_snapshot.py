@@ -8,18 +8,18 @@ import pytest
 import trio
 from attrs import evolve
 
-from mesh.api.context import Context
-from mesh.api.keeper import keep
-from mesh.api.operations import OPERATIONS, perform
 from mesh.core.effects import Persist
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
 from mesh.core.records import PutSnapshot
 from mesh.core.writes import ClaimTask, SetRegister
+from mesh.features.tasks.claim_reaper import keep
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.replica import Replica
-from mesh.replica.snapshot import dump
+from mesh.replica.state.snapshot import dump
 from mesh.storage import Home, SqliteStore
 from mesh.worknode.text import id_text
 from tests.crash.homes import agree, signer_of
@@ -67,7 +67,7 @@ async def shown(node: Node, worknode: bytes) -> object:
 async def test_a_node_mends_lost_pages_of_its_entry_table_unasked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("mesh.replica.past.PAGE_ENTRIES", 1)
+    monkeypatch.setattr("mesh.replica.state.paged_index.PAGE_ENTRIES", 1)
     _, b, node, _ = await with_task(tmp_path)
     async with up(b) as beta:
         await beta.submit([ClaimTask(node, 300_000)])

@@ -15,7 +15,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
 from mesh.node.swap import PART, keep_aside, new_database, new_key
-from mesh.replica.recovery import decode_kept, encode_kept
+from mesh.replica.repair.recovery import decode_kept, encode_kept
 from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_mark
 from tests.crash.homes import signer_of, ticket_of

@@ -24,14 +24,14 @@ from crdt.classes import define, field
 from mesh.api.bridge.rows import BORN_HERE, Source, Task, changed, digest
 from mesh.api.bridge.sharing import Turns, keep, percent
 from mesh.api.bridge.stores import NewTask, Outcome, Store
-from mesh.api.importers.items import Item, pack
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.helpers import Helpers
 from mesh.api.sdk.session import Session
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown
-from mesh.swarm.choosing import HEARD_S
+from mesh.features.imports.items import Item, pack
+from mesh.swarm.selection import HEARD_S
 from mesh.worknode.compose import shared_key
-from mesh.worknode.course import ENDED, FREE
+from mesh.worknode.task_state import ENDED, FREE
 from mesh.worknode.text import id_bytes, id_text
 
 #: The session that holds here what agents there may take.

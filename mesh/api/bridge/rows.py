@@ -16,11 +16,11 @@ from typing import Any, Final, Literal
 
 from crdt.classes import define, field, frozen
 from mesh.api.bridge.stores import HOLDER, Outcome, Store, open_store
-from mesh.api.importers.claude_flow import places, read_all
-from mesh.api.importers.claude_flow.mapping import first, holders_of
-from mesh.api.importers.claude_flow.values import HELD, STATUSES, state, text, unpacked
-from mesh.api.importers.items import LEGACY, Item
 from mesh.core.errors import MeshError
+from mesh.features.imports.claude_flow import places, read_all
+from mesh.features.imports.claude_flow.mapping import first, holders_of
+from mesh.features.imports.claude_flow.values import HELD, STATUSES, state, text, unpacked
+from mesh.features.imports.items import LEGACY, Item
 
 #: Where a task is there: for its agents to take, held by the mesh, held by one of them, or over.
 There = Literal["free", "ours", "theirs", "ended"]

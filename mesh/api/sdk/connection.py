@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import partial
@@ -19,9 +18,9 @@ from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import Helpers
 from mesh.api.sdk.lines import Away, Broken, Request
-from mesh.api.sdk.session import Caller, Desk, Session
-from mesh.api.table import OPERATIONS
+from mesh.api.sdk.session import Caller, Desk, Opened, Session
 from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError
+from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home, default_home
 
 if TYPE_CHECKING:
@@ -30,14 +29,6 @@ if TYPE_CHECKING:
 #: A node that restarts is waited for.
 AWAY_S_MAX: Final = 60.0
 _AGAIN_S: Final = 0.2
-
-
-class Opened(Session):
-    """A session over whatever `connect` was given."""
-
-    @abstractmethod
-    async def greet(self) -> None:
-        """Raise Precondition if nobody is there."""
 
 
 class Connected(Opened):
@@ -220,7 +211,7 @@ def connect(to: str = "", /, *, session: str = "", home: Path | str | None = Non
     if scheme == "sqlite":
         if not path or home is not None:
             raise UsageError(f"{to!r:.200} names no file of tasks", hint="write sqlite:tasks.db")
-        from mesh.api.onefile.session import OnFile  # noqa: PLC0415 - most programs have a mesh
+        from mesh.api.sdk.sqlite.session import OnFile  # noqa: PLC0415 - most programs have a mesh
 
         return Connection(partial(OnFile, Path(path), session))
     if to and session:

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Any, ParamSpec
 
 from capability.errors import CapabilityError
 from crdt.classes import frozen
-from mesh.api.arguments import check
-from mesh.api.context import Context
-from mesh.api.envelope import as_mesh_error
-from mesh.api.keeper import give_back
-from mesh.api.operations import OPERATIONS, perform
 from mesh.api.sdk.helpers import Helpers
 from mesh.api.sdk.session import Caller, Desk, Session
-from mesh.api.watching import Following
 from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.features.events.watch import Following
+from mesh.features.tasks.claim_reaper import give_back
 from mesh.node import node as plain
+from mesh.operations.arguments import check
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.envelope import as_mesh_error
 
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup

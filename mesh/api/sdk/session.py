@@ -18,10 +18,10 @@ from mesh.api.sdk.documents import Named, name_of
 from mesh.api.sdk.events import Events, Mark, Stream
 from mesh.api.sdk.verbs import OtherWords
 from mesh.api.sdk.work import GIVE_BACK_S, Held, Task, Work
-from mesh.api.table import OPERATIONS
 from mesh.core import sessions
 from mesh.core.errors import Conflict, MeshError, NotFound, Unavailable
 from mesh.observe.processes import look
+from mesh.operations.specs import OPERATIONS
 
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup
@@ -291,3 +291,11 @@ class Desk:
                 task.lose()
         except MeshError:
             return  # Nobody has said that it is lost.
+
+
+class Opened(Session):
+    """A session over whatever `connect` was given."""
+
+    @abstractmethod
+    async def greet(self) -> None:
+        """Raise Precondition if nobody is there."""

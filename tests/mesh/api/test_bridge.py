@@ -22,7 +22,7 @@ from mesh.api.bridge.rows import Source
 from mesh.api.bridge.sharing import SHARE, TURN_S_MAX, TURN_S_MIN, Turns
 from mesh.api.bridge.stores import HiveDatabase, Outcome
 from mesh.api.sdk.session import Session
-from tests.cli.test_bridging import hive, store
+from tests.cli.commands.test_bridge import hive, store
 from tests.mesh.api.sdk.test_connection import served
 
 

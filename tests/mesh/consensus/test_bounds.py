@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from mesh.consensus import Append, Entry, Install, Installed, Snapshot
-from mesh.consensus.checking import (
+from mesh.consensus.leader import APPEND_BYTES_MAX, FLIGHTS_MAX
+from mesh.consensus.log import ENTRY_BYTES, Log
+from mesh.consensus.validation import (
     COMMAND_BYTES_MAX,
     LOG_BYTES_MAX,
     STATE_BYTES_MAX,
     UNDECIDED_MAX,
 )
-from mesh.consensus.leading import APPEND_BYTES_MAX, FLIGHTS_MAX
-from mesh.consensus.log import ENTRY_BYTES, Log
 from mesh.core.errors import BackPressure, ProtocolViolation, StorageError, UsageError
 from tests.mesh.consensus.alone import (
     LATE,

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from mesh.consensus import Append, NotLeader, Tell
-from mesh.consensus.leading import APPEND_BYTES_MAX, Leading
+from mesh.consensus.leader import APPEND_BYTES_MAX, Leading
 from tests.mesh.consensus.claims import Act, Call, Tasks
 from tests.mesh.consensus.group import A, B, C, D, E, Group
 from tests.mesh.consensus.linear import is_linear

@@ -9,8 +9,8 @@ from capability import ops
 from capability.keys import SeedSigner
 from capability.ops import MODE_CONSENSUS, NS_SELF, NS_WORK, OP_CLAIM, Claim, Op
 from capability.permit import Permit, Voters, statement
-from mesh import machines
 from mesh.consensus.holdings import Held
+from mesh.engine import machines
 from mesh.worknode.record import PERMITS, VOTERS
 from tests.mesh.replica.hand import add, create, hand, put
 from tests.mesh.replica.stage import Stage

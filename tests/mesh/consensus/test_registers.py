@@ -11,7 +11,7 @@ from capability.decision import VALUE_BYTES_MAX
 from capability.limits import NAME_BYTES_MAX
 from capability.permit import VOTERS_MAX
 from crdt.codec import INT_MAX, encode
-from mesh.consensus.form import FIELD_BYTES_MAX
+from mesh.consensus.codec import FIELD_BYTES_MAX
 from mesh.consensus.holdings import HELD_MAX, LEFT_MAX, Ended, Held, Left
 from mesh.consensus.messages import AskChange
 from mesh.consensus.registers import (

@@ -84,7 +84,7 @@ def members(mesh: Mesh) -> list[Entry]:
 def small_buffers(*, branch: int = 2, room: int = 2, proofs: int = 1) -> Iterator[None]:
     """Let every buffer that a peer can fill be full soon."""
     with (
-        mock.patch("mesh.replica.loading.Ledger", partial(Ledger, branch_entries_max=branch)),
+        mock.patch("mesh.replica.state.load.Ledger", partial(Ledger, branch_entries_max=branch)),
         mock.patch("mesh.replica.admission.DEFERRED_ENTRIES_MAX", room),
         mock.patch("mesh.replica.admission.WAITING_ENTRIES_MAX", room),
         mock.patch("capability.lane.PROOFS_WAITING_MAX", proofs),

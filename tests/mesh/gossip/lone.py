@@ -8,9 +8,9 @@ from capability.entry import Entry
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.limits import MESSAGE_BYTES_MAX
+from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
 from mesh.gossip.messages import Graft, Have, Held, Message, Missed, Push
-from mesh.wire import Unknown, decode_message, encode_message
 from tests.mesh.gossip.world import FakeReplica, chain, name
 
 ME, A, B, C = (name(label) for label in ("me", "a", "b", "c"))

@@ -17,8 +17,8 @@ from attrs import define
 from capability.entry import Entry, decode_entry
 from mesh.core.effects import Effect, Log, Send
 from mesh.core.inputs import Now
+from mesh.engine.wire import Unknown, decode_message
 from mesh.gossip.messages import Entries, Have, Message, Push
-from mesh.wire import Unknown, decode_message
 from tests.mesh.gossip.world import SIZE_MAX, WALL_MS, FakeReplica, Peer, chain, name
 
 Edge = tuple[int, int]

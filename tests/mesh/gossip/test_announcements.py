@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mesh.core.effects import Send
 from mesh.core.limits import MESSAGE_BYTES_MAX
+from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.announcements import Ask, Awaited
 from mesh.gossip.limits import (
     ANNOUNCED_MAX,
@@ -17,7 +18,6 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.messages import Have, Held, Prune
 from mesh.gossip.tree import Lane, Link, haves
-from mesh.wire import decode_message, encode_message
 from tests.mesh.gossip.lone import A, Node
 from tests.mesh.gossip.world import chain, name
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from mesh.core.effects import Send
 from mesh.core.inputs import Now
 from mesh.core.limits import REPAIR_INTERVAL_MS
+from mesh.engine.wire import encode_message
 from mesh.gossip.limits import CALM_MS, SETTLE_MS
 from mesh.gossip.messages import Roots, RootsReply
 from mesh.gossip.reconcile import Reconcile
-from mesh.wire import encode_message
 from tests.mesh.gossip.replicas import FakeReplica
 from tests.mesh.gossip.world import name
 

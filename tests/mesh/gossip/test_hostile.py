@@ -8,6 +8,7 @@ from capability.frontier import FrontierRow
 from mesh.core.effects import Effect, Log, Send
 from mesh.core.inputs import Now
 from mesh.core.limits import REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
+from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.limits import (
     BISECTIONS_MAX,
     RANGES_MAX,
@@ -29,7 +30,6 @@ from mesh.gossip.messages import (
     Rows,
 )
 from mesh.gossip.reconcile import ForkFound, Outcome, Reconcile
-from mesh.wire import Unknown, decode_message, encode_message
 from tests.mesh.gossip.world import FakeReplica, chain, name
 
 ROOT = b"r" * 32

@@ -10,6 +10,7 @@ from capability.entry import Entry
 from mesh.core.effects import Send
 from mesh.core.inputs import Now
 from mesh.core.limits import REPAIR_INTERVAL_MS, WINDOW_BYTES
+from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.limits import CALM_MS, SETTLE_MS
 from mesh.gossip.messages import (
     Entries,
@@ -23,7 +24,6 @@ from mesh.gossip.messages import (
     Rows,
 )
 from mesh.gossip.reconcile import ForkFound, Outcome, Reconcile
-from mesh.wire import decode_message, encode_message
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
 
 AUTHORS = [name(i) for i in range(12)]

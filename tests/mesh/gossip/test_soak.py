@@ -9,8 +9,8 @@ import pytest
 from capability.entry import Entry
 from mesh.core.effects import Send
 from mesh.core.limits import REPAIR_INTERVAL_MS
+from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Push
-from mesh.wire import encode_message
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
 
 PAIRS = (("a", "b"), ("b", "c"), ("a", "c"), ("c", "d"))

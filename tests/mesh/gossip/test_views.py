@@ -9,6 +9,7 @@ import pytest
 from mesh.core.effects import Disconnect
 from mesh.core.inputs import Now
 from mesh.core.ports import Peer
+from mesh.engine.wire import encode_message
 from mesh.gossip.limits import (
     ALL_PAIRS_MAX,
     GATEWAY_LINKS_MAX,
@@ -19,7 +20,6 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.views import Views, gateways
-from mesh.wire import encode_message
 from simulations.spread import large, links_of, lose_half, measure
 from simulations.world import World
 

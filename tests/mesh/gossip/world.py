@@ -11,10 +11,10 @@ from attrs import define, field
 from capability.entry import Entry, decode_entry
 from mesh.core.effects import Effect, Log, Send
 from mesh.core.inputs import Now
+from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
 from mesh.gossip.messages import Entries, Message, Push, Rows
 from mesh.gossip.reconcile import ForkFound, Outcome, Reconcile
-from mesh.wire import Unknown, decode_message, encode_message
 from tests.mesh.gossip.replicas import MESH, FakeReplica, FakeSigner, Lane, chain, name
 
 __all__ = ["MESH", "FakeReplica", "FakeSigner", "Lane", "World", "chain", "name"]

@@ -10,28 +10,28 @@ import trio
 from attrs import evolve
 
 from capability.entry import Entry
+from mesh.core.chunks import META_BEHIND
 from mesh.core.errors import NotHereYet
-from mesh.core.pieces import META_BEHIND
 from mesh.node.backup import back_up
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node
-from mesh.replica import following, lending
-from mesh.replica.bookkeeping import META_FALSE, META_LENT
-from mesh.replica.lending import Lending
-from mesh.storage import Home, SqliteStore, loans
+from mesh.replica.bootstrap import backfill, sender
+from mesh.replica.bootstrap.sender import Lending
+from mesh.replica.state.entry_store import META_FALSE, META_LENT
+from mesh.storage import Home, SqliteStore, bootstrap
 from mesh.storage.bundles import pack_entries
 from tests.crash.homes import agree, found, invite
-from tests.mesh.node.test_loans import in_log, is_checked, lent
+from tests.mesh.node.test_bootstrap import in_log, is_checked, lent
 from tests.worst.homes import tokens, until, up, write
 
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """A log of any length is lent, in many pieces and parts, and not before it is asked for."""
-    monkeypatch.setattr(lending, "LENT_ENTRIES_MIN", 1)
-    monkeypatch.setattr(lending, "PART_BYTES", 300)
-    monkeypatch.setattr(loans, "BUNDLE_ENTRIES", 3)
-    monkeypatch.setattr(following, "FIRST_MS", 3_600_000)
+    monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1)
+    monkeypatch.setattr(sender, "PART_BYTES", 300)
+    monkeypatch.setattr(bootstrap, "BUNDLE_ENTRIES", 3)
+    monkeypatch.setattr(backfill, "FIRST_MS", 3_600_000)
     return
 
 
@@ -71,7 +71,7 @@ async def test_who_is_lent_the_state_works_and_the_log_comes_behind(
             await until(lambda: in_sync(beta), "it was compared")
             assert not in_sync(alpha)
         # Stopped before the log had come, it goes on.
-        monkeypatch.setattr(following, "FIRST_MS", 0)
+        monkeypatch.setattr(backfill, "FIRST_MS", 0)
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a1", "a2", "b0"]
             await until(lambda: is_checked(beta), "it has come and is checked")
@@ -96,8 +96,8 @@ async def test_a_log_that_is_false_is_thrown_away_and_nothing_of_ones_own(
 
     async with up(found(tmp_path / "a")) as alpha:
         home = await lent(alpha, tmp_path / "b")
-        monkeypatch.setattr(loans, "pack_entries", unsigned)
-        monkeypatch.setattr(following, "FIRST_MS", 0)
+        monkeypatch.setattr(bootstrap, "pack_entries", unsigned)
+        monkeypatch.setattr(backfill, "FIRST_MS", 0)
         async with up(home) as beta:
             await write(beta, "mine")
             await until(lambda: in_log(beta, "loan.false"), "it is found out")
@@ -122,8 +122,8 @@ async def test_what_cannot_wait_for_the_log_has_all_come_by_repair(tmp_path: Pat
 async def test_who_has_gone_with_the_log_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(following, "GONE_MS", 0)
-    monkeypatch.setattr(following, "REACH_MS", 50)
+    monkeypatch.setattr(backfill, "GONE_MS", 0)
+    monkeypatch.setattr(backfill, "REACH_MS", 50)
     async with up(found(tmp_path / "a")) as alpha:
         other = await invite(alpha, tmp_path / "c")
         async with up(other) as gamma:
@@ -143,8 +143,8 @@ async def test_who_has_gone_with_the_log_is_not_waited_for(
 async def test_two_who_wait_for_the_same_log_keep_the_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(following, "GONE_MS", 0)
-    monkeypatch.setattr(following, "REACH_MS", 50)
+    monkeypatch.setattr(backfill, "GONE_MS", 0)
+    monkeypatch.setattr(backfill, "REACH_MS", 50)
     async with up(found(tmp_path / "a")) as alpha:
         homes = [await lent(alpha, tmp_path / name) for name in "bc"]
     async with up(homes[0]) as beta, up(homes[1], beta) as gamma:

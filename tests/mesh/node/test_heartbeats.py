@@ -6,7 +6,7 @@ import trio
 
 from mesh.core.inputs import LinkClosed, LinkOpened, Measured, Received
 from mesh.core.limits import SILENCE_MS_MAX
-from mesh.node.heart import Heart
+from mesh.node.keepalive import Heart
 from mesh.node.link import ASK_S, MEASURE_S
 from tests.mesh.node.test_links import wired
 

@@ -22,7 +22,7 @@ from mesh.node import links as links_module
 from mesh.node.handshake import HANDSHAKE_MESSAGE_S_MAX, HANDSHAKE_S_MAX, shake_hands
 from mesh.node.link import CLOSE_S_MAX, FIRST_MESSAGE_S_MAX, STALL_S_MAX
 from mesh.transport import tcp
-from mesh.transport.pace import HandshakePace
+from mesh.transport.rate_limit import HandshakePace
 from tests.mesh.node.helpers import MESH, End, keys, signer
 
 

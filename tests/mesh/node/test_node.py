@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-pytest.importorskip("mesh.engine")
+pytest.importorskip("mesh.engine.engine")
 
 import mesh
 from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, JOIN

@@ -22,7 +22,7 @@ from mesh.core.inputs import (
 )
 from mesh.core.records import PutEvents, PutMeta
 from mesh.core.writes import Create, SetRegister
-from mesh.node import structure
+from mesh.node import recording_codec
 from mesh.node.driver import Driver
 from mesh.node.recorder import INPUTS, Recorder, frames
 from mesh.node.replay import ReplayResult, replay_with
@@ -175,19 +175,23 @@ def test_a_folder_with_something_in_it_is_left_alone(tmp_path: Path) -> None:
     ],
 )
 def test_inputs_survive_being_packed(thing: object) -> None:
-    assert structure.unpack(structure.pack(thing)) == thing
+    assert recording_codec.unpack(recording_codec.pack(thing)) == thing
 
 
 @pytest.mark.parametrize(
-    "data", [b"", b"\xc1", structure.pack(PutMeta("k", b"v")), b"\x92\xa1@\xa1X"]
+    "data", [b"", b"\xc1", recording_codec.pack(PutMeta("k", b"v")), b"\x92\xa1@\xa1X"]
 )
 def test_a_foreign_recording_is_a_storage_error(data: bytes) -> None:
     with pytest.raises(StorageError):
-        structure.unpack(data)
+        recording_codec.unpack(data)
 
 
 def test_a_digest_covers_every_effect_and_their_order() -> None:
     one, two = PutMeta("a", b"1"), PutEvents(())
-    digests = {structure.digest(x) for x in ([one, two], [two, one], [one], [one, {"a": 1}], [])}
+    digests = {
+        recording_codec.digest(x) for x in ([one, two], [two, one], [one], [one, {"a": 1}], [])
+    }
     assert len(digests) == 5
-    assert structure.digest([{"b": 1, "a": 2.0}]) == structure.digest([{"a": 2.0, "b": 1}])
+    assert recording_codec.digest([{"b": 1, "a": 2.0}]) == recording_codec.digest(
+        [{"a": 2.0, "b": 1}]
+    )

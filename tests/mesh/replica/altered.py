@@ -7,7 +7,7 @@ from typing import Any
 
 from capability.ids import WORKNODE_BYTES
 from crdt.codec import decode, encode
-from mesh.core.squeezing import expand
+from mesh.core.compression import expand
 from mesh.worknode.pages import apart
 
 

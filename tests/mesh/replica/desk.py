@@ -10,7 +10,7 @@ from mesh.core.effects import Effect, Persist
 from mesh.core.inputs import EVENTUAL, Submit
 from mesh.core.records import PutEntry
 from mesh.core.writes import Create, SetRegister, Write
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.hand import Hand, hand, root_hand
 from tests.mesh.replica.oracle import shown

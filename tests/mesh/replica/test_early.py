@@ -8,8 +8,8 @@ from capability.data_body import decode_data, parse_op
 from capability.entry import Entry
 from capability.ids import session_id
 from mesh.core.writes import Append, Increment, Write
-from mesh.replica.pending import PendingRows, Row
-from mesh.replica.startup_rows import FoundRows, Sealed
+from mesh.replica.repair.startup_rows import FoundRows, Sealed
+from mesh.replica.write.pending import PendingRows, Row
 from mesh.worknode.cells import COUNTER
 from tests.mesh.replica.desk import Desk, field_of
 

@@ -20,11 +20,11 @@ from mesh.core.events import Event
 from mesh.core.inputs import IssueGrant, Now
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutEntry, PutMeta, PutProof, PutSnapshot
-from mesh.replica import snapshot
 from mesh.replica.admission import Outcome
-from mesh.replica.bookkeeping import PLACES_MS
-from mesh.replica.recovery import META_RECOVER, WAIT_FOR_ALL
+from mesh.replica.repair.recovery import META_RECOVER, WAIT_FOR_ALL
 from mesh.replica.replica import RULES_VERSION, Replica
+from mesh.replica.state import snapshot
+from mesh.replica.state.entry_store import PLACES_MS
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.desk import Desk, entries_of
 from tests.mesh.replica.hand import Hand, create, hand, move, put

@@ -11,11 +11,11 @@ from mesh.core.effects import Effect
 from mesh.core.errors import Precondition
 from mesh.core.inputs import LOCAL, IssueGrant
 from mesh.core.writes import Create, SetRegister
-from mesh.replica import writer
-from mesh.replica.recovery import WAIT_FOR_ONE
-from mesh.replica.reissue import Reissue
-from mesh.replica.session_grants import ENDED, FULL
-from mesh.replica.writer import Submitted
+from mesh.replica.repair.recovery import WAIT_FOR_ONE
+from mesh.replica.repair.reissue import Reissue
+from mesh.replica.write import writer
+from mesh.replica.write.session_grants import ENDED, FULL
+from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.hand import hand, root_hand
 from tests.mesh.replica.world import Node, new_mesh, node_of

@@ -12,8 +12,8 @@ from capability.permissions import COMMENT, MEMBER, READ
 from capability.verdict import Verdict
 from crdt.codec import encode
 from mesh.core.records import PutEntry, PutMeta
-from mesh.replica.rebuilding import Rebuilt, Remains, rebuild
-from mesh.replica.recovery import META_KEPT, WAIT_FOR_ONE, Recovery, encode_kept
+from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild
+from mesh.replica.repair.recovery import META_KEPT, WAIT_FOR_ONE, Recovery, encode_kept
 from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import Hand, create, hand, put
 from tests.mesh.replica.stage import Stage

@@ -23,7 +23,7 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import check_against, situation
 from tests.mesh.replica.hand import hand, root_hand
 from tests.mesh.replica.oracle import Oracle

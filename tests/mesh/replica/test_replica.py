@@ -17,9 +17,8 @@ from mesh.core.inputs import LOCAL, IssueGrant, Now
 from mesh.core.limits import EXPECTED_MAX, SKEW_MS_MAX
 from mesh.core.records import PutMeta, PutSnapshot
 from mesh.core.writes import Increment
-from mesh.replica.pending import META_EARLY
-from mesh.replica.rebuilding import PlacedLog
-from mesh.replica.recovery import (
+from mesh.replica.repair.rebuild import PlacedLog
+from mesh.replica.repair.recovery import (
     META_BLOCKED,
     META_KEPT,
     META_RECOVER,
@@ -27,9 +26,10 @@ from mesh.replica.recovery import (
     WAIT_FOR_ALL,
     encode_kept,
 )
-from mesh.replica.reissue import META_REISSUE, META_REISSUED, META_STRANDED
+from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRANDED
+from mesh.replica.repair.startup_rows import META_FOUND
 from mesh.replica.replica import RESTORED, SNAPSHOT_ENTRIES
-from mesh.replica.startup_rows import META_FOUND
+from mesh.replica.write.pending import META_EARLY
 from mesh.worknode.cells import COUNTER, CounterCell
 from tests.mesh.replica.desk import Desk, entries_of, field_of
 from tests.mesh.replica.hand import Hand, create, hand, inc, put

@@ -11,8 +11,8 @@ from crdt.hlc import pack
 from mesh.core.effects import Emit
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutMeta, PutSnapshot
-from mesh.replica import snapshot
-from mesh.replica.recovery import META_BLOCKED, META_RECOVER, PARTED, WAIT_FOR_ONE
+from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER, PARTED, WAIT_FOR_ONE
+from mesh.replica.state import snapshot
 from tests.mesh.replica.checks import situation
 from tests.mesh.replica.desk import Desk
 from tests.mesh.replica.hand import Hand, hand, inc, put

@@ -70,7 +70,7 @@ def test_the_grant_made_for_a_local_write_shows_in_the_frontier() -> None:
 
 
 def test_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesh.replica.session_grants.SESSIONS_MAX", 1)
+    monkeypatch.setattr("mesh.replica.write.session_grants.SESSIONS_MAX", 1)
     desk = Desk()
     desk.node.write(field_of(desk, "a"), session="one")
     with pytest.raises(BackPressure):

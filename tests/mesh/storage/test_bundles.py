@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from capability.entry import Entry
+from mesh.core.chunks import META_BEHIND
 from mesh.core.errors import StorageError
-from mesh.core.pieces import META_BEHIND
 from mesh.core.records import PutEntry, PutLent, PutMeta
 from mesh.storage import SqliteStore, transaction
 from mesh.storage.bundles import BUNDLE_ENTRIES, Bundle, fitting, pack_entries, unpack_entries

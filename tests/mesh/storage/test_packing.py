@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from crdt.codec import Value, encode
 from crdt.errors import CodecError
+from mesh.core.compression import expand, squeeze
 from mesh.core.events import Event
-from mesh.core.squeezing import expand, squeeze
 from mesh.storage.packing import (
     EVENTS_PER_ROW,
     pack_events,

@@ -8,8 +8,8 @@ from capability.keys import SeedSigner
 from capability.ticket import join_proof
 from mesh.core.effects import Disconnect, Effect, Send
 from mesh.core.inputs import LinkClosed, LinkOpened, Received
+from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.messages import Goodbye, GoodbyeCode, Hello, Join, Message
-from mesh.wire import Unknown, decode_message, encode_message
 from tests.mesh.swarm.host import Host
 
 HANDSHAKE = bytes(range(32))

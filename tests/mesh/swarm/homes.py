@@ -9,7 +9,7 @@ from capability.limits import NEVER_MS
 from capability.ticket import Ticket, verify_ticket
 from mesh.core.inputs import IssueGrant
 from mesh.core.records import PutEntry, PutMeta
-from mesh.replica.founding import member_grant, membership
+from mesh.replica.write.genesis import member_grant, membership
 from mesh.storage.memory import MemoryStore
 from tests.mesh.replica.world import Mesh, seed
 from tests.mesh.swarm.host import Host

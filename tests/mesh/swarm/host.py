@@ -13,8 +13,8 @@ from mesh.core.errors import StorageError
 from mesh.core.events import Event
 from mesh.core.inputs import EVENTUAL, Input, Now, Submit
 from mesh.core.writes import Write
-from mesh.engine import Engine, EngineConfig
-from mesh.replica.writer import Submitted
+from mesh.engine.engine import Engine, EngineConfig
+from mesh.replica.write.writer import Submitted
 from mesh.storage.memory import MemoryStore
 
 

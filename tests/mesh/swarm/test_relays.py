@@ -6,7 +6,7 @@ from collections import Counter
 
 from attrs import define, field
 
-from mesh.swarm.beats import MISSED_MIN, Beat
+from mesh.swarm.heartbeats import MISSED_MIN, Beat
 from mesh.swarm.relays import GATHER_MS, Relay, Relays
 from simulations.host import Host
 from simulations.overlay import Edges

@@ -18,8 +18,8 @@ from attrs import define, field
 from capability.keys import SeedSigner
 from mesh.core.effects import Connect, Disconnect, Effect, Send
 from mesh.core.inputs import DialFailed, Found, Input, LinkClosed, LinkOpened, Now, Received, Tick
+from mesh.engine.wire import Unknown, decode_message
 from mesh.storage.memory import MemoryStore
-from mesh.wire import Unknown, decode_message
 from tests.mesh.replica.world import TODAY_MS, Mesh, new_mesh, seed
 from tests.mesh.swarm.homes import founded, invite, joining
 from tests.mesh.swarm.host import Host

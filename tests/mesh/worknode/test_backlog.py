@@ -8,7 +8,7 @@ import pytest
 
 from capability.values import TAG_NODE
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, Move, SetRegister
-from mesh.replica.writer import Submitted
+from mesh.replica.write.writer import Submitted
 from mesh.worknode.backlog import Backlog
 from tests.mesh.replica.desk import Desk
 

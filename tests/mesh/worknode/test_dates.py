@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesh.api.local_time import LocalZone
 from mesh.core.errors import UsageError
+from mesh.operations.local_time import LocalZone
 from mesh.worknode.dates import parse_instant
 
 ZONE = timezone(timedelta(hours=1))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from capability.ops import OP_CLAIM
 from mesh.worknode.cells import dot
-from mesh.worknode.course import Step
 from mesh.worknode.holders import Holders
+from mesh.worknode.task_state import Step
 
 ANNA, BEN = b"anna", b"ben"
 

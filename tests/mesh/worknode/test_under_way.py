@@ -6,8 +6,8 @@ import pytest
 
 from crdt.hlc import COUNTER_BITS
 from mesh.worknode.cells import RegisterCell
-from mesh.worknode.course import Course
 from mesh.worknode.task import UNDER_WAY_MS, _under_way_ms
+from mesh.worknode.task_state import Course
 
 AT_MS = 1_000_000
 

@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from mesh import Snooze, connect
-from mesh.api.doors import bind_socket, serve
 from mesh.api.sdk.session import Session
+from mesh.api.socket.server import bind_socket, serve
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.node.node import open_node
 from tests.mesh.node.test_node import founded

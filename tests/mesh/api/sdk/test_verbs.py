@@ -7,7 +7,7 @@ import inspect
 import pytest
 
 from mesh.api.sdk.verbs import Verbs
-from mesh.api.table import OPERATIONS
+from mesh.operations.specs import OPERATIONS
 from tests import blocking
 
 METHODS = {

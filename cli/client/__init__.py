@@ -1,0 +1,1 @@
+"""Calling the node from a command."""

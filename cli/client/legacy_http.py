@@ -1,0 +1,64 @@
+"""HTTP over the socket of a node of an earlier version, which understands nothing else."""
+
+from __future__ import annotations
+
+import _socket
+import contextlib
+import http.client
+import json
+import socket
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from mesh.operations.version import JSON_TYPE, LINES_TYPE, OPERATIONS_PATH, VERSION, VERSION_HEADER
+
+#: One line of a stream; a Worknode with its fields fits.
+_LINE_BYTES_MAX: Final = 16 * 1024 * 1024
+
+
+class _UnixConnection(http.client.HTTPConnection):
+    def __init__(self, connected: _socket.socket) -> None:
+        super().__init__("mesh")
+        self.sock: socket.socket = socket.socket(fileno=connected.detach())
+        self.sock.settimeout(connected.gettimeout())
+
+
+def call(
+    connected: _socket.socket,
+    name: str,
+    arguments: Mapping[str, Any],
+    *,
+    told: Callable[[Any], None] | None,
+) -> dict[str, Any]:
+    """The answer as a line of JSON gives it. Raises OSError or ValueError if it breaks off."""
+    connection = _UnixConnection(connected)
+    headers = {
+        "Content-Type": JSON_TYPE,
+        "Accept": LINES_TYPE if told is not None else JSON_TYPE,
+        VERSION_HEADER: VERSION,
+    }
+    try:
+        # A node that refuses early does not read to the end; its answer is there all the same.
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+            connection.request("POST", OPERATIONS_PATH + name, json.dumps(arguments), headers)
+        with connection.getresponse() as response:
+            if response.getheader("Content-Type", "").startswith(LINES_TYPE):
+                document = _last_line(response, told)
+            else:
+                document = json.loads(response.read())
+            version = response.getheader(VERSION_HEADER)
+            return {"status": response.status, "version": version, **document}
+    except http.client.HTTPException as error:
+        raise ValueError(str(error)) from error
+    finally:
+        connection.close()
+
+
+def _last_line(response: http.client.HTTPResponse, told: Callable[[Any], None] | None) -> Any:
+    while line := response.readline(_LINE_BYTES_MAX):
+        document = json.loads(line)
+        if "told" not in document:
+            return document
+        if told is not None:
+            told(document["told"])
+    raise http.client.IncompleteRead(b"")

@@ -1,0 +1,161 @@
+"""
+The plain blocking client of a node's socket: a line of JSON out, lines of JSON back.
+
+Most commands are over in the time that Python takes to load an HTTP client, so none is loaded here
+but for a node of an earlier version.
+"""
+
+from __future__ import annotations
+
+import json
+
+# What `socket` is made of: that itself takes a tenth of the whole command to load.
+from _socket import AF_UNIX, SOCK_STREAM, socket
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from cli import exit_codes
+from mesh.core.errors import MeshError, Unknown
+from mesh.operations.version import VERSION
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+#: How long a command waits for its answer; a little longer than the node waits for its disk.
+ANSWER_S: Final = 35.0
+_READ_BYTES: Final = 256 * 1024
+#: Milliseconds in a C `int`.
+_POLL_S_MAX: Final = (2**31 - 1) / 1_000
+
+
+class NotRunning(Exception):
+    """Nobody listens on the socket; the operation was not sent."""
+
+
+class Answered(MeshError):
+    """An error that the node gave, with its own code and exit code."""
+
+    # The classes of `mesh.core.errors` carry these for their class, here they are of one answer.
+    code: str  # type: ignore[misc]
+    exit_code: int  # type: ignore[misc]
+    retryable: bool  # type: ignore[misc]
+
+    def __init__(self, error: Mapping[str, Any], status: int) -> None:
+        super().__init__(str(error.get("message", "")), hint=str(error.get("hint", "")))
+        self.code = str(error.get("code", "error"))
+        self.exit_code = exit_codes.of_status(status) or 1
+        self.retryable = bool(error.get("retryable", False))
+
+
+class Interrupted(Unknown):
+    """The connection broke after the operation was sent."""
+
+    code: ClassVar[str] = "unknown"
+
+
+def connect(path: Path | str, timeout_s: float) -> socket:
+    """A connection to the node at *path*. Raises NotRunning."""
+    connection = socket(AF_UNIX, SOCK_STREAM)
+    # More milliseconds than `poll` takes would wrap round, and a year become 18 days.
+    connection.settimeout(timeout_s if timeout_s <= _POLL_S_MAX else None)
+    try:
+        connection.connect(str(path))
+    except OSError as error:
+        connection.close()
+        raise NotRunning from error
+    return connection
+
+
+def is_served(path: Path | None) -> bool:
+    """Whether a node listens at *path*."""
+    if path is None:
+        return False
+    try:
+        connect(path, 1.0).close()
+    except NotRunning:
+        return False
+    return True
+
+
+def call(
+    path: Path | str,
+    name: str,
+    arguments: Mapping[str, Any],
+    *,
+    timeout_s: float | None = None,
+    told: Callable[[Any], None] | None = None,
+    warn: Callable[[str], None],
+) -> Any:
+    """
+    Do one operation on the node that listens at *path*.
+
+    Raises:
+        NotRunning: Nobody listens there; nothing was sent.
+        Answered: The node's own error.
+        Unknown: It was sent, and no whole answer came: it may or may not have happened.
+    """
+    wait_s = ANSWER_S if timeout_s is None else timeout_s
+    try:
+        found = _by_lines(path, name, arguments, wait_s, told)
+        if found is None:
+            from cli.client import legacy_http  # noqa: PLC0415 - see above
+
+            found = legacy_http.call(connect(path, wait_s), name, arguments, told=told)
+    except TimeoutError as error:
+        raise Unknown(
+            f"no answer within {wait_s:g} s: it may or may not have happened",
+            hint="look whether it did before you try again",
+        ) from error
+    except (OSError, ValueError) as error:
+        raise Interrupted(
+            "the node went away before it answered: it may or may not have happened",
+            hint="see `mesh status`, and look whether it did before you try again",
+        ) from error
+    if (version := found.get("version")) != VERSION:
+        warn(
+            f"the running node is version {version or '(unknown)'}, this command is {VERSION}: "
+            "restart it with `mesh down` and `mesh up`"
+        )
+    if "error" in found:
+        raise Answered(found["error"], found["status"])
+    return found["data"]
+
+
+def _by_lines(
+    path: Path | str,
+    name: str,
+    arguments: Mapping[str, Any],
+    wait_s: float,
+    told: Callable[[Any], None] | None,
+) -> dict[str, Any] | None:
+    """The answer; None if the node speaks HTTP alone, and has done nothing."""
+    request = {"op": name, "arguments": arguments, "tell": told is not None}
+    connection = connect(path, wait_s)
+    try:
+        # Who refuses early does not read to the end; the answer is there all the same.
+        with suppress(BrokenPipeError, ConnectionResetError):
+            # The empty line is the end of a request for who takes it for HTTP.
+            connection.sendall(json.dumps(request).encode() + b"\n\n")
+        for line in _lines(connection):
+            if line.startswith(b"HTTP/"):
+                return None
+            document: dict[str, Any] = json.loads(line)
+            if "told" not in document:
+                return document
+            if told is not None:
+                told(document["told"])
+    finally:
+        connection.close()
+    raise ConnectionResetError
+
+
+def _lines(connection: socket) -> Iterator[bytes]:
+    """What comes, line by line; a last one that breaks off is none."""
+    parts: list[bytes] = []
+    while data := connection.recv(_READ_BYTES):
+        first, *more = data.split(b"\n")
+        parts.append(first)
+        for part in more:
+            yield b"".join(parts)
+            parts = [part]

@@ -1,0 +1,68 @@
+"""
+Titles in the place of ids.
+
+People type the title that a list has just shown them, wherever that Worknode stands. Programs are
+told the id instead: their next title may mean two.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from cli.output.render import one_line, short
+from mesh.core.errors import MeshError, NotFound
+
+if TYPE_CHECKING:
+    from cli.app import App
+    from mesh.operations.spec import Operation
+
+#: Titles like one that names nothing, among which is looked for the same.
+_NEAREST: Final = 20
+#: What the arguments are called that name a Worknode.
+_NAMES: Final = frozenset({"FIRST", "NODE", "ON", "SECOND", "WORKNODE"})
+
+
+def with_ids(
+    app: App, operation: Operation, given: Mapping[str, Any], error: MeshError
+) -> dict[str, Any]:
+    """
+    *given*, with an id where *error* says that no Worknode has such a name, but one has the title.
+
+    Raises:
+        MeshError: *error*, maybe with what is likely meant.
+    """
+    from mesh.worknode.fuzzy_match import searchable  # noqa: PLC0415 - only after a mistake
+
+    names = {one.name for one in operation.arguments if {one.place, one.value} & _NAMES}
+    named = {name: value for name, value in given.items() if name in names}
+    text = next(
+        (one for one in _texts(named) if error.message == f"no Worknode {one!r:.200}"), None
+    )
+    if text is None:
+        raise error
+    near = app.call("search", {"text": text, "limit": _NEAREST})
+    same = [one for one in near if searchable(one["title"] or "") == searchable(text)]
+    if len(same) == 1 and sys.stdin.isatty():
+        return {**given, **{name: _put(value, text, same[0]) for name, value in named.items()}}
+    if not near:
+        raise error
+    found = (same or near)[0]
+    where = one_line(found["path"].rpartition("/")[0])
+    there = f"there is {short(found)} in {where}: give its id"
+    if not same:
+        there = f"did you mean {short(found)}  {one_line(found['title'])}?"
+    raise NotFound(error.message, hint=there) from None
+
+
+def _texts(named: Mapping[str, Any]) -> Iterator[str]:
+    for value in named.values():
+        yield from (one.strip() for one in (value if isinstance(value, list) else [value]))
+
+
+def _put(value: Any, text: str, found: dict[str, Any]) -> Any:
+    """*value*, with the id of what was *found* where it says *text*."""
+    if isinstance(value, list):
+        return [_put(one, text, found) for one in value]
+    return found["id"] if value.strip() == text else value

@@ -1,0 +1,1 @@
+"""Hooks, MCP over standard I/O, and configuration files for coding agents."""

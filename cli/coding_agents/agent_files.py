@@ -1,0 +1,267 @@
+"""
+The files by which coding agents are told of the mesh, and our part in each.
+
+A file is a `Part`: what it would be with ours in it, and without. All else in it stays as it is.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from cli.coding_agents.json_edit import rewritten
+from mesh.core.errors import Precondition
+from mesh.features.coding_agents.hook_formats import USE, moment_of
+
+#: Seconds after which an agent goes on without us.
+HOOK_S: Final = 5
+#: The events at which each agent calls, with the tools that they are about.
+EVENTS: Final[dict[str, dict[str, str]]] = {
+    "claude": {
+        "SessionStart": "",
+        "PreToolUse": "Bash|Edit|Write|NotebookEdit",
+        "PostToolUseFailure": "Bash",
+        "Stop": "",
+        "SessionEnd": "",
+    },
+    "codex": {
+        "SessionStart": "",
+        "PreToolUse": "Bash|apply_patch",
+        "PostToolUse": "Bash",
+        "Stop": "",
+        "SessionEnd": "",
+    },
+    "cursor": {"sessionStart": "", "preToolUse": "", "stop": "", "sessionEnd": ""},
+    "gemini": {
+        "SessionStart": "",
+        "BeforeAgent": "",
+        "BeforeTool": "run_shell_command|write_file|replace",
+        "AfterTool": "run_shell_command",
+        "PreCompress": "",
+        "AfterAgent": "",
+        "SessionEnd": "",
+    },
+    "opencode": {"start": "", "use": "", "stop": ""},
+}
+_LINE: Final = (
+    "The work on this project is shared in a mesh: `mesh prime` says what is going on, what is "
+    "free and what was decided."
+)
+_RULE: Final = f"---\ndescription: The mesh\nalwaysApply: true\n---\n\n{_LINE}\n"
+_MARK: Final = re.compile(r"`mesh prime`|worknode-mesh")
+_OURS: Final = re.compile(r"\bmesh\b.* hook \S+ --for \w+(?: \|\| .+)?$")
+
+
+class Part(NamedTuple):
+    """One file: *add* and *drop* turn its text into that with and without ours; empty is none."""
+
+    path: Path
+    add: Callable[[str], str]
+    drop: Callable[[str], str]
+
+
+def parts_of(agent: str, folder: Path, command: str) -> list[Part]:
+    """The files for *agent* in a project's *folder*; *command* is how `mesh` is called there."""
+    found = _of_agent(agent, folder, command)
+    return [_block(folder / "AGENTS.md", _LINE), *found]
+
+
+def server_of(agent: str, folder: Path, command: str) -> Part:
+    """The file in which *agent* is told of the mesh as a server of tools."""
+    words = shlex.split(f"{command} mcp")
+    entry: dict[str, Any] = {"command": words[0], "args": words[1:]}
+    match agent:
+        case "codex":
+            table = "\n".join(f"{name} = {json.dumps(value)}" for name, value in entry.items())
+            return _block(folder / ".codex" / "config.toml", f"[mcp_servers.mesh]\n{table}")
+        case "opencode":
+            entry = {"type": "local", "command": words}
+            return _server(folder / "opencode.json", "mcp", entry)
+        case "gemini":
+            return _server(folder / ".gemini" / "settings.json", "mcpServers", entry)
+        case "cursor":
+            return _server(folder / ".cursor" / "mcp.json", "mcpServers", entry)
+    return _server(folder / ".mcp.json", "mcpServers", entry)
+
+
+def is_set_up(agent: str, folder: Path) -> bool:
+    """Whether something of ours for *agent* is in a project's *folder*."""
+    parts = _of_agent(agent, folder, "")
+    texts = ((part, part.path.read_text(encoding="utf-8")) for part in parts if part.path.exists())
+    return any(part.drop(text) != text for part, text in texts)
+
+
+def _of_agent(agent: str, folder: Path, command: str) -> list[Part]:
+    calls = {event: _call(agent, event, command) for event in EVENTS[agent]}
+    found = []
+    match agent:
+        case "claude":
+            found.append(_hooks(folder / ".claude" / "settings.json", agent, calls))
+        case "codex":
+            found.append(_hooks(folder / ".codex" / "hooks.json", agent, calls))
+        case "gemini":
+            found.append(_hooks(folder / ".gemini" / "settings.json", agent, calls))
+        case "cursor":
+            found.append(_hooks(folder / ".cursor" / "hooks.json", agent, calls))
+            # The editor drops what the hook says at the start.
+            found.append(_whole(folder / ".cursor" / "rules" / "mesh.mdc", _RULE))
+        case "opencode":
+            plugin = Path(__file__).with_name("opencode.js").read_text(encoding="utf-8")
+            text = plugin.replace('"mesh"', json.dumps(command))
+            found.append(_whole(folder / ".opencode" / "plugins" / "mesh.js", text))
+    return found
+
+
+def _call(agent: str, event: str, command: str) -> str:
+    """
+    What a hook runs.
+
+    Settings go with the project to people who have no `mesh`: their agents must not fail by it.
+    """
+    allows = agent == "cursor" and moment_of(event) == USE
+    otherwise = """echo '{"permission": "allow"}'""" if allows else "true"
+    return f"{command} hook {event} --for {agent} || {otherwise}"
+
+
+# -- whole files and lines ----------------------------------------------------------------------
+
+
+def _whole(path: Path, text: str) -> Part:
+    """A file that is ours alone."""
+
+    def refuse_others(before: str) -> None:
+        if before and not _MARK.search(before):
+            raise Precondition(f"{path} is not ours", hint="move it away, then say this again")
+
+    def add(before: str) -> str:
+        refuse_others(before)
+        return text
+
+    def drop(before: str) -> str:
+        refuse_others(before)
+        return ""
+
+    return Part(path, add, drop)
+
+
+def _block(path: Path, line: str) -> Part:
+    """One paragraph in a text."""
+
+    def drop(before: str) -> str:
+        return before.replace(f"\n{line}\n", "") if before != f"{line}\n" else ""
+
+    def add(before: str) -> str:
+        if line in before:
+            return before
+        end = "" if before.endswith("\n") or not before else "\n"
+        return f"{before}{end}\n{line}\n" if before else f"{line}\n"
+
+    return Part(path, add, drop)
+
+
+# -- settings in JSON ---------------------------------------------------------------------------
+
+
+def _server(path: Path, key: str, entry: dict[str, Any]) -> Part:
+    """The server `mesh` among those that a settings file names under *key*."""
+
+    def put(settings: dict[str, Any]) -> None:
+        settings.setdefault(key, {})["mesh"] = entry
+
+    def take(settings: dict[str, Any]) -> None:
+        known = settings.get(key, {}).get("mesh", {})
+        if [*known.get("command", ""), *known.get("args", ())][-1:] == ["mcp"]:
+            del settings[key]["mesh"]
+            if not settings[key]:
+                del settings[key]
+
+    return Part(path, lambda old: _changed(path, old, put), lambda old: _changed(path, old, take))
+
+
+def _hooks(path: Path, agent: str, calls: dict[str, str]) -> Part:
+    def drop(before: str) -> str:
+        return _changed(path, before, _drop_hooks)
+
+    def add(before: str) -> str:
+        wanted = {event: [_entry(agent, event, call)] for event, call in calls.items()}
+
+        def change(settings: dict[str, Any]) -> None:
+            if _ours(settings) == wanted:
+                return
+            _drop_hooks(settings)
+            if agent == "cursor":
+                settings.setdefault("version", 1)
+            hooks = settings.setdefault("hooks", {})
+            for event, entries in wanted.items():
+                hooks.setdefault(event, []).extend(entries)
+
+        return _changed(path, before, change)
+
+    return Part(path, add, drop)
+
+
+def _entry(agent: str, event: str, call: str) -> dict[str, Any]:
+    if agent == "cursor":
+        # It asks once for each stop of its own.
+        return {"command": call, **({"loop_limit": 1} if event == "stop" else {})}
+    matcher = EVENTS[agent][event]
+    timeout = HOOK_S * 1_000 if agent == "gemini" else HOOK_S
+    hook = {"type": "command", "command": call, "timeout": timeout}
+    return {**({"matcher": matcher} if matcher else {}), "hooks": [hook]}
+
+
+def _ours(settings: dict[str, Any]) -> dict[str, list[Any]]:
+    """What of ours is there, by event."""
+    found = {}
+    for event, entries in settings.get("hooks", {}).items():
+        ours = [each for each in entries if any(map(_is_ours, each.get("hooks", [each])))]
+        if ours:
+            found[event] = ours
+    return found
+
+
+def _drop_hooks(settings: dict[str, Any]) -> None:
+    hooks = settings.get("hooks", {})
+    for event in list(hooks):
+        kept = []
+        for entry in hooks[event]:
+            if "hooks" not in entry:
+                kept += [] if _is_ours(entry) else [entry]
+                continue
+            others = [hook for hook in entry["hooks"] if not _is_ours(hook)]
+            if others or not entry["hooks"]:
+                kept.append({**entry, "hooks": others})
+        if kept or not hooks[event]:
+            hooks[event] = kept
+        else:
+            del hooks[event]
+    if "hooks" in settings and not hooks:
+        del settings["hooks"]
+
+
+def _is_ours(hook: dict[str, Any]) -> bool:
+    return _OURS.search(str(hook.get("command", ""))) is not None
+
+
+def _changed(path: Path, before: str, change: Callable[[dict[str, Any]], None]) -> str:
+    """The text of a settings file after *change*, in which all else stands as it stood."""
+    try:
+        settings = json.loads(before) if before.strip() else {}
+        was = json.dumps(settings)
+        change(settings)
+    except (ValueError, AttributeError, TypeError, KeyError) as error:
+        raise Precondition(
+            f"{path} is not as its agent writes it: {error}",
+            hint="mend it, or take comments out of it; nothing was changed",
+        ) from None
+    if json.dumps(settings) == was:
+        return before
+    if not settings or settings == {"version": 1}:
+        return ""
+    if not before.strip():
+        return json.dumps(settings, indent=2, ensure_ascii=False) + "\n"
+    return rewritten(before, settings)

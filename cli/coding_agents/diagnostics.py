@@ -1,0 +1,54 @@
+"""Whether the hooks of the coding agents that were set up here are heard, for `mesh doctor`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from cli.coding_agents.hook_activity import PLACES
+from cli.output.diagnostics import Finding
+from cli.output.render import lasted
+from mesh.features.coding_agents.hook_formats import START, moment_of
+
+#: So long after the last word of another hook of its agent one is missed.
+MISSED_S: Final = 86_400.0
+
+
+def of_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Finding]:
+    """One for each agent that is set up; *events* are those that it is to call."""
+    now_s = time.time()
+    for agent, names in events.items():
+        places = home / "hooks" / agent / PLACES
+        if not places.exists():
+            continue
+        ages = {}
+        for name in names:
+            heard = home / "hooks" / agent / name
+            ages[name] = now_s - heard.stat().st_mtime if heard.exists() else None
+        latest_s = min((age for age in ages.values() if age is not None), default=None)
+        since_s = now_s - places.stat().st_mtime
+        missed = [
+            name
+            for name, age in ages.items()
+            if moment_of(name) == START
+            and (since_s if age is None else age - (latest_s or 0)) > MISSED_S
+        ]
+        told = ", ".join(
+            f"{name} {'never' if age is None else f'{lasted(age)} ago'}"
+            for name, age in ages.items()
+        )
+        if latest_s is None:
+            told = f"not heard yet, set up {lasted(since_s)} ago"
+        remedy = f"start {agent} anew in {places.read_text().splitlines()[-1]}; {_REMEDIES[agent]}"
+        yield Finding("hooks", not missed, f"{agent}: {told}", remedy)
+
+
+_REMEDIES: Final = {
+    "claude": "/hooks there lists what it calls",
+    "codex": "/hooks there asks whether you trust them",
+    "cursor": "its settings have a page of hooks, with their errors",
+    "gemini": "/hooks there lists what it calls",
+    "opencode": "its log names plugins that do not load",
+}

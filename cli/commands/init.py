@@ -1,0 +1,54 @@
+"""`mesh init`: a new mesh."""
+
+from __future__ import annotations
+
+import platform
+import time
+
+import click
+
+from cli.app import App
+from cli.commands.up_down import region_option
+from cli.daemon import settings
+from cli.parsing.options import command
+
+
+def host_name() -> str:
+    """What this machine calls itself, for a node that was given no name."""
+    return platform.node().partition(".")[0] or "node"
+
+
+@command("init")
+@click.option("--name", metavar="NAME", help="Of the mesh and of this node. Default: the host's.")
+@click.option("--node-name", metavar="NAME", help="Of this node, if it is to have another name.")
+@region_option
+def init(app: App, name: str | None, node_name: str | None, region: str | None) -> None:
+    """
+    Make a new mesh, with this node as its root.
+
+    The identity and the mesh are in the home afterwards; `mesh up` starts the node.
+    """
+    from mesh.node.setup import init_mesh  # noqa: PLC0415 - the formats and their keys
+
+    name = name or host_name()
+    now_ms = time.time_ns() // 1_000_000
+    made = init_mesh(app.home.path, name, now_ms, node_name=node_name or "")
+    if region:
+        settings.save(app.home.path, {**settings.load(app.home.path), "region": region})
+    data = {
+        "mesh_id": made.mesh_id.hex(),
+        "node_id": made.node_key.hex(),
+        "name": made.name,
+        "mesh_name": name,
+        "recovery_code": made.recovery_code,
+    }
+    app.done(
+        data,
+        f"✓ mesh {name} ({data['mesh_id'][:8]}), this is its node {made.name} "
+        f"({data['node_id'][:8]})\n"
+        f"  home: {made.home}\n"
+        f"  recovery code: {made.recovery_code}\n"
+        "    write it down, it is not shown again: if this machine is lost or stolen, another\n"
+        "    member takes over with it (mesh recover)\n"
+        "  next: mesh up, then mesh invite",
+    )

@@ -1,0 +1,56 @@
+"""`mesh sim`: the mesh's own protocol in virtual time, with faults."""
+
+from __future__ import annotations
+
+import click
+
+from cli import interrupts
+from cli.app import App
+from cli.parsing.options import command
+from simulations import command as simulation
+from simulations.report.figures import as_data
+from simulations.report.writing import Measured
+from simulations.run import Plan, Result
+from simulations.shrink import command_of
+
+
+@command("sim", epilog=simulation.NAMES)
+@simulation.options
+@click.pass_context
+def sim(context: click.Context, /, app: App, **given: object) -> None:
+    """
+    What happens to a mesh under faults: its own protocol, in virtual time.
+
+    A run depends on nothing but the program and the seed. Exit code 1: a promise was broken, and
+    the line that runs it again is printed.
+    """
+    request = simulation.Request(**given)  # type: ignore[arg-type] # click has made them
+    simulation.prepare_report(request)
+    plans = simulation.plans_of(request)
+    by_seed = {plan.seed: plan for plan in plans}
+    results: list[Result] = []
+    smallest: dict[int, Plan] = {}
+    measured: list[Measured] = []
+    # The processes that it started are to end with it.
+    with interrupts.raising():
+        for result in simulation.run_all(request, plans, measured, app.progress):
+            results.append(result)
+            if len(plans) > 1:
+                app.progress(f"{len(results)} of {len(plans)} runs")
+            if not app.is_json:
+                app.line(None, simulation.in_words(result))
+            if result.violations:
+                plan = by_seed[result.seed]
+                smallest[plan.seed] = simulation.explain(plan, result, app.note, app.progress)
+    results.sort(key=lambda result: result.seed)
+    if request.report:
+        path = simulation.write_report(request, plans, results, measured)
+        app.note(f"report: {path}")
+    code = int(any(result.violations for result in results))
+    if app.is_json:
+        data = [{**as_data(r), "command": command_of(by_seed[r.seed])} for r in results]
+        for item in data:
+            if item["seed"] in smallest:
+                item["smallest"] = command_of(smallest[item["seed"]])
+        app.done(data if request.runs > 1 else data[0], code=code)
+    context.exit(code)

@@ -1,0 +1,48 @@
+"""`mesh ui`: the live page in a browser."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Any
+from urllib.parse import urlsplit
+
+from cli.app import App
+from cli.client.session import find_session
+from cli.daemon import settings
+from cli.parsing.from_spec import by_hand
+from mesh.core.errors import UsageError
+from mesh.core.sessions import is_person
+from mesh.operations.spec import Operation
+
+
+@by_hand("ui")
+def ui(app: App, operation: Operation, given: dict[str, Any]) -> int:
+    if not app.session and is_person(found := find_session()[0]):
+        app.session = found
+    data = app.call(operation.name, given)
+    _keep_open(app, urlsplit(data["url"]).netloc)
+    is_opened = not app.is_json and sys.stdout.isatty() and _open(data["url"])
+    where = "✓ opened in your browser; if it does not show:" if is_opened else "open, once:"
+    app.done(data, data["url"] if not sys.stdout.isatty() else f"{where} {data['url']}")
+    return 0
+
+
+def _keep_open(app: App, address: str) -> None:
+    """Have the page at the same place after the next start, for those who leave it open."""
+    try:
+        kept = settings.load(app.home.path)
+    except UsageError:
+        return
+    if not any(port for _, port in kept.get("http", ())):
+        settings.save(app.home.path, {**kept, "http": [address]})
+
+
+def _open(url: str) -> bool:
+    """Whether a browser with windows has been told; one of the terminal would take that over."""
+    import webbrowser  # noqa: PLC0415 - for people at a screen
+
+    has_screen = sys.platform == "darwin" or any(
+        map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY"))
+    )
+    return has_screen and webbrowser.open(url)

@@ -1,0 +1,75 @@
+"""
+The node's process before it knows how to run: it loads its program while the command loads its own.
+
+That is a seventh of `mesh up`. Until `cli.daemon.spawn` hands it options and the home's lock it touches
+nothing, and if the command ends without that, so does it.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from worknode_mesh import FOLDER
+
+#: `python -m cli.daemon.main`, with our packages first, as this command has them. PYTHONPATH would do it,
+#: too, and would reach whatever the node starts.
+_RUN: Final = f"import sys; sys.path.insert(0, {FOLDER!r}); from cli.daemon.main import main; sys.exit(main())"
+
+
+class Launched(NamedTuple):
+    """The process, and this end of the line to it."""
+
+    process: subprocess.Popen[bytes]
+    line: socket.socket
+
+
+_AHEAD: Final[list[Launched]] = []
+
+
+def launch(home: str) -> Launched:
+    """The process that was launched ahead, else a new one; `ps` shows *home* with it."""
+    if _AHEAD:
+        return _AHEAD.pop()
+    ours, theirs = socket.socketpair()
+    with theirs:
+        # Arguments, no shell; a session of its own, so that the terminal's end is not its end.
+        process = subprocess.Popen(  # noqa: S603 - our own interpreter, a fixed list
+            [sys.executable, "-P", "-c", _RUN, str(theirs.fileno()), home],
+            # An agent that is looked after may start the node: it is none of that one's then.
+            env={name: value for name, value in os.environ.items() if name != "MESH_PROCESS"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+            pass_fds=(theirs.fileno(),),
+        )
+    return Launched(process, ours)
+
+
+def launch_ahead(words: Sequence[str]) -> None:
+    """Launch it if *words* look like a start in the background; a wrong guess costs time alone."""
+    home, command, left = os.environ.get("MESH_HOME", ""), "", iter(words)
+    for word in left:
+        name, sign, value = word.partition("=")
+        if name in {"--foreground", "--help", "-h"}:
+            return
+        if name == "--home":
+            home = value if sign else next(left, "")
+        elif not word.startswith("-"):
+            command = command or word
+    # The line would get the number of a standard stream that is closed.
+    if command in {"up", "join"} and sys.stdin and sys.stdout and sys.stderr:
+        _AHEAD.append(launch(home and os.path.realpath(home)))
+        atexit.register(_dismiss)
+
+
+def _dismiss() -> None:
+    for process, line in _AHEAD:
+        with process, line:
+            process.kill()

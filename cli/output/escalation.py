@@ -1,0 +1,34 @@
+"""What people are shown of escalations."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.render import done, known, one_line, short
+from cli.output.worknodes import span
+
+
+def escalate(data: dict[str, Any]) -> str:
+    return done("people are called:", data)
+
+
+def escalation_end(data: dict[str, Any]) -> str:
+    return done("ended", data)
+
+
+def escalation_show(data: dict[str, Any]) -> str:
+    """The path in one line, then what is open."""
+    stations = [
+        one_line(one["whom"]) + (f" after {span(one['after_s'])}" if one["after_s"] else "")
+        for one in data["path"]
+    ]
+    lines = [" → ".join(stations) or "nobody is called: mesh escalation set WHOM… @PERSON"]
+    for one in data["open"]:
+        called = ", ".join(map(known, one["called"])) or "nobody yet"
+        lines.append(
+            f"{short(one)}  {one_line(one['title'])}  since {one['since'][:16]}Z: {called}"
+        )
+    return "\n".join(lines)
+
+
+escalation_set = escalation_show

@@ -1,0 +1,62 @@
+"""What people are shown of how a node does."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.processes import size
+from cli.output.render import known, one_line, table
+
+
+def stats(data: dict[str, Any]) -> str:
+    """One screen, or the lines that were asked for."""
+    if "lines" in data:
+        return str(data["lines"]).rstrip("\n")
+    node, mesh, store, disk = (data[part] for part in ("node", "mesh", "storage", "disk"))
+    calls = data["operations"].values()
+    count, failures = (sum(call[key] for call in calls) for key in ("count", "failures"))
+    total_s = sum(call["total_s"] for call in calls)
+    each_ms = 1000 * total_s / count if count else 0
+    lines = [
+        (
+            f"node      up {_span(node['uptime_s'])}, {size(node['memory_bytes'])} of memory, "
+            f"{node['cpu_s']:.0f} s of processor, {node['processes']} processes"
+        ),
+        (
+            f"mesh      {mesh['connected']} of {mesh['peers']} peers connected, "
+            f"{mesh['in_sync']} in sync"
+        ),
+        f"disk      {size(disk['bytes'])}, {size(disk['free_bytes'])} free",
+        (
+            f"commits   {store['count']}, {known(store['mean_ms'], ' ms')} each, "
+            f"{store['failures']} failed"
+        ),
+        f"requests  {count}, {each_ms:.1f} ms each, {failures} refused or failed",
+        "tasks     " + ", ".join(f"{number} {name}" for name, number in data["tasks"].items()),
+    ]
+    rows = [
+        (one["name"], one["completed"], known(one["mean_s"], " s"), f"{100 * one['busy']:.0f} %")
+        for one in data["agents"]
+    ]
+    if rows:
+        lines += ["", table(rows, ("AGENT", "DONE IN 1 H", "EACH", "BUSY"))]
+    return "\n".join(lines)
+
+
+def _span(seconds: float) -> str:
+    for unit, length in (("d", 86_400), ("h", 3_600), ("min", 60)):
+        if seconds >= length:
+            return f"{seconds / length:.1f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def health(data: list[dict[str, Any]]) -> str:
+    """A line for each check, and what to do."""
+    lines = []
+    for check in data:
+        lines.append(f"{'ok ' if check['ok'] else 'BAD'}  {check['check']}")
+        lines += [
+            f"     {one_line(problem['found'])}\n     → {one_line(problem['remedy'])}"
+            for problem in check["problems"]
+        ]
+    return "\n".join(lines)

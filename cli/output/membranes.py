@@ -1,0 +1,26 @@
+"""What people are shown of membranes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.render import one_line
+
+
+def membrane_set(data: dict[str, Any]) -> str:
+    """What passes, then how it is changed, and what is taken in."""
+    where = f" where {data['where']}" if data["where"] else ""
+    lines = [f"{data['of']}  version {data['version']}: {', '.join(data['pass'])}{where}"]
+    lines += [f"  {name} is told as {new}" for name, new in data["rename"].items()]
+    lines += [f"  {name} stays inside" for name in data["drop"]]
+    for name, fields in data["accept"].items():
+        lines.append(f"  takes {name}{f' with {chr(44).join(fields)}' if fields else ''}")
+    return "\n".join(map(one_line, lines))
+
+
+def membrane_remove(data: dict[str, Any]) -> str:
+    return f"✓ removed from {one_line(data['of'])}"
+
+
+def membrane_show(data: list[dict[str, Any]]) -> str:
+    return "\n".join(map(membrane_set, data)) or "no membrane: all events are told"

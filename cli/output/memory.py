@@ -1,0 +1,76 @@
+"""What people and agents are shown of what is remembered."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.render import done, known, one_line, short
+from mesh.features.coding_agents.briefing import text_of
+
+
+def prime(data: dict[str, Any]) -> str:
+    return text_of(data)
+
+
+continue_ = prime
+
+
+def decide(data: dict[str, Any]) -> str:
+    return f"{done('decided', data)}  {one_line(data['choice'])}"
+
+
+def remember(data: dict[str, Any]) -> str:
+    return done("remembered", data)
+
+
+def recall(found: list[dict[str, Any]]) -> str:
+    """Each with what it says."""
+    return "\n".join(map(_remembered, found)) or "nothing found"
+
+
+error_find = recall
+
+
+def error_add(data: dict[str, Any]) -> str:
+    """Also what solved errors like it."""
+    return "\n".join([done("kept", data), *known_fixes(data["known"])])
+
+
+def known_fixes(found: list[dict[str, Any]]) -> list[str]:
+    """What solved the same error before; a node of an earlier version does not say it."""
+    return [f"  solved before: {one_line(one['fix'])}  ({short(one)})" for one in found]
+
+
+def _remembered(one: dict[str, Any]) -> str:
+    lines = [f"{short(one)}  {one_line(one['title'])}  [{one['status'] or 'note'}]"]
+    said = (
+        ("choice", "choice"),
+        ("because", "rationale"),
+        ("solved by", "fix"),
+        ("cause", "root_cause"),
+        ("", "body"),
+    )
+    for word, name in said:
+        if text := one.get(name):
+            shown = f"{word} {text}".strip()
+            lines += (f"  {line}" for line in shown.splitlines())
+    return "\n".join([*lines, f"  by {known(one['by'])} at {known(one['at'])}"])
+
+
+def tell(data: dict[str, Any]) -> str:
+    return f"✓ told {one_line(', '.join(data['to']))}"
+
+
+def emit(data: dict[str, Any]) -> str:
+    return done("told everybody", data)
+
+
+def inbox(found: list[dict[str, Any]]) -> str:
+    """One after the other; of those that were sent, who has read them."""
+    return "\n".join(map(_message, found)) or "no messages"
+
+
+def _message(one: dict[str, Any]) -> str:
+    read = f", read by {', '.join(one['read_by'])}" if one["read_by"] else ""
+    head = f"{one['from']} to {', '.join(one['to'])} at {one['at']}{read}"
+    return "\n".join([one_line(head), *(f"  {line}" for line in one["text"].splitlines())])

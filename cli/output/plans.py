@@ -1,0 +1,35 @@
+"""What people are shown of plans."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.render import one_line, short
+
+
+def plan_add(data: dict[str, Any]) -> str:
+    """The phases with a mark at the one that it is in, then agents."""
+    lines = [f"{short(data)}  {one_line(data['title'])}  of {one_line(data['of'])}"]
+    if data["phase"] is None:
+        lines[0] += "  (ended)"
+    for one in data["phases"]:
+        mark = "→" if one["name"] == data["phase"] else " "
+        lines.append(f"  {mark} {one_line(one['name'])}: {one_line(', '.join(one['files']))}")
+    lines += [
+        f"    {one_line(one['name'])} may change {one_line(', '.join(one['files']))}"
+        for one in data["agents"]
+    ]
+    if data["files_max"] is not None:
+        lines.append(f"    a task may change {data['files_max']} files")
+    return "\n".join(lines)
+
+
+plan_phase = plan_add
+
+
+def plan_show(data: list[dict[str, Any]]) -> str:
+    return "\n".join(map(plan_add, data)) or "no plan holds: every file may be changed"
+
+
+def plan_check(data: list[dict[str, Any]]) -> str:
+    return "\n".join(f"✓ {one_line(one['path'])} may be changed" for one in data)

@@ -1,0 +1,56 @@
+"""What people are shown of questions about many Worknodes."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any, Final
+
+from cli.output.render import known, one_line, table
+from cli.output.worknodes import list_, span
+
+#: Characters of the longest bar.
+_BAR: Final = 30
+
+
+def report(data: dict[str, Any]) -> str:
+    """Statuses as bars, then who has finished how much."""
+    percent = "" if data["percent"] is None else f", {data['percent']} % done"
+    tasks = f"{data['tasks']} task{'' if data['tasks'] == 1 else 's'}"
+    lines = [
+        f"{one_line(data['of']['title'])}: {tasks}{percent}",
+        "",
+    ]
+    most = max(data["by_status"].values(), default=1)
+    for status, count in data["by_status"].items():
+        lines.append(f"  {known(status):<12} {count:>6}  {'█' * max(1, _BAR * count // most)}")
+    when = f" since {data['since'][:10]}" if data["since"] else ""
+    lines += ["", f"finished{when}: {data['finished']}"]
+    for one in data["by"]:
+        who = f"{one_line(one['who'])}{' (agent)' if one['is_agent'] else ''}"
+        lines.append(f"  {one['finished']:>6}  {who:<30} {span(one['took_s'])}")
+    if data["estimate_s"]:
+        lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
+    lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]
+    return "\n".join(lines)
+
+
+def view_save(data: dict[str, Any]) -> str:
+    """How it is asked again."""
+    return f"✓ kept: mesh view show {shlex.quote(one_line(data['name']))}"
+
+
+def view_list(data: list[dict[str, Any]]) -> str:
+    """What each asks."""
+    rows = [[known(one[name]) for name in ("name", "where", "sort", "fields")] for one in data]
+    return table(rows, ("NAME", "WHERE", "SORT", "FIELDS")) or "no questions are kept"
+
+
+view_show = list_
+
+
+def sql(data: dict[str, Any]) -> str:
+    """A table, or where the file is."""
+    if "file" in data:
+        return f"✓ {data['file']}: {data['worknodes']} Worknodes"
+    rows = [[known(cell) for cell in row] for row in data["rows"]]
+    return table(rows, data["columns"]) or "no rows"

@@ -1,0 +1,55 @@
+"""What people are shown of the operations on the queue."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.render import done, known, one_line, short
+
+
+def assign(data: dict[str, Any]) -> str:
+    who = ", ".join(map(one_line, data["fields"].get("assignees") or ())) or "nobody"
+    return f"{done('assigned', data)}  to {who}"
+
+
+def handoff(data: dict[str, Any]) -> str:
+    return done("handed over", data)
+
+
+def redrive(data: list[dict[str, Any]]) -> str:
+    return "\n".join(done("offered again", one) for one in data) or "nothing has failed"
+
+
+def wait(data: dict[str, Any]) -> str:
+    return f"{short(data)} is {known(data['status'])}"
+
+
+def dep_add(data: dict[str, Any]) -> str:
+    """What it waits for now."""
+    return f"{done('changed', data)}  {data['why'] or 'can be started'}"
+
+
+dep_remove = dep_waive = dep_add
+
+
+def dep_tree(data: list[dict[str, Any]]) -> str:
+    """Indented by depth; a mark for what is done."""
+    lines = []
+    for one in data:
+        mark = " " if one["is_open"] else "✓"
+        waived = "  (waived)" if one["waived"] else ""
+        title = one_line(one["title"])
+        lines.append(
+            f"{mark} {'  ' * one['depth']}{short(one)}  {title}  [{known(one['status'])}]{waived}"
+        )
+    return "\n".join(lines)
+
+
+def artifacts(data: list[dict[str, Any]]) -> str:
+    """Each with its text, below the task that it came of."""
+    lines = []
+    for one in data:
+        of, branch = one["task"], f", branch {one['branch']}" if one["branch"] else ""
+        lines.append(f"{short(of)} {one_line(of['title'])}: {one['kind']} by {one['by']}{branch}")
+        lines += [f"    {line}" for line in (one["text"] or one["title"]).splitlines()]
+    return "\n".join(lines) or "nothing was left"

@@ -1,0 +1,244 @@
+"""
+`mesh status` for people: one screen, of the terminal's size, 24 lines of 80 if there is none.
+
+From the top: who this is, what it holds and what waits; the peers, those in trouble first; and at
+the end, next to where the eye is, what is wrong and what to do.
+"""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import textwrap
+from collections.abc import Iterator
+from typing import Any, Final
+
+from cli.output import diagnostics
+from cli.output.diagnostics import Finding, count
+from cli.output.processes import size
+from cli.output.render import UNKNOWN, known, one_line, peer_name, table
+
+_SIZE: Final = (80, 24)
+#: On a smaller terminal it is more than a screen.
+_COLUMNS_MIN: Final = 40
+_LINES_MIN: Final = 24
+#: Of what is wrong and of its remedy; `mesh doctor` has the whole.
+_FOUND_LINES_MAX: Final = 3
+_REMEDY_LINES_MAX: Final = 2
+#: Around the table of peers.
+_BLANK_LINES: Final = 2
+#: Lines of the table of peers that what is wrong does not push out.
+_PEERS_MIN: Final = 4
+_NAME_CHARACTERS: Final = 24
+#: Addresses that are being tried for the first time.
+_TRIES_MAX: Final = 2
+#: Of what a disk is full.
+_PARTS_MAX: Final = 3
+#: The last revocations, and their times to the minute.
+_REVOCATIONS_MAX: Final = 2
+_MINUTE_CHARACTERS: Final = 16
+_INDENT: Final = " " * 7
+#: Of who was put out. Nobody stands above a founder, so nobody takes in what one wrote.
+_IF_OUT: Final = "what it writes now counts nowhere; "
+_ADOPT: Final = "was any of it right: mesh adopt {}; "
+_MAY_RETURN: Final = "may it come back: mesh invite"
+
+#: What may wait, and what it is for people.
+_WAITING: Final = (
+    ("pending", "local writes to be sealed"),
+    ("deferred", "entries ahead of a gap in their log"),
+    ("waiting", "entries of authors not introduced yet"),
+    ("parked", "entries stamped in the future"),
+    ("undecided", "operations on Worknodes not known yet"),
+    ("lent", "entries that were lent, to be checked"),
+    ("unsent", "own entries that no peer has yet"),
+)
+
+
+def status(data: dict[str, Any]) -> str:
+    """One screen, without the line of the prompt."""
+    columns, lines = shutil.get_terminal_size(_SIZE)
+    columns, lines = max(columns, _COLUMNS_MIN), max(lines, _LINES_MIN) - 1
+    head = list(_head(data, columns))
+    wrong = [_wrapped(finding, columns) for finding in _wrong(data)]
+    if not wrong:
+        wrong = [["wrong  nothing"]]
+    shown = _fit(wrong, lines - len(head) - _PEERS_MIN - _BLANK_LINES)
+    if not data["running"]:
+        return _cut([*head, "", *shown], columns)
+    room = lines - len(head) - len(shown) - _BLANK_LINES
+    tries = [
+        f"tries {dial['address']}  {dial['state']}"
+        for dial in data.get("dials") or ()
+        if not dial["last_error"] and not dial.get("node_id")
+    ]
+    peers = _peers(data["peers"], room - min(len(tries), _TRIES_MAX))
+    return _cut([*head, "", *peers, *tries[:_TRIES_MAX], "", *shown], columns)
+
+
+def _cut(lines: list[str], columns: int) -> str:
+    return "\n".join(line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines)
+
+
+def _head(data: dict[str, Any], columns: int) -> Iterator[str]:
+    running = f"up at {', '.join(data['listen'] or [])}" if data["running"] else "not running"
+    yield f"node   {known(data['name'])} ({data['node_id'][:8]})  {running}"
+    yield f"mesh   {known(data['mesh_name'])} ({data['mesh_id'][:8]})"
+    worknodes = count(data["worknodes"], "Worknode", "Worknodes")
+    yield f"holds  {worknodes} in {count(data['entries'], 'entry', 'entries')}"
+    if disk := data.get("disk"):
+        yield from _wrap("disk   ", _disk(disk), columns, 1)
+    yield f"state  {data['state_hash'][:32]}"
+    yield f"front  {data['frontier_hash']}"
+    waits = [f"{data[key]} {what}" for key, what in _WAITING if data.get(key)]
+    yield from _wrap("waits  ", ", ".join(waits) or "nothing", columns, _FOUND_LINES_MAX)
+    if data.get("provisional"):
+        yield "joins  provisional, until the pin of who invited it is here"
+    if old := data.get("outdated"):
+        names = ", ".join(map(peer_name, old))
+        yield from _wrap("older  ", f"to see claims and revocations, upgrade {names}", columns, 1)
+    if asking := data.get("requests"):
+        yield from _wrap("asks   ", _asking(asking), columns, _REMEDY_LINES_MAX)
+    # Who was put out itself reads that as what is wrong.
+    out = [] if data.get("revoked") else list(data.get("revocations") or ())[:_REVOCATIONS_MAX]
+    if out:
+        called = {each["node_id"]: each["name"] for each in (*(data["peers"] or ()), data)}
+        for each in out:
+            told = each | {"by_name": called.get(each["by"]) or each["by_name"]}
+            yield from _wrap("out    ", _put_out(told), columns, _REMEDY_LINES_MAX)
+        yield from _wrap(f"{_INDENT}→ ", _if_out(out), columns, _REMEDY_LINES_MAX)
+    clock = diagnostics.clock(data)
+    if clock is not None and clock.ok:
+        yield f"clock  {clock.found}"
+    gone = [peer for peer in diagnostics.away(data) if not diagnostics.is_trouble(peer)]
+    if data["running"] and gone:
+        yield from _wrap("away   ", _these(data, "peers", gone), columns, _REMEDY_LINES_MAX)
+
+
+def _if_out(out: list[dict[str, Any]]) -> str:
+    """What can be done about those who were put out."""
+    below = [each for each in out if not each.get("was_founder")]
+    is_one_of_some = len(below) == 1 < len(out)
+    who = below[0]["node_id"][:8] if is_one_of_some else "NAME"
+    return _IF_OUT + (_ADOPT.format(who) if below else "") + _MAY_RETURN
+
+
+def _disk(disk: dict[str, Any]) -> str:
+    """What it takes, the greatest first, and how fast that grows."""
+    parts = sorted(disk["by"].items(), key=lambda part: -part[1])
+    named = ", ".join(f"{what} {size(taken)}" for what, taken in parts[:_PARTS_MAX] if taken)
+    grows = "" if disk["a_day"] is None else f", grows {size(disk['a_day'])} a day"
+    return f"{size(disk['bytes'])}{grows}: {named}"
+
+
+def _asking(requests: list[dict[str, Any]]) -> str:
+    """Who in this network wants to be let in, and how that is done."""
+    first, *more = requests
+    name = one_line(first["name"])
+    others = f", and {len(more)} more" if more else ""
+    return (
+        f"{name} at {first['address']} wants to join{others}; if you know who that is: "
+        f"mesh approve {shlex.quote(name)}"
+    )
+
+
+def _put_out(revocation: dict[str, Any]) -> str:
+    """Whose rights were taken back, by whom, when and why."""
+    who = peer_name({**revocation, "address": ""})
+    by = peer_name({"node_id": revocation["by"], "name": revocation["by_name"], "address": ""})
+    why = f": {one_line(revocation['reason'])}" if revocation["reason"] else ""
+    return f"{who}, revoked by {by} {revocation['at'][:_MINUTE_CHARACTERS]}{why}"
+
+
+def _wrong(data: dict[str, Any]) -> Iterator[Finding]:
+    if not data["running"]:
+        yield Finding("node", False, "the node is not running", "start it: mesh up")
+    yield from (finding for finding in diagnostics.of_node(data) if not finding.ok)
+    # Nodes of the first version do not say it.
+    if (
+        "free_bytes" in data
+        and not (space := diagnostics.space(data["home"], data["free_bytes"])).ok
+    ):
+        yield space
+    if not data["running"]:
+        return
+    clock = diagnostics.clock(data)
+    if clock is not None and not clock.ok:
+        yield clock
+    refused = [peer for peer in diagnostics.away(data) if diagnostics.is_trouble(peer)]
+    if refused:
+        yield Finding("peers", False, _these(data, "peers away", refused), diagnostics.LOOK_THERE)
+    yield from diagnostics.of_addresses(data)
+
+
+def _these(data: dict[str, Any], what: str, some: list[dict[str, Any]]) -> str:
+    told = ", ".join(peer_name(peer) + diagnostics.why_away(peer) for peer in some)
+    return f"{len(some)} of {len(data['peers'])} {what}: {told}"
+
+
+def _wrapped(finding: Finding, columns: int) -> list[str]:
+    found = _wrap("WRONG  ", finding.found, columns, _FOUND_LINES_MAX)
+    return [*found, *_wrap(f"{_INDENT}→ ", finding.remedy, columns, _REMEDY_LINES_MAX)]
+
+
+def _wrap(label: str, text: str, columns: int, lines: int) -> list[str]:
+    return textwrap.wrap(
+        text,
+        columns,
+        initial_indent=label,
+        subsequent_indent=" " * len(label),
+        max_lines=lines,
+        placeholder=" …",
+    )
+
+
+def _fit(blocks: list[list[str]], room: int) -> list[str]:
+    """The first of *blocks* for which there is room, and how many more there are."""
+    shown: list[str] = []
+    for number, block in enumerate(blocks):
+        is_last = number == len(blocks) - 1
+        if shown and len(shown) + len(block) + (not is_last) > room:
+            return [*shown, f"{_INDENT}… and {len(blocks) - number} more: mesh doctor"]
+        shown += block
+    return shown
+
+
+def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
+    """A table of at most *room* lines, those in trouble first."""
+    places = {"connected": 1, "spare": 2}
+    ordered = sorted(found, key=lambda peer: (places.get(peer["state"], 0), bool(peer["in_sync"])))
+    lines = peers([_short(peer) for peer in ordered]).split("\n")
+    if len(lines) <= room:
+        return lines
+    kept = max(room - 1, 2)
+    rest = ordered[kept - 1 :]
+    agree = sum(1 for peer in rest if peer["state"] == "connected" and peer["in_sync"])
+    return [*lines[:kept], f"… and {len(rest)} more, {agree} of them in sync: mesh peers"]
+
+
+def _short(peer: dict[str, Any]) -> dict[str, Any]:
+    # Why a peer is away stands below, where there is room for it.
+    name = peer["name"]
+    return peer | {"name": name and name[:_NAME_CHARACTERS], "last_error": None}
+
+
+def peers(found: list[dict[str, Any]]) -> str:
+    """A table of peers."""
+    rows = [
+        (
+            peer_name(peer),
+            known(peer["address"]),
+            peer["state"],
+            {True: "yes", False: "no", None: UNKNOWN}[peer["in_sync"]],
+            known(_rounded(peer["rtt_ms"]), " ms"),
+            known(_rounded(peer["last_heard_s"]), " s ago"),
+            peer.get("last_error") or "",
+        )
+        for peer in found
+    ]
+    header = ("PEER", "ADDRESS", "STATE", "IN SYNC", "RTT", "HEARD", "")
+    return table(rows, header) or "no peers known"
+
+
+def _rounded(value: float | None) -> float | None:
+    return None if value is None else round(value, 1)

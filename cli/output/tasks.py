@@ -1,0 +1,104 @@
+"""What people are shown of the operations on work."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.memory import known_fixes
+from cli.output.render import done as said
+from cli.output.render import known, lasted, one_line, seconds_since, short, table
+from cli.output.worknodes import list_
+
+
+def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
+    """The task that was taken, else a table."""
+    if data is None:
+        return "nothing is ready"
+    if isinstance(data, dict):
+        return claim(data)
+    if data and "why" in data[0]:
+        rows = [(short(one), one["title"], one["why"] or "ready") for one in data]
+        return table(rows, ("ID", "TITLE", ""))
+    return list_(data) if data else "nothing is ready"
+
+
+def steal(data: dict[str, Any] | None) -> str:
+    return "no other region has anything ready" if data is None else claim(data)
+
+
+def claim(data: dict[str, Any]) -> str:
+    return said("claimed", data)
+
+
+def renew(data: dict[str, Any]) -> str:
+    held = data["claim"]
+    if held is None:
+        return f"{short(data)} is held by nobody"
+    whose = "you hold" if held["won"] else f"{one_line(held['name'])} holds"
+    return f"{whose} {short(data)} since {held['since']}"
+
+
+def release(data: dict[str, Any]) -> str:
+    return said("gave back", data)
+
+
+def progress(data: dict[str, Any]) -> str:
+    return f"{said('noted', data)}  {known(data['fields'].get('progress'), ' %')}"
+
+
+def done(data: dict[str, Any]) -> str:
+    """Whether the result stands, and what comes next."""
+    is_double = data["alternates"] and (data["claim"] or {}).get("told") != "completed"
+    lines = [said("completed", data)]
+    if "checked_by" in data:
+        lines = [
+            f"{said('delivered', data)}  completed when {short(data['checked_by'])} finds it good"
+        ]
+    if is_double:
+        lines.append(
+            f"  it was done before by {one_line(data['result']['by'])}: yours is kept, too"
+        )
+    if "next" in data:
+        lines.append("nothing more is ready" if data["next"] is None else claim(data["next"]))
+    return "\n".join(lines)
+
+
+def fail(data: dict[str, Any]) -> str:
+    """Also what solved the same error before."""
+    line = f"{said('failed', data)}  [{one_line(data['status'])}]"
+    return "\n".join([line, *known_fixes(data.get("known", []))])
+
+
+def backlog(data: dict[str, int]) -> str:
+    return ", ".join(f"{number} {name}" for name, number in data.items())
+
+
+def agents(data: list[dict[str, Any]]) -> str:
+    """One line for each."""
+    rows = [
+        (
+            known(one["name"]),
+            known(one["node"]),
+            one["state"],
+            known(one["progress"], " %"),
+            lasted(seconds_since(one["since"])),
+            f"{short(one['task'])}  {one_line(one['task']['title'])}",
+        )
+        for one in data
+    ]
+    return table(rows, ("AGENT", "NODE", "STATE", "DONE", "FOR", "TASK")) or "nobody works"
+
+
+def regions(data: list[dict[str, Any]]) -> str:
+    """One line for each."""
+    keys = ("nodes", "agents", "ready", "running", "idle")
+    rows = [
+        (
+            one_line(one["region"]) or "(none)",
+            *(str(one[key]) for key in keys),
+            known(one["heard_s"], " s ago"),
+            ", ".join(f"{one_line(name)} {count}" for name, count in one["helped"].items()),
+        )
+        for one in data
+    ]
+    return table(rows, ("REGION", *(key.upper() for key in keys), "HEARD", "HELPED"))

@@ -1,0 +1,60 @@
+"""What people are shown of triggers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.render import known, one_line, short, table
+from cli.output.worknodes import span
+
+
+def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
+    """With the next firing, which shows whether the zone is the right one."""
+    if isinstance(data, list):
+        return "\n".join(map(trigger_add, data))
+    return f"✓ {data['status']} {short(data)}  {one_line(data['title'])}{_next(data)}"
+
+
+trigger_pause = trigger_resume = trigger_add
+
+
+def trigger_remove(data: dict[str, Any]) -> str:
+    return f"✓ removed {short(data)}  {one_line(data['title'])}"
+
+
+def _next(data: dict[str, Any]) -> str:
+    if data["problem"] is not None:
+        return f"\n  {one_line(data['problem'])}"
+    return "" if data["next"] is None else f"\n  fires next at {data['next'][:16]}Z"
+
+
+def trigger_list(data: list[dict[str, Any]]) -> str:
+    """One line for each."""
+    rows = [
+        (
+            short(one),
+            one["status"],
+            one["type"],
+            _when(one),
+            one["problem"] or known(one["next"]).replace("T", " ")[:16],
+            one_line(one["title"]),
+        )
+        for one in data
+    ]
+    return table(rows, ("ID", "STATUS", "TYPE", "WHEN", "NEXT (UTC)", "TITLE")) or "no triggers"
+
+
+def _when(one: dict[str, Any]) -> str:
+    if one["type"] == "cron":
+        return f"{one['when']} {one['zone']}"
+    time = span(one["span_s"]) if one["span_s"] else ""
+    return " ".join(filter(None, [time, one_line(one["when"] or "")]))
+
+
+def trigger_test(data: dict[str, Any]) -> str:
+    """What would come of it."""
+    head = f"{short(data)}  {one_line(data['title'])}: nothing is done now"
+    lines = [
+        f"  {one['at'][:16]}Z  {'; '.join(map(one_line, one['makes']))}" for one in data["firings"]
+    ]
+    return "\n".join([head, *(lines or ["  nothing would make it fire now"])])

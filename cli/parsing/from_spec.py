@@ -1,0 +1,102 @@
+"""Commands of click, made from rows of the table of operations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import click
+
+from cli.app import App
+from cli.client.invoke import arguments_of, ask
+from cli.parsing.options import command, global_options
+from cli.parsing.parameter_types import PercentType, SecondsType, read_text
+from mesh.operations.spec import Argument, Operation
+from mesh.operations.specs import GROUPS, OPERATIONS
+
+Run = Callable[[App, Operation, dict[str, Any]], int]
+
+
+def command_of(operation: Operation, run: Run = ask) -> click.Command:
+    """The command of *operation*; *run* does it, where asking the node is not all there is."""
+
+    def call(app: App, **typed: Any) -> int:
+        for argument in operation.arguments:
+            if (file := typed.get(key := f"{argument.name}_file")) is not None:
+                typed[key] = read_text(file, characters_max=argument.bytes_max)
+        return run(app, operation, arguments_of(operation, typed))
+
+    return command(
+        operation.words[-1],
+        params=[
+            parameter
+            for argument in operation.arguments
+            if argument.is_typed
+            for parameter in _parameters(argument)
+        ],
+        help=f"{operation.help}\n\n{operation.text}",
+        short_help=operation.help,
+    )(call)
+
+
+def group_of(word: str, run_of: Callable[[Operation], Run]) -> click.Group:
+    """The commands that begin with *word*; *run_of* says what does each."""
+    rows = [row for row in OPERATIONS.values() if row.is_command and row.words[0] == word]
+    made_of = {row.words[1]: command_of(row, run_of(row)) for row in rows}
+    group = click.Group(word, made_of, help=GROUPS[word])
+    made: click.Group = global_options(group)
+    return made
+
+
+def by_hand(name: str) -> Callable[[Run], click.Command]:
+    """The command of operation *name*, with its options and help, and a function of its own."""
+    return lambda run: command_of(OPERATIONS[name], run)
+
+
+def _parameters(argument: Argument) -> Iterator[click.Parameter]:
+    if argument.place:
+        place = f"{argument.place}…" if argument.is_several else argument.place
+        yield click.Argument(
+            [argument.name],
+            type=_type_of(argument),
+            required=argument.required,
+            metavar=place if argument.required else f"[{place}]",
+            nargs=-1 if argument.takes_all else 1,
+        )
+    else:
+        yield click.Option(
+            [*argument.options, argument.name],
+            type=_type_of(argument),
+            required=argument.required,
+            # Not False, for which click takes a value that begins with a dash for an option.
+            is_flag=argument.type == "flag" or None,
+            multiple=argument.type in {"texts", "pairs"},
+            metavar=argument.value or None,
+            help=help_of(argument),
+        )
+    if argument.file:
+        yield click.Option(
+            ["--file", f"{argument.name}_file"],
+            type=click.File("r"),
+            metavar="PATH",
+            help=f"The {argument.file}, from a file or -.",
+        )
+
+
+def help_of(argument: Argument) -> str:
+    """What it is, and what is taken where it is not given."""
+    is_said = argument.default in (None, (), False) or argument.name == "limit"
+    return argument.help if is_said else f"{argument.help} Default: {argument.default}."
+
+
+def _type_of(argument: Argument) -> click.ParamType[Any] | None:
+    if argument.place == "PERCENT":
+        return PercentType(0, 100)
+    if argument.type == "int":
+        low, high = argument.least, argument.most
+        return click.IntRange(
+            None if low is None else int(low), None if high is None else int(high)
+        )
+    if argument.type == "number":
+        return SecondsType(argument.least or 0.0)
+    return click.Choice(argument.choices) if argument.choices else None

@@ -1,0 +1,1 @@
+"""`mesh work` and `mesh gate check`: run a command for each task."""

@@ -1,0 +1,98 @@
+"""
+`mesh gate check`: measures in this folder, or in a copy of the commit that was delivered.
+
+The copy is a work tree of git, so that what is measured is what was committed, whatever else is in
+the folder; it is gone afterwards.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from cli.client.session import find_session
+from cli.output.gates import gate_check
+from cli.worker.code_metrics import findings, is_measured
+from cli.worker.programs import git
+from cli.worker.runner import LATER
+from mesh.core.errors import Precondition, Unavailable, UsageError
+from mesh.operations.arguments import ITEMS_MAX
+
+if TYPE_CHECKING:
+    from cli.app import App
+    from mesh.operations.spec import Operation
+
+#: What `mesh work` tells its command: which task it has taken.
+_TASK: Final = "MESH_TASK_ID"
+_COMMIT: Final = re.compile(r"[0-9a-f]{40,64}")
+
+
+def run(app: App, _: Operation, given: dict[str, Any]) -> int:
+    """Measure, say what was found, and for a validator write it."""
+    try:
+        return _check(app, given)
+    except Unavailable as error:
+        if _TASK not in os.environ:
+            raise
+        # `mesh work` offers it again in a while: the commit may be on its way.
+        app.warn(error)
+        return LATER
+
+
+def _check(app: App, given: dict[str, Any]) -> int:
+    node = given.get("node") or os.environ.get(_TASK)
+    if not node:
+        raise UsageError("which task?", hint="mesh gate check NODE")
+    if not app.session:
+        app.session = find_session()[0]
+    about = app.call("gate_check", {"node": node})
+    commit = about["commit"] if about["is_check"] else None
+    with _copy(commit) as top:
+        files = about["files"]
+        if any(map(is_measured, about["gates"])) and (given.get("all") or not files):
+            files = _files(top)
+        found = list(findings(top, about["gates"], files))
+    status = None
+    if about["is_check"]:
+        told = {"node": node, "findings": found[:ITEMS_MAX]}
+        status = app.call("gate_verdict", told, is_write=True)["status"]
+    data = {key: about[key] for key in ("id", "title", "is_check")}
+    data |= {"commit": commit, "findings": found, "status": status}
+    # A validator has done his work, whatever he has found.
+    code = Precondition.exit_code if found and not about["is_check"] else 0
+    app.done(data, gate_check(data), code=code)
+    return code
+
+
+@contextmanager
+def _copy(commit: str | None) -> Iterator[Path]:
+    """The top of this repository, or *commit* of it in a folder of its own; or just this folder."""
+    if commit is None:
+        top = Path.cwd()
+        with suppress(Precondition):  # People work without git, too.
+            top = Path(git("rev-parse", "--show-toplevel"))
+        yield top
+        return
+    if not _COMMIT.fullmatch(commit):
+        # Whoever has delivered it has written this, and git takes more than ids.
+        raise Precondition(f"{commit!r:.80} is no commit", hint="deliver it again: mesh done")
+    try:
+        git("cat-file", "-e", f"{commit}^{{commit}}")
+    except Precondition:
+        raise Unavailable(f"commit {commit[:12]} is not here yet", hint="git fetch") from None
+    with tempfile.TemporaryDirectory(prefix="mesh-gate-") as folder:
+        place = Path(folder) / "copy"
+        git("worktree", "add", "--quiet", "--detach", str(place), commit)
+        try:
+            yield place
+        finally:
+            git("worktree", "remove", "--force", str(place))
+
+
+def _files(top: Path) -> list[str]:
+    return [name for name in git("-C", str(top), "ls-files", "-z").split("\0") if name]

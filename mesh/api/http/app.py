@@ -1,0 +1,110 @@
+"""
+The HTTP application of a node, the same at its socket and, with tokens, by TCP.
+
+    POST /v1/op/NAME    arguments as a JSON object; answered by an envelope
+      Accept: application/x-ndjson    {"told": …} lines on the way, then the envelope as the last
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable
+from typing import Any, Final
+
+import trio
+from hypercorn.config import Config
+from hypercorn.trio import serve
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+from starlette.types import ASGIApp
+
+from crdt.classes import frozen
+from mesh.api.calls import GRACE_S, Calls, operation_of, with_status
+from mesh.api.http import openapi
+from mesh.api.http.events import Events
+from mesh.api.http.mcp_http import McpDoor
+from mesh.api.http.request import HEADERS, admitted, answering, body_of, refuse, respond
+from mesh.api.http.rest import Paths
+from mesh.api.http.streams import Streamed
+from mesh.api.http.ui import Page
+from mesh.core.errors import MeshError, NotFound
+from mesh.operations.envelope import dump, failure, status_of
+from mesh.operations.spec import Operation
+from mesh.operations.version import LINES_TYPE, OPERATIONS_PATH
+
+#: Lines of a stream that wait for a slow reader; beyond, the operation waits.
+LINES_WAITING_MAX: Final = 64
+
+
+def _as_it_is(app: ASGIApp) -> ASGIApp:
+    return app
+
+
+async def serve_http(
+    calls: Calls, listener: socket.socket, guard: Callable[[ASGIApp], ASGIApp] = _as_it_is
+) -> None:
+    """Answer whoever connects to *listener*, and passes the *guard*, until the node stops."""
+    config = Config()
+    # The server closes what it is given.
+    config.bind = [f"fd://{os.dup(listener.fileno())}"]
+    config.accesslog = None
+    config.errorlog = None
+    config.graceful_timeout = GRACE_S
+    config.include_server_header = False
+    routes = [
+        Route(OPERATIONS_PATH + "{name}", answering(_Http(calls).answer), methods=["POST"]),
+        *Events(calls).routes(),
+        *Page(calls).routes(),
+        *openapi.routes(),
+        *Paths(calls).routes(),
+        *McpDoor(calls).routes(),
+    ]
+    app = Starlette(routes=routes, exception_handlers={404: _no_such_path, 405: _no_such_path})
+    # Starlette's type of an application and the server's differ in name only.
+    await serve(guard(app), config, shutdown_trigger=calls.stop.wait)  # type: ignore[arg-type]
+
+
+@frozen(eq=False)
+class _Http:
+    calls: Calls
+
+    async def answer(self, request: Request) -> Response:
+        operation = operation_of(request.path_params["name"])
+        with self.calls.place(operation):
+            body = await body_of(request, operation.bytes_max)
+            given = admitted(self.calls, request, operation, body)
+            if request.headers.get("accept") != LINES_TYPE:
+                return respond(*await self.calls.answer(operation, given))
+        return self._lines(operation, given)
+
+    def _lines(self, operation: Operation, given: object) -> Response:
+        """What is told, then the answer."""
+        send, receive = trio.open_memory_channel[bytes](LINES_WAITING_MAX)
+
+        async def tell(item: Any) -> None:
+            await send.send(dump({"told": item}))
+
+        async def run() -> None:
+            async with send:
+                try:
+                    with self.calls.place(operation):
+                        found = await self.calls.tell(operation, given, tell)
+                except MeshError as error:
+                    found = failure(error), status_of(error)
+                if found is not None:
+                    # The status line is out already, so the document carries it.
+                    await send.send(dump(with_status(*found)))
+
+        return Streamed(receive, run, LINES_TYPE, HEADERS)
+
+
+async def _no_such_path(request: Request, _: Exception) -> Response:
+    return refuse(
+        NotFound(
+            f"nothing at {request.method} {request.url.path!r:.80}",
+            hint=f"operations are POST {OPERATIONS_PATH}NAME",
+        )
+    )

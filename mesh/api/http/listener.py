@@ -1,0 +1,124 @@
+"""The door by TCP: opened at the start by `mesh up --http`, or by the first `mesh ui`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from crdt.classes import define, field
+from mesh.api.calls import Calls
+from mesh.api.http.proxy import relay
+from mesh.api.http.tokens import Tokens
+from mesh.core.effects import Log
+from mesh.core.inputs import Address
+from mesh.node.node import Node
+from mesh.transport import tcp
+from mesh.transport.tcp import AddressInUse
+
+if TYPE_CHECKING:
+    from starlette.types import ASGIApp
+
+    from mesh.api.http.auth import Guard
+
+#: Where the page is unless it is told otherwise. Not assigned to anybody.
+PORT_DEFAULT: Final = 7380
+#: Connections at once; a browser has six, and a program mostly one. A guess.
+CONNECTIONS_MAX: Final = 256
+_LOOPBACK: Final = "127.0.0.1"
+#: Beginnings of paths that need a token.
+_GUARDED: Final = ("/v1/", "/api/", "/mcp")
+
+
+async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.SocketListener]:
+    """
+    Listen at *addresses*; nowhere if another program does already.
+
+    `mesh ui` has the page stay at its port, and a node that does not start for the sake of a page
+    would be worse than no page.
+    """
+    try:
+        return await tcp.bind(addresses)
+    except AddressInUse as error:
+        node.log(Log("warning", "http.closed", (("error", error.message),)))
+        return ()
+
+
+@define(eq=False)
+class Entrance:
+    """
+    Carries connections to the guarded server at *behind*.
+
+    Attributes:
+        accepting: Where listeners run; it ends as soon as the node is to stop.
+        connections: Where those who have come in are served to the end.
+    """
+
+    calls: Calls
+    behind: Path
+    accepting: trio.Nursery
+    connections: trio.Nursery
+    _addresses: list[Address] = field(factory=list)
+    _open: int = 0
+    _opening: trio.Lock = field(factory=trio.Lock)
+
+    def guard(self, app: ASGIApp) -> Guard:
+        """*app* for those who bring a token."""
+        from mesh.api.http import openapi  # noqa: PLC0415 - with the server that asks for it
+        from mesh.api.http.auth import Guard  # noqa: PLC0415 - as above
+
+        node = self.calls.node
+        return Guard(
+            app,
+            Tokens.of(node.home.path),
+            now_ms=lambda: node.now().wall_ms,
+            hosts=self._hosts,
+            is_open=lambda path: path == openapi.PATH or not path.startswith(_GUARDED),
+        )
+
+    def _hosts(self) -> frozenset[str]:
+        """What a browser or program may call this door."""
+        return frozenset(
+            f"{name}:{port}"
+            for host, port in self._addresses
+            for name in ("localhost", f"[{host}]" if ":" in host else host)
+        )
+
+    def open(self, listeners: Sequence[trio.SocketListener]) -> None:
+        """Let in whoever connects to these."""
+        if listeners:
+            self._addresses += tcp.bound_addresses(listeners)
+            self.accepting.start_soon(
+                partial(
+                    trio.serve_listeners,
+                    self._carry,
+                    list(listeners),
+                    handler_nursery=self.connections,
+                )
+            )
+
+    async def open_page(self) -> str:
+        """Where the page is. Raises AddressUnusable if no port is to be had."""
+        async with self._opening:
+            if not self._addresses:
+                try:
+                    listeners = await tcp.bind([(_LOOPBACK, PORT_DEFAULT)])
+                except AddressInUse:
+                    listeners = await tcp.bind([(_LOOPBACK, 0)])
+                self.open(listeners)
+        return f"http://{tcp.text_of(self._addresses[0])}"
+
+    async def _carry(self, stream: trio.SocketStream) -> None:
+        async with stream:
+            if self._open >= CONNECTIONS_MAX:
+                return
+            self._open += 1
+            try:
+                with suppress(OSError, trio.BrokenResourceError):
+                    await relay(stream, b"", self.behind)
+            finally:
+                self._open -= 1

@@ -1,0 +1,182 @@
+"""
+What programs can ask, as a document from which clients are made: `GET /v1/openapi.json`.
+
+It follows from the table of operations.
+
+Source: OpenAPI Specification 3.1.0, spec.openapis.org/oas/v3.1.0
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any, Final
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from mesh.core.event_types import EVENT_TYPES
+from mesh.operations.arguments import COMMON, ITEMS_MAX
+from mesh.operations.envelope import STATUS, dump
+from mesh.operations.spec import Argument, Operation
+from mesh.operations.specs import FAMILIES
+from mesh.operations.version import JSON_TYPE, OPERATIONS_PATH, SCHEMA_VERSION, VERSION
+
+PATH: Final = "/v1/openapi.json"
+_TEXTS: Final = {"type": "array", "items": {"type": "string"}, "maxItems": ITEMS_MAX}
+_TYPES: Final[dict[str, dict[str, Any]]] = {
+    "text": {"type": "string"},
+    "int": {"type": "integer"},
+    "number": {"type": "number"},
+    "flag": {"type": "boolean"},
+    "texts": _TEXTS,
+    "pairs": {
+        "type": "array",
+        "items": {"type": "array", "items": {}, "minItems": 2, "maxItems": 2},
+        "maxItems": ITEMS_MAX,
+    },
+}
+_ERROR: Final = {
+    "type": "object",
+    "required": ["schema_version", "error"],
+    "properties": {
+        "schema_version": {"type": "integer"},
+        "error": {
+            "type": "object",
+            "required": ["code", "message", "hint", "retryable"],
+            "properties": {
+                "code": {"type": "string"},
+                "message": {"type": "string"},
+                "hint": {"type": "string"},
+                "retryable": {"type": "boolean"},
+            },
+        },
+    },
+}
+
+
+def routes() -> list[Route]:
+    """Where the document is."""
+
+    async def show(_: Request) -> Response:
+        return Response(dump(document()), media_type=JSON_TYPE)
+
+    return [Route(PATH, show, methods=["GET"])]
+
+
+@cache
+def document() -> dict[str, Any]:
+    """The whole document."""
+    paths = {
+        f"{OPERATIONS_PATH}{operation.name}": {"post": _operation(operation, family.title)}
+        for family in FAMILIES
+        for operation in family.operations
+    }
+    return {
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Worknode mesh",
+            "version": VERSION,
+            "summary": "One replicated tree of work for AI agents and people",
+            "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
+        },
+        "servers": [{"url": "/"}],
+        "security": [{"token": []}],
+        "tags": [{"name": family.title} for family in FAMILIES],
+        "paths": {**paths, "/v1/events": {"get": _EVENTS}},
+        "components": {
+            "securitySchemes": {
+                "token": {
+                    "type": "http",
+                    "scheme": "bearer",
+                    "description": "From `mesh token create`.",
+                }
+            },
+            "schemas": {"Error": _ERROR},
+            "responses": {"Error": _error("Refused; `hint` says what to do.")},
+        },
+    }
+
+
+def _operation(row: Operation, title: str) -> dict[str, Any]:
+    arguments = (*row.arguments, *COMMON)
+    needed = [argument.name for argument in arguments if argument.required]
+    body = {
+        "type": "object",
+        "properties": {argument.name: _schema(argument) for argument in arguments},
+        "additionalProperties": False,
+        **({"required": needed} if needed else {}),
+    }
+    refused = {str(STATUS[code]): _error(f"Refused: {when}.") for code, when in row.errors}
+    return {
+        "operationId": row.name,
+        "tags": [title],
+        "summary": row.help,
+        "description": " ".join(filter(None, (row.text, row.needs and f"Needs {row.needs}."))),
+        "requestBody": {"required": bool(needed), "content": {JSON_TYPE: {"schema": body}}},
+        "responses": {
+            "200": _json("Done, and on disk.", _answer(row)),
+            **refused,
+            "default": {"$ref": "#/components/responses/Error"},
+        },
+    }
+
+
+def _answer(row: Operation) -> dict[str, Any]:
+    return {
+        "type": "object",
+        "required": ["schema_version", "data"],
+        "properties": {
+            "schema_version": {"type": "integer", "const": SCHEMA_VERSION},
+            "data": {"description": row.answer},
+        },
+    }
+
+
+def _schema(argument: Argument) -> dict[str, Any]:
+    found: dict[str, Any] = dict(_TYPES[argument.type])
+    if argument.choices:
+        choices = {"type": "string", "enum": list(argument.choices)}
+        found = {**found, "items": choices} if argument.type == "texts" else choices
+    if argument.is_several:
+        found = {"anyOf": [found, _TEXTS]}
+    bounds = {"minimum": argument.least, "maximum": argument.most}
+    found |= {name: bound for name, bound in bounds.items() if bound is not None}
+    if argument.default not in {None, ()}:
+        found["default"] = argument.default
+    return {**found, "description": argument.help} if argument.help else found
+
+
+def _json(text: str, schema: dict[str, Any]) -> dict[str, Any]:
+    return {"description": text, "content": {JSON_TYPE: {"schema": schema}}}
+
+
+def _error(text: str) -> dict[str, Any]:
+    return _json(text, {"$ref": "#/components/schemas/Error"})
+
+
+def _query(name: str, text: str, schema: dict[str, Any]) -> dict[str, Any]:
+    return {"name": name, "in": "query", "description": text, "schema": schema}
+
+
+_EVENTS: Final = {
+    "operationId": "events",
+    "tags": ["Worknodes"],
+    "summary": "What happens, as it happens.",
+    "parameters": [
+        _query("under", "Only what happens there and below.", {"type": "string"}),
+        _query(
+            "type",
+            "Only of this type; repeatable.",
+            {"type": "array", "items": {"type": "string", "enum": list(EVENT_TYPES)}},
+        ),
+        _query("after", "Go on after this event.", {"type": "integer", "minimum": 0}),
+    ],
+    "responses": {
+        "200": {
+            "description": "Server-sent events; `id` is the cursor.",
+            "content": {"text/event-stream": {"schema": {"type": "string"}}},
+        },
+        "default": {"$ref": "#/components/responses/Error"},
+    },
+}

@@ -1,0 +1,227 @@
+"""
+Paths by thing, as programs expect them that were written for other trackers.
+
+    GET, POST /api/tasks    GET, PUT, DELETE /api/tasks/ID    POST /api/tasks/ID/complete
+    GET /api/agents/ID/tasks    POST /api/agents/ID/query
+    GET, POST /api/events    GET /api/analytics/progress, /api/analytics/pipeline
+
+Answers are bare: no envelope, except around an error. Each is made of operations of the table.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, Final
+
+import trio
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from crdt.classes import frozen
+from mesh.api.calls import Calls, operation_of
+from mesh.api.http.events import cursor_of
+from mesh.api.http.request import HEADERS, admitted, answering, ask, object_of
+from mesh.api.sdk.documents import assigned
+from mesh.core.errors import UsageError
+from mesh.features.events.watch import Following
+from mesh.operations.context import Context
+from mesh.operations.version import JSON_TYPE
+
+#: Events of one answer, and how long the next one is waited for before it ends.
+EVENTS_MAX: Final = 1_000
+_QUIET_S: Final = 0.05
+_BODY_BYTES: Final = 1024 * 1024
+#: What a task is made of besides its fields, by all the names that it is given.
+_TITLE: Final = ("name", "title")
+_PARENT: Final = ("parent_id", "parent", "under")
+
+
+@frozen(eq=False)
+class Paths:
+    """The paths of one node."""
+
+    calls: Calls
+
+    def routes(self) -> list[Route]:
+        table = (
+            ("/tasks", "GET", self.tasks),
+            ("/tasks", "POST", self.create),
+            ("/tasks/{id}", "GET", self.show),
+            ("/tasks/{id}", "PUT", self.update),
+            ("/tasks/{id}", "PATCH", self.update),
+            ("/tasks/{id}", "DELETE", self.archive),
+            ("/tasks/{id}/complete", "POST", self.complete),
+            ("/agents/{id}/tasks", "GET", self.tasks_of),
+            ("/agents/{id}/query", "POST", self.query),
+            ("/events", "GET", self.events),
+            ("/events", "POST", self.emit),
+            ("/analytics/progress", "GET", self.progress),
+            ("/analytics/pipeline", "GET", self.pipeline),
+        )
+        return [Route(f"/api{at}", answering(act), methods=[verb]) for at, verb, act in table]
+
+    # -- tasks ----------------------------------------------------------------------------------
+
+    async def tasks(self, request: Request) -> Response:
+        """Filters are `status`, `under`, `text` and `assigned_to`; `past` and `limit` page."""
+        asked = dict(request.query_params)
+        who, limit = asked.pop("assigned_to", None), asked.pop("limit", None)
+        if limit is not None and not limit.isdecimal():
+            raise UsageError(f"limit is {limit!r:.60}", hint="it must be a whole number")
+        given = {"kind": "task", **asked, "limit": None if limit is None else int(limit)}
+        found = await ask(self.calls, request, "list", given)
+        if who is not None:
+            found = assigned(found, await ask(self.calls, request, "agents", {}), who)
+        return _bare([_task(one) for one in found])
+
+    async def create(self, request: Request) -> Response:
+        given = await object_of(request, _BODY_BYTES)
+        title, under = _taken(given, _TITLE), _taken(given, _PARENT)
+        if title is None:
+            raise UsageError("name is missing", hint='send {"name": "Write the plan"}')
+        named = {"title": title, "under": under, "set": _fields(given)}
+        return _bare(_task(await ask(self.calls, request, "create", named)), 201)
+
+    async def show(self, request: Request) -> Response:
+        return _bare(_task(await self._do(request, "show")))
+
+    async def update(self, request: Request) -> Response:
+        """Change what is not so yet: many send the whole back that they were given."""
+        now = _task(await self._do(request, "show"))
+        given = await object_of(request, _BODY_BYTES)
+        title, under = _taken(given, _TITLE), _taken(given, _PARENT)
+        given |= {} if title is None else {"title": title}
+        changed = {name: value for name, value in given.items() if value != now.get(name)}
+        if fields := _fields(changed):
+            now = _task(await self._do(request, "update", set=fields))
+        if under not in {None, now["parent"]}:
+            now = _task(await self._do(request, "move", under=under))
+        return _bare(now)
+
+    async def archive(self, request: Request) -> Response:
+        return _bare(_task(await self._do(request, "archive")))
+
+    async def complete(self, request: Request) -> Response:
+        result = (await object_of(request, _BODY_BYTES)).get("result")
+        text = result if isinstance(result, str | None) else json.dumps(result)
+        return _bare(_task(await self._do(request, "done", result=text)))
+
+    async def _do(self, request: Request, operation: str, **given: Any) -> Any:
+        """An operation on the Worknode of the path."""
+        named = {"node": request.path_params["id"], **given}
+        return await ask(self.calls, request, operation, named)
+
+    # -- agents ---------------------------------------------------------------------------------
+
+    async def tasks_of(self, request: Request) -> Response:
+        """What the agent holds or is assigned to."""
+        found = await ask(self.calls, request, "list", {"kind": "task", **request.query_params})
+        working = await ask(self.calls, request, "agents", {})
+        mine = assigned(found, working, request.path_params["id"])
+        return _bare([_task(one) for one in mine])
+
+    async def query(self, request: Request) -> Response:
+        """Tasks whose fields have all the values that the body names."""
+        wanted = await object_of(request, _BODY_BYTES)
+        found = await ask(self.calls, request, "list", {"status": wanted.pop("status", None)})
+        wanted.setdefault("kind", "task")
+        return _bare([one for one in map(_task, found) if _fits(one, wanted)])
+
+    # -- events ---------------------------------------------------------------------------------
+
+    async def events(self, request: Request) -> Response:
+        """What has happened since an event's `cursor` or `hlc`, at most `EVENTS_MAX`."""
+        since = cursor_of(request.query_params.get("since") or "0")
+        asked = admitted(self.calls, request, operation_of("watch"), {})
+        context = Context(self.calls.node, is_running=True)
+        # Numbers of events are small, and stamps are milliseconds since 1970 with more behind.
+        is_stamp = since > 1 << 40
+        given = {"types": (), "cursor": 0 if is_stamp else since, "marks": False}
+        given["node"] = asked.get("node")
+        following = Following.begin(context, given)
+        found: list[dict[str, Any]] = []
+        try:
+            while len(found) < EVENTS_MAX:
+                with trio.move_on_after(_QUIET_S) as scope:
+                    event = await following.next()
+                if scope.cancelled_caught:
+                    break
+                if not is_stamp or event.get("hlc", 0) > since:
+                    found.append(event)
+        finally:
+            following.close()
+        return _bare(found)
+
+    async def emit(self, request: Request) -> Response:
+        given = await object_of(request, _BODY_BYTES)
+        data = json.dumps(given.get("data"))
+        about = given.get("about") or given.get("source_id")
+        named = {"type": given.get("type"), "data": data, "about": about}
+        return _bare(await ask(self.calls, request, "emit", named), 201)
+
+    # -- figures --------------------------------------------------------------------------------
+
+    async def progress(self, request: Request) -> Response:
+        """How much of all tasks is done; `under` names a part of them."""
+        given = {"under": request.query_params.get("under"), "kind": "task"}
+        found = await ask(self.calls, request, "list", given)
+        count = Counter(one["status"] for one in found)
+        total, done = len(found) - count["cancelled"], count["completed"]
+        percent = round(100 * done / total, 1) if total else 0.0
+        figures = {"total": total, "completed": done, "percent": percent, "by_status": dict(count)}
+        return _bare(figures)
+
+    async def pipeline(self, request: Request) -> Response:
+        """Deals by stage, with what they are worth in each currency."""
+        stages: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"count": 0, "value": {}})
+        for deal in await ask(self.calls, request, "list", {"kind": "deal"}):
+            stage, fields = stages[deal["status"]], deal["fields"]
+            stage["count"] += 1
+            worth, currency = Decimal(fields.get("amount") or 0), fields.get("currency") or ""
+            known = Decimal(stage["value"].get(currency, 0))
+            stage["value"][currency] = str(known + worth)
+        return _bare(stages)
+
+
+def _task(view: Mapping[str, Any]) -> dict[str, Any]:
+    """A Worknode with its fields beside what it is, under the names that others use as well."""
+    return {
+        **view["fields"],
+        **view,
+        "name": view["title"],
+        "parent_id": view["parent"],
+        "assigned_to": view["fields"].get("assignees") or [],
+        "created_at": view["created"]["at"],
+        "updated_at": view["updated"]["at"],
+    }
+
+
+def _taken(given: dict[str, Any], names: tuple[str, ...]) -> Any:
+    """What stands under the first of *names*; none of them is a field any more."""
+    found = [given.pop(name) for name in names if name in given]
+    return next((one for one in found if one is not None), None)
+
+
+def _fields(given: Mapping[str, Any]) -> list[list[Any]]:
+    """Fields as operations take them; what an answer of ours has besides is left out."""
+    ours = {"id", "short", "path", "archived", "created", "updated", "children", "fields", "kind"}
+    ours |= {"created_at", "updated_at", "parent_id", "claim", "result", "alternates", "existed"}
+    ours |= {"why", "waits_for", "needed_by"}
+    names = {"assigned_to": "assignees"}
+    return [[names.get(name, name), value] for name, value in given.items() if name not in ours]
+
+
+def _fits(task: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
+    return all(
+        value in found if isinstance(found := task.get(name), list) else value == found
+        for name, value in wanted.items()
+    )
+
+
+def _bare(data: Any, status: int = 200) -> Response:
+    text = json.dumps(data, ensure_ascii=False)
+    return Response(text, status, media_type=JSON_TYPE, headers=HEADERS)

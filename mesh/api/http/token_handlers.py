@@ -1,0 +1,143 @@
+"""Operations on who may come in by HTTP."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Any, Final
+
+from capability.bodies import CAVEAT_SESSION, SESSION
+from capability.ids import session_id
+from capability.limits import CHAIN_DEPTH_MAX
+from capability.permissions import ALL, DELEGATE, READ
+from mesh.api.http.tokens import Token, Tokens, unknown
+from mesh.core.errors import Conflict, Precondition, UsageError
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.specs.tokens import MAY
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text, iso, parse_duration
+
+#: What the code of `mesh ui` is for, and how long; and the token that a page gets for it.
+ENTER: Final = "enter"
+CODE_MS: Final = 600_000
+PAGE: Final = "page"
+PAGE_MS: Final = 30 * 86_400_000
+#: Browsers with a token; a further one takes the place of the oldest. A guess.
+PAGES_MAX: Final = 16
+#: Of a session's name as much as a label holds in any alphabet.
+_LABEL_CHARACTERS: Final = 16
+
+
+async def token_create(context: Context, given: dict[str, Any]) -> Any:
+    may = given["may"] or ("work",)
+    if wrong := unknown(may, MAY):
+        raise UsageError(
+            f"{wrong[0]!r:.60} is no operation", hint=f"say {', '.join(MAY)} or `create`, `done`, …"
+        )
+    ttl_ms = 1_000 * parse_duration(given["ttl"])
+    if ttl_ms == 0:
+        raise UsageError("ttl is 0: nobody could use the token")
+    now_ms = context.node.now().wall_ms
+    name = given["name"] or f"token-{secrets.token_hex(3)}"
+    session = given["as"] or name
+    under = given["under"] and resolve(context.node.replica, given["under"])
+    if under:
+        perms = READ if set(may) == {"read"} else ALL
+        await confine_session(context.node, session, under, perms, exp_ms=now_ms + ttl_ms)
+    secret, token = Tokens.of(context.node.home.path).create(
+        name,
+        session=session,
+        may=may,
+        now_ms=now_ms,
+        expires_ms=now_ms + ttl_ms,
+        under=id_text(under) if under else "",
+    )
+    return {"token": secret, **_shown(token)}
+
+
+async def confine_session(
+    node: Node, session: str, under: bytes, perms: int, *, exp_ms: int
+) -> None:
+    """
+    Give a session of this node a grant for one part of the mesh, and nothing besides.
+
+    Raises:
+        Conflict: The session has worked without such a bound.
+        Denied: This node may pass nothing on there.
+    """
+    standing, held = node.replica.writer.standing, session_id(session)
+    if standing.is_free(held):
+        raise Conflict(
+            f"the session {session!r:.80} has rights everywhere", hint="take another: --as SESSION"
+        )
+    mine = next(iter(standing.candidates(b"", node.now())), None)
+    await node.issue_grant(
+        node.node_key,
+        akind=SESSION,
+        scopes=(under,),
+        perms=perms & ~DELEGATE & (mine.perms if mine is not None else 0),
+        max_depth=CHAIN_DEPTH_MAX,
+        exp_ms=exp_ms,
+        caveats=((CAVEAT_SESSION, held),),
+        label=session[:_LABEL_CHARACTERS],
+    )
+
+
+async def token_list(context: Context, _: dict[str, Any]) -> Any:
+    valid = Tokens.of(context.node.home.path).valid(context.node.now().wall_ms)
+    return [_shown(token) for token in valid]
+
+
+async def token_revoke(context: Context, given: dict[str, Any]) -> Any:
+    tokens = Tokens.of(context.node.home.path)
+    return _shown(tokens.revoke(given["name"], context.node.now().wall_ms))
+
+
+async def ui(context: Context, given: dict[str, Any]) -> Any:
+    """
+    The page's address, with a code behind the `#`, which no server is sent.
+
+    Whoever asks for it is at the page who he is at his terminal.
+
+    Others on this machine may see what a browser is started with, so the code is good once: the
+    page has it exchanged for a token of its own.
+    """
+    if context.web is None:
+        raise Precondition("the node is not running", hint="start it: mesh up")
+    url = await context.web()
+    now_ms = context.node.now().wall_ms
+    code, token = Tokens.of(context.node.home.path).create(
+        f"code-{secrets.token_hex(3)}",
+        session=given["session"] or PAGE,
+        may=(ENTER,),
+        now_ms=now_ms,
+        expires_ms=now_ms + CODE_MS,
+    )
+    return {"url": f"{url}/#{code}", "expires_at": iso(token.expires_ms)}
+
+
+def enter(tokens: Tokens, code: Token, now_ms: int) -> str:
+    """A page's own token in exchange for the *code* of `mesh ui`. Raises NotFound, BackPressure."""
+    tokens.revoke(code.name, now_ms)
+    pages = [token for token in tokens.valid(now_ms) if token.name.startswith(f"{PAGE}-")]
+    for token in pages[: 1 - PAGES_MAX]:
+        tokens.revoke(token.name, now_ms)
+    secret, _ = tokens.create(
+        f"{PAGE}-{secrets.token_hex(3)}",
+        session=code.session,
+        may=("work",),
+        now_ms=now_ms,
+        expires_ms=now_ms + PAGE_MS,
+    )
+    return secret
+
+
+def _shown(token: Token) -> dict[str, Any]:
+    return {
+        "name": token.name,
+        "session": token.session,
+        "may": list(token.may),
+        "under": token.under or None,
+        "created_at": iso(token.created_ms),
+        "expires_at": iso(token.expires_ms),
+    }

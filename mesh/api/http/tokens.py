@@ -1,0 +1,156 @@
+"""
+Tokens of a home, in `tokens.json`: each as its hash, so that the file lets nobody in.
+
+A token is 32 random bytes, which nobody guesses; a slow hash, as passwords need it, gains nothing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import secrets
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from attrs import asdict
+
+from crdt.classes import define, field, frozen
+from mesh.core.errors import BackPressure, Conflict, NotFound, StorageError
+from mesh.operations.spec import Operation
+from mesh.operations.specs import FAMILIES, OPERATIONS
+
+FILE: Final = "tokens.json"
+#: Tokens of one home. A guess: more than one machine has programs.
+TOKENS_MAX: Final = 256
+_PREFIX: Final = "mesh_"
+#: Families whose operations are work. What lets others in, or shuts them out, is none.
+_FAMILIES: Final = frozenset({"work", "queue", "escalation", "memory", "worknodes"})
+_WORK: Final = frozenset(
+    operation.name
+    for family in FAMILIES
+    if family.name in _FAMILIES
+    for operation in family.operations
+)
+#: Others that only look.
+_LOOKS: Final = frozenset({"status", "health", "report", "peers", "sync", "watch", "kind_list"})
+
+
+@frozen
+class Token:
+    """What whoever brings it may do, until when, and as whom."""
+
+    name: str
+    digest: str
+    session: str
+    may: tuple[str, ...]
+    created_ms: int
+    expires_ms: int
+    #: The id of the Worknode below which alone it is for; empty: everywhere.
+    under: str = ""
+
+    def allows(self, operation: Operation, given: object) -> bool:
+        """Whether *operation* with these arguments is among what it is for."""
+        if "all" in self.may or operation.name in self.may:
+            return True
+        # `ready --claim` reads, and takes what it has found.
+        is_claim = isinstance(given, Mapping) and bool(given.get("claim"))
+        is_work = operation.name in _WORK
+        if operation.name in _LOOKS or (is_work and operation.effect == "read" and not is_claim):
+            return "read" in self.may or "work" in self.may
+        return is_work and "work" in self.may
+
+
+def _hash(secret: str) -> str:
+    return hashlib.sha256(secret.encode()).hexdigest()
+
+
+@define(eq=False)
+class Tokens:
+    """All tokens of one home; the file is read again when it has changed."""
+
+    _path: Path
+    _found: dict[str, Token] = field(factory=dict)
+    _read_at: int = -1
+
+    @classmethod
+    def of(cls, home: Path) -> Tokens:
+        """Those of the home in this folder."""
+        return cls(home / FILE)
+
+    def find(self, secret: str, now_ms: int) -> Token | None:
+        """The token, if it is one and holds still."""
+        token = self._all().get(_hash(secret))
+        return token if token is not None and token.expires_ms > now_ms else None
+
+    def valid(self, now_ms: int) -> list[Token]:
+        """Those that hold, the oldest first."""
+        return [token for token in self._all().values() if token.expires_ms > now_ms]
+
+    def create(
+        self,
+        name: str,
+        *,
+        session: str,
+        may: tuple[str, ...],
+        now_ms: int,
+        expires_ms: int,
+        under: str = "",
+    ) -> tuple[str, Token]:
+        """A new one, which only its holder has from now on. Raises Conflict, BackPressure."""
+        valid = self.valid(now_ms)
+        if any(token.name == name for token in valid):
+            raise Conflict(f"there is a token {name!r}", hint="take another name, or revoke it")
+        if len(valid) >= TOKENS_MAX:
+            raise BackPressure(f"there are {TOKENS_MAX} tokens", hint="mesh token revoke NAME")
+        secret = _PREFIX + secrets.token_urlsafe(32)
+        token = Token(name, _hash(secret), session, may, now_ms, expires_ms, under)
+        self._write([*valid, token])
+        return secret, token
+
+    def revoke(self, name: str, now_ms: int) -> Token:
+        """Let nobody in with it any more. Raises NotFound."""
+        valid = self.valid(now_ms)
+        for token in valid:
+            if token.name == name:
+                self._write([other for other in valid if other is not token])
+                return token
+        raise NotFound(f"no token {name!r:.80}", hint="mesh token list")
+
+    def _all(self) -> dict[str, Token]:
+        try:
+            changed_at = self._path.stat().st_mtime_ns
+            if changed_at != self._read_at:
+                found = [_token(one) for one in json.loads(self._path.read_text("utf-8"))]
+                self._found = {token.digest: token for token in found}
+                self._read_at = changed_at
+        except FileNotFoundError:
+            self._found, self._read_at = {}, -1
+        except (OSError, ValueError, TypeError) as error:
+            raise StorageError(
+                f"{self._path} cannot be read: {error}", hint="remove it, and make new tokens"
+            ) from error
+        return self._found
+
+    def _write(self, tokens: list[Token]) -> None:
+        new = self._path.with_suffix(".new")
+        try:
+            handle = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+            with os.fdopen(handle, "w", encoding="utf-8") as file:
+                json.dump([asdict(token) for token in tokens], file)
+                file.flush()
+                os.fsync(handle)
+            new.replace(self._path)
+        except OSError as error:
+            raise StorageError(f"{self._path} cannot be written: {error}") from error
+        self._read_at = -1
+
+
+def _token(found: dict[str, Any]) -> Token:
+    return Token(**{**found, "may": tuple(found["may"])})
+
+
+def unknown(names: tuple[str, ...], words: tuple[str, ...]) -> list[str]:
+    """Those of *names* that are neither one of the *words* nor an operation."""
+    return [name for name in names if name not in words and name not in OPERATIONS]

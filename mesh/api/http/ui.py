@@ -1,0 +1,73 @@
+"""
+The live page: files that a browser loads, and the exchange of its code for a token.
+
+Nothing in them is anybody's data. The page is a program as any other: it asks the operations, and
+listens to the events.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from crdt.classes import frozen
+from mesh.api.calls import Calls
+from mesh.api.http.auth import TOKEN
+from mesh.api.http.request import answering, respond
+from mesh.api.http.token_handlers import ENTER, enter
+from mesh.api.http.tokens import Tokens
+from mesh.core.errors import Denied
+from mesh.operations.envelope import success
+
+FILES: Final = Path(__file__).with_name("files")
+_TYPES: Final = {
+    ".html": "text/html; charset=utf-8",
+    ".css": "text/css; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".svg": "image/svg+xml",
+}
+
+
+@cache
+def _files() -> dict[str, tuple[bytes, str]]:
+    """Read once: an upgrade may put others there while the node runs."""
+    return {
+        path.name: (path.read_bytes(), _TYPES[path.suffix])
+        for path in FILES.iterdir()
+        if path.suffix in _TYPES
+    }
+
+
+@frozen(eq=False)
+class Page:
+    """The page of one node."""
+
+    calls: Calls
+
+    def routes(self) -> list[Route]:
+        _files()
+        return [
+            Route("/", self.show, methods=["GET"]),
+            Route("/page/{name}", self.show, methods=["GET"]),
+            Route("/v1/page", answering(self.enter), methods=["POST"]),
+        ]
+
+    async def show(self, request: Request) -> Response:
+        found = _files().get(request.path_params.get("name", "index.html"))
+        if found is None:
+            return Response("there is no such file", 404, media_type="text/plain")
+        return Response(found[0], media_type=found[1])
+
+    async def enter(self, request: Request) -> Response:
+        """Who brings the code of `mesh ui` gets a token, and the code is used up."""
+        code = request.scope.get(TOKEN)
+        if code is None or code.may != (ENTER,):
+            raise Denied("that is no code for the page", hint="make one: mesh ui")
+        node = self.calls.node
+        secret = enter(Tokens.of(node.home.path), code, node.now().wall_ms)
+        return respond(success({"token": secret}), 200)

@@ -1,0 +1,162 @@
+"""
+The node's socket, which only its owner can open, and the two ways of speaking there.
+
+The first byte tells them apart: a line of JSON begins with a brace, HTTP with a letter. The HTTP
+server takes no connection that another has accepted, so it has a socket of its own behind this one.
+It takes a fifth of a start to load, so a start does not wait for it.
+
+Both are bound here, under the home's lock, so that their mode and place are ours.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from crdt.classes import define, field
+from mesh.api.background import lasting
+from mesh.api.calls import GRACE_S, Calls
+from mesh.api.http.listener import Entrance
+from mesh.api.http.proxy import READ_BYTES, relay
+from mesh.api.socket.jsonl import Lines
+from mesh.core.effects import Log
+from mesh.node.node import Node
+from mesh.operations.dispatch import OPERATIONS, handler_of
+from mesh.storage.home import Home
+
+#: What no call has needed until so long after the start is loaded then, and not when the first one
+#: comes: an upgrade may have put other files there by that time. A guess.
+LOAD_S: Final = 60.0
+_BACKLOG: Final = 128
+
+
+@contextmanager
+def bind_socket(home: Home) -> Iterator[socket.socket]:
+    """
+    The home's socket, 0600, bound by us; removed when the block ends.
+
+    Only the holder of the home's lock may do this. Raises StorageError if it cannot be made.
+    """
+    with _bound(home.prepare_socket_folder()) as listener:
+        yield listener
+
+
+@contextmanager
+def _bound(path: Path) -> Iterator[socket.socket]:
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    made = None
+    try:
+        # The mode is right from the first moment, not from a later chmod on. The umask is the
+        # whole process's; nothing else makes files at this point of the start.
+        before = os.umask(0o177)
+        try:
+            listener.bind(str(path))
+        finally:
+            os.umask(before)
+        listener.listen(_BACKLOG)
+        made = path.lstat()
+        yield listener
+    finally:
+        listener.close()
+        # Where the home was replaced, the name is another node's by now.
+        with suppress(OSError):
+            if made is not None and os.path.samestat(path.lstat(), made):
+                path.unlink()
+
+
+async def serve(
+    node: Node,
+    listener: socket.socket,
+    stop: trio.Event,
+    web: Sequence[trio.SocketListener] = (),
+) -> None:
+    """Answer until *stop* is set; the operation `down` sets it. By TCP as well, at *web*."""
+    place = Path(listener.getsockname())
+    behind, beyond = place.with_suffix(".http"), place.with_suffix(".web")
+    behind.unlink(missing_ok=True)
+    beyond.unlink(missing_ok=True)
+    with _bound(behind) as http, _bound(beyond) as foreign:
+        calls = Calls(node, stop)
+        door = _Door(calls, behind)
+        own = trio.SocketListener(trio.socket.from_stdlib_socket(listener.dup()))
+        async with trio.open_nursery() as connections:
+            async with trio.open_nursery() as accepting:
+                entrance = Entrance(calls, beyond, accepting, connections)
+                calls.web = entrance.open_page
+                # What cannot be loaded, since an upgrade has taken it away, does not end the node.
+                later: dict[str, Callable[[], Awaitable[None]]] = {
+                    "operations": _load_operations,
+                    "http": partial(_serve_http, connections, calls, http),
+                    "web": partial(_serve_http, connections, calls, foreign, entrance.guard),
+                }
+                for what, run in later.items():
+                    accepting.start_soon(lasting, node, what, run)
+                entrance.open(web)
+                accepting.start_soon(
+                    partial(trio.serve_listeners, door.open, [own], handler_nursery=connections)
+                )
+                await stop.wait()
+                accepting.cancel_scope.cancel()
+            connections.cancel_scope.deadline = trio.current_time() + GRACE_S
+            door.close_idle()
+
+
+async def _load_operations() -> None:
+    await trio.sleep(LOAD_S)
+    for operation in OPERATIONS.values():
+        await trio.to_thread.run_sync(handler_of, operation)
+
+
+async def _serve_http(
+    connections: trio.Nursery, calls: Calls, at: socket.socket, *how: Any
+) -> None:
+    """Have the HTTP server take connections once there is one, or soon after the start."""
+    with trio.move_on_after(LOAD_S):
+        await trio.lowlevel.wait_readable(at)
+    server = await trio.to_thread.run_sync(import_module, "mesh.api.http.app")
+    connections.start_soon(server.serve_http, calls, at, *how)
+
+
+@define(eq=False)
+class _Door:
+    calls: Calls
+    behind: Path
+    _open: dict[Lines, trio.CancelScope] = field(factory=dict)
+
+    async def open(self, stream: trio.SocketStream) -> None:
+        """Serve one connection, in the way that it begins."""
+        try:
+            async with stream:
+                if first := await stream.receive_some(READ_BYTES):
+                    if first.lstrip()[:1] == b"{":
+                        await self._serve_lines(stream, first)
+                    else:
+                        await relay(stream, first, self.behind)
+        except (OSError, trio.BrokenResourceError):
+            # Whoever called has gone, or the node is on its way down.
+            return
+        except Exception as error:  # noqa: BLE001 - one connection's mistake is not the node's end
+            fields = (("operation", "?"), ("error", f"{type(error).__name__}: {error}"))
+            self.calls.node.log(Log("error", "api.failed", fields))
+
+    async def _serve_lines(self, stream: trio.SocketStream, first: bytes) -> None:
+        lines = Lines(self.calls, stream, bytearray(first))
+        with trio.CancelScope() as self._open[lines]:
+            try:
+                await lines.serve()
+            finally:
+                del self._open[lines]
+
+    def close_idle(self) -> None:
+        """Hang up on those to whom no answer is due."""
+        for lines, scope in self._open.items():
+            if lines.is_idle:
+                scope.cancel()

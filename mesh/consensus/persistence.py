@@ -1,0 +1,87 @@
+"""What a voter keeps: named values of its home, written in the transaction of their cause."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from capability.errors import FormError
+from capability.form import array, fixed, record, unsigned
+from crdt.classes import define, field
+from crdt.codec import decode, encode
+from mesh.consensus import Entry, KeepLog, KeepSnapshot, KeepVote, Saved, Snapshot
+from mesh.consensus.codec import FIELD_BYTES_MAX, read, write
+from mesh.core.records import PutMeta
+
+#: Entries of a group's log that are kept; a snapshot makes room long before.
+SLOTS: Final = 4_096
+#: So many decisions after the last snapshot there is another.
+COMPACTED_AFTER: Final = 256
+
+Meta = Callable[[str], bytes | None]
+
+
+@define
+class Kept:
+    """The disk of one group. Entries stand in a ring, so that there is nothing to delete."""
+
+    name: str
+    term: int = 0
+    vote: bytes = b""
+    last: int = 0
+    #: What was to be written, which binds this voter before it is on disk. At most `SLOTS` and 2.
+    written: dict[str, bytes] = field(factory=dict, repr=False)
+
+    def records(self, effect: KeepVote | KeepLog | KeepSnapshot) -> tuple[PutMeta, ...]:
+        """What is to be written so that *effect* is kept."""
+        found = []
+        match effect:
+            case KeepVote(term=term, vote=vote):
+                self.term, self.vote = term, vote
+            case KeepLog(entries=entries):
+                self.last = entries[-1].index
+                found = [PutMeta(self._slot(one.index), encode(write(one))) for one in entries]
+            case KeepSnapshot(snapshot=snapshot):
+                self.last = max(self.last, snapshot.index)
+                found = [PutMeta(f"{self.name}:state", encode(write(snapshot)))]
+        found.append(PutMeta(self.name, encode((self.term, self.vote, self.last))))
+        self.written |= {record.key: record.value for record in found}
+        return tuple(found)
+
+    def load(self, meta: Meta, voters: tuple[bytes, ...]) -> Saved:
+        """What was kept; of a group that this node is new to, that it is *voters*."""
+
+        def now(name: str) -> bytes | None:
+            return self.written.get(name) or meta(name)
+
+        snapshot = Snapshot(0, 0, voters, b"")
+        head = now(self.name)
+        if head is None:
+            return Saved(snapshot=snapshot)
+        term, vote, last = record(decode(head, size_max=FIELD_BYTES_MAX), 3, "vote")
+        self.term, self.last = unsigned(term, "term"), unsigned(last, "last")
+        self.vote = b"" if vote == b"" else fixed(vote, 32, "vote")
+        if (state := now(f"{self.name}:state")) is not None:
+            snapshot = read(decode(state, size_max=2 * FIELD_BYTES_MAX), Snapshot)
+        entries = [self._entry(now, index) for index in range(snapshot.index + 1, self.last + 1)]
+        return Saved(term=self.term, vote=self.vote, snapshot=snapshot, entries=tuple(entries))
+
+    def _slot(self, index: int) -> str:
+        return f"{self.name}:{index % SLOTS}"
+
+    def _entry(self, meta: Meta, index: int) -> Entry:
+        data = meta(self._slot(index))
+        found: Entry = read(decode(data or b"", size_max=FIELD_BYTES_MAX), Entry)
+        if found.index != index:
+            raise FormError(f"decision {index} of {self.name} is missing")
+        return found
+
+
+def names(value: bytes | None) -> tuple[tuple[bytes, ...], ...]:
+    """The groups that a home votes in, as `named` wrote them."""
+    if not value:
+        return ()
+    groups = array(decode(value, size_max=FIELD_BYTES_MAX), "groups", most=FIELD_BYTES_MAX)
+    return tuple(
+        tuple(fixed(key, 32, "voter") for key in array(g, "voters", most=16)) for g in groups
+    )

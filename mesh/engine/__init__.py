@@ -1,0 +1,1 @@
+"""The I/O-free engine: routes inputs to the state machines and collects their effects."""

@@ -1,0 +1,206 @@
+"""
+The machines beside the flow of entries: a list of them, told the same by the engine.
+
+A new one is a `LinkMachine` that `Machines.of` makes, and a row for its messages in `mesh.engine.wire`.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from capability.errors import FormError
+from capability.ops import OP_CLAIM, OP_REGISTER, Claim, Op, Register
+from capability.succession import read_voters
+from crdt.classes import frozen
+from crdt.codec import INT_MAX
+from mesh.consensus.group import MeshLog
+from mesh.consensus.holdings import Held
+from mesh.consensus.messages import Ask, AskChange, AskSuccession
+from mesh.consensus.registers import check_change
+from mesh.consensus.voting import Voting
+from mesh.core.effects import Effect
+from mesh.core.inputs import Decide, DecideValue, Idle, Leave, Now, PassOn
+from mesh.core.ports import LinkMachine, LogReader, Peer
+from mesh.engine.hello import EngineConfig, is_member
+from mesh.engine.peer_exchange import Introductions
+from mesh.engine.wire import encode_message
+from mesh.gossip.membership import Membership
+from mesh.gossip.messages import Hello
+from mesh.gossip.pinned_links import need
+from mesh.gossip.views import Views
+from mesh.replica.bootstrap.backfill import Following
+from mesh.replica.bootstrap.sender import Lending
+from mesh.replica.replica import Replica
+from mesh.replica.state.authorize import COUNTS, judge
+from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
+from mesh.worknode.levels import level_of, seen
+from mesh.worknode.voters import named
+
+
+@frozen
+class Machines:
+    """All of them, in the order in which they are told; some are asked by name as well."""
+
+    all: tuple[LinkMachine, ...]
+    beats: Beats
+    voting: Voting
+    lending: Lending
+
+    @classmethod
+    def of(
+        cls, replica: Replica, reader: LogReader, membership: Membership, config: EngineConfig
+    ) -> Machines:
+        """Those of one node."""
+        beats = Beats(
+            mesh_id=replica.mesh_id,
+            signer=replica.signer,
+            verify=replica.admission.notary.verify,
+            is_member=partial(is_member, replica),
+            encode=encode_message,
+            beat_ms=config.beat_ms,
+            region=config.region,
+        )
+        views = Views(
+            own=replica.author,
+            region=config.region,
+            membership=membership,
+            alive=beats.alive,
+            encode=encode_message,
+            random=membership.random,
+            beat_ms=config.beat_ms,
+            chooses=FEATURE_BEATS,
+        )
+        # Beats tell whom there is to choose among.
+        is_choosing = config.chooses_links and config.beat_ms > 0
+        if is_choosing:
+            membership.choose = views.choose
+        introductions = Introductions(membership, replica, encode_message)
+        chosen = (views,) if is_choosing else ()
+        lending = Lending(replica, reader, encode_message)
+        following = Following.load(replica, reader, encode_message, partial(need, membership))
+        voting = Voting(
+            signer=replica.signer,
+            log=MeshLog(
+                partial(_is_over, replica),
+                partial(_may_claim, replica),
+                partial(_may_leave, replica),
+                partial(_may_change, replica),
+                partial(_decided, replica),
+            ),
+            meta=reader.meta,
+            encode=encode_message,
+            random=membership.random,
+            reach=partial(need, membership),
+        )
+        machines = (introductions, *chosen, beats, lending, following, voting)
+        return cls(machines, beats, voting, lending)
+
+    def do(self, item: Idle | Leave | Decide | DecideValue | PassOn, now: Now) -> list[Effect]:
+        """What this node itself wants of one of them."""
+        match item:
+            case Idle():
+                return self.beats.agents(item)
+            case Leave(request):
+                return self.voting.leave(request, now)
+            case _:
+                return self.voting.decide(item, now)
+
+    def ready(self, link: int, key: bytes, hello: Hello, now: Now) -> list[Effect]:
+        """The hello of *key* was accepted."""
+        peer = Peer(key, hello.features, hello.addresses, hello.region)
+        return [effect for machine in self.all for effect in machine.ready(link, peer, now)]
+
+    def closed(self, link: int) -> None:
+        """The link is gone; it may never have been ready."""
+        for machine in self.all:
+            machine.closed(link)
+
+    def hear(self, message: object) -> bool:
+        """Whether it is for one of them."""
+        return any(isinstance(message, machine.hears) for machine in self.all)
+
+    def handle(self, link: int, message: object, now: Now) -> list[Effect]:
+        """What comes of a message that they hear. Raises ProtocolViolation."""
+        machine = next(each for each in self.all if isinstance(message, each.hears))
+        return machine.handle(link, message, now)
+
+    def tick(self, now: Now) -> list[Effect]:
+        """Time has passed, or what is held has changed."""
+        return [effect for machine in self.all for effect in machine.tick(now)]
+
+    @property
+    def deadline(self) -> int | None:
+        """When a `tick` is due, in monotonic ms."""
+        dues = (machine.deadline for machine in self.all)
+        return min((due for due in dues if due is not None), default=None)
+
+
+def _is_over(replica: Replica, held: Held) -> bool:
+    """Whether the log shows that a holder has let go: it gave back, finished, or was relieved."""
+    store = replica.store
+    record, course = store.worknodes.get(held.node), store.course(held.node)
+    # Its attempts are counted on from those that others have let it make before.
+    bases = [] if record is None else [s.base for s in record.seats if s.lot == held.lot]
+    claim = course.claims.get((held.holder, bases[0] + held.index)) if bases else None
+    if claim is None or claim is course.holder:
+        return False
+    # Who claims what has ended may have seen that it is open again, which is not here yet.
+    return not (course.is_ended and claim.at in course.late)
+
+
+def _may_claim(replica: Replica, author: bytes, ask: Ask) -> bool:
+    """Whether a claim of *author* would count, and the lot is that of the task which he names."""
+    claim = Op(OP_CLAIM, 0, ask.node, (), Claim(1, 0))
+    return _is_its_lot(replica, ask) and _would_count(replica, author, claim)
+
+
+def _is_its_lot(replica: Replica, ask: Ask | AskSuccession) -> bool:
+    record = replica.store.worknodes.get(ask.node)
+    return record is not None and any(seat.lot == ask.lot for seat in record.seats)
+
+
+def _may_leave(replica: Replica, ask: AskSuccession) -> bool:
+    """Whether the lot is the task's, and the voters asked for are those named for it now."""
+    try:
+        read_voters(ask.keys)
+    except FormError:
+        # Nobody could decide about it any more.
+        return False
+    return _is_its_lot(replica, ask) and named(replica.store, ask.node)[1] == ask.keys
+
+
+def _may_change(replica: Replica, author: bytes, ask: AskChange) -> bool:
+    """Whether the field is for these voters to decide, and a write of *author* would count."""
+    try:
+        check_change(ask)
+    except FormError:
+        return False
+    name = ask.name.decode()
+    level = level_of(replica.store, ask.node, name)
+    voters = None if level is None else level.voters
+    if voters is None or voters.lot != ask.lot:
+        return False
+    return _would_count(
+        replica, author, Op(OP_REGISTER, 0, ask.node, (), Register(ask.ns, name, None))
+    )
+
+
+def _decided(replica: Replica, ask: AskChange) -> int:
+    """The last decision about a field that is in the log; `INT_MAX` if others decide now."""
+    store, name = replica.store, ask.name.decode()
+    level = level_of(store, ask.node, name)
+    if level is None or level.voters is None or level.voters.lot != ask.lot:
+        return INT_MAX
+    return seen(store, ask.node, level, ask.ns, name)
+
+
+def _would_count(replica: Replica, author: bytes, op: Op) -> bool:
+    births, ledger = replica.store.judging_births(), replica.held.ledger
+    # Who has founded the mesh has no grant.
+    root = ledger.authority(b"", author) if ledger.leads(author) else None
+    held = [root, *(each for _, each in ledger.grants_to(author))]
+    return any(
+        judge(op, authority=one, author=author, session=b"", seq=1, births=births) == COUNTS
+        for one in held
+        if one is not None
+    )

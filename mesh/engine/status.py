@@ -1,0 +1,330 @@
+"""
+Status: what one node has measured, as plain values for its doors.
+
+Nothing here is a guess: what was not measured is None, and "in sync" means that frontier roots were
+exchanged with that peer and were equal, and nothing has moved here since (P6).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final
+
+from attrs import evolve
+
+from capability.bodies import JOIN
+from capability.keys import PUBLIC_BYTES
+from capability.links import Act
+from capability.verdict import Verdict
+from crdt.classes import define
+from crdt.hlc import milliseconds
+from mesh.core.chunks import META_BEHIND
+from mesh.core.effects import Effect, Log
+from mesh.core.inputs import Address, LinkOpened, Now
+from mesh.core.limits import SKEW_MS_MAX
+from mesh.gossip.membership import PeerView
+from mesh.gossip.messages import Clock, Hello
+from mesh.gossip.reconcile import LinkSync
+from mesh.replica.replica import Replica
+from mesh.replica.write.grants import session_of
+from mesh.swarm.heartbeats import FEATURE_BEATS
+from mesh.worknode.node_profile import has_left, name_on_card
+from mesh.worknode.text import iso
+
+#: Revocations that a status names.
+REVOCATIONS_TOLD_MAX: Final = 8
+#: Of a handshake's hash, so that both ends' logs and statuses name a link alike.
+LINK_NAME_BYTES: Final = 8
+#: By how much a clock must have been set for peers to be told, in ms. A guess: far below what is
+#: called wrong, far above what a clock that is kept right moves by.
+CLOCK_SET_MS_MIN: Final = 1_000
+
+
+@define
+class LinkState:
+    """One authenticated channel; `hello` is None until the peer has said it and was believed."""
+
+    peer: bytes
+    outbound: bool
+    address: Address | None
+    handshake_hash: bytes
+    hello: Hello | None = None
+    #: What the peer's wall clock showed at this node's monotonic 0, by what it said last.
+    peer_began_ms: int = 0
+    #: The same of this node's own, by what the peer was told last.
+    own_began_ms: int = 0
+    rtt_ms: float | None = None
+    heard_ms: int = 0
+    #: When it is looked at again whether the peer is a member still.
+    looked_ms: int = 0
+
+    @classmethod
+    def opened(cls, item: LinkOpened, now: Now) -> LinkState:
+        """That of a channel that is up."""
+        state = cls(item.peer, item.outbound, item.address, item.handshake_hash)
+        state.heard_ms, state.own_began_ms = now.mono_ms, now.wall_ms - now.mono_ms
+        return state
+
+    def greeted(self, hello: Hello, now: Now) -> list[Effect]:
+        """The peer's hello is accepted."""
+        self.hello = hello
+        return self.hear_clock(hello.wall_ms, now)
+
+    def hear_clock(self, wall_ms: int, now: Now) -> list[Effect]:
+        """The peer says what its clock shows; a line for the operator if it is far off."""
+        self.peer_began_ms = wall_ms - now.mono_ms
+        if abs(skew_ms := self.skew_ms(now)) <= SKEW_MS_MAX:
+            return []
+        return [Log("warning", "clock.differs", (("peer", self.peer.hex()), ("skew_ms", skew_ms)))]
+
+    def skew_ms(self, now: Now) -> int:
+        """The peer's clock less this one, whichever was set since they last spoke of it."""
+        return self.peer_began_ms - (now.wall_ms - now.mono_ms)
+
+    def measured(self, rtt_ms: float, now: Now) -> Clock | None:
+        """A heart-beat came back; what the peer is to be told if this node's clock was set."""
+        self.rtt_ms, self.heard_ms = rtt_ms, now.mono_ms
+        began_ms = now.wall_ms - now.mono_ms
+        # Compared with what was told last, so that small steps add up.
+        if abs(began_ms - self.own_began_ms) < CLOCK_SET_MS_MIN:
+            return None
+        self.own_began_ms = began_ms
+        return Clock(max(now.wall_ms, 0))
+
+    def names(self) -> tuple[tuple[str, object], ...]:
+        """What a line of the log names it by, the same on both ends."""
+        return ("link", self.handshake_hash[:LINK_NAME_BYTES]), ("peer", self.peer)
+
+
+def heard_at(links: Mapping[int, LinkState], heard_ms: Mapping[int, int]) -> dict[int, LinkState]:
+    """The same links; heart-beats, which no engine hears of, count as well."""
+    return {
+        link: evolve(state, heard_ms=max(state.heard_ms, heard_ms.get(link, 0)))
+        for link, state in links.items()
+    }
+
+
+def able_alone(syncs: Iterable[LinkSync], owed: Collection[bytes]) -> tuple[LinkSync, ...]:
+    """The same: who is *owed* the log holds everything by its own word, and could not go on."""
+    return tuple(evolve(each, in_sync=each.in_sync and each.peer not in owed) for each in syncs)
+
+
+def status_of(
+    replica: Replica,
+    links: Mapping[int, LinkState],
+    syncs: Iterable[LinkSync],
+    peers: Sequence[PeerView],
+    *,
+    farewells: Sequence[tuple[bytes, int, str]],
+    now: Now,
+) -> dict[str, object]:
+    """The node's own view of itself and of its peers; keys as users and scripts rely on them."""
+    counts = replica.counts()
+    members = frozenset(replica.held.ledger.members())
+    is_member = replica.author in members
+    # Who is no member is no peer; but whoever is none itself cannot tell who is.
+    known = [view for view in peers if view.node and (view.node in members or not is_member)]
+    skews = [state.skew_ms(now) for state in links.values() if state.hello is not None]
+    return {
+        "mesh_id": replica.mesh_id.hex(),
+        "mesh_name": replica.name,
+        "node_id": replica.author.hex(),
+        "state_hash": replica.state_hash().hex(),
+        "frontier_hash": replica.frontier_hash().hex(),
+        **counts,
+        **_lent(replica),
+        "clock": {
+            "skew_ms": _median(skews),
+            "ahead_ms": max(0, milliseconds(replica.held.clock.last) - now.wall_ms),
+        },
+        "peers": _peers(
+            replica, links=links, syncs={sync.link: sync for sync in syncs}, peers=known, now=now
+        ),
+        "outdated": _outdated(replica, links.values()),
+        "dials": _dials(view for view in peers if view not in known),
+        "members": sum(not has_left(replica.store, member) for member in members),
+        "member": is_member,
+        # Of who is not (yet) a member nobody can say whether its use of a ticket is confirmed.
+        "provisional": replica.held.ledger.join_keys.provisional(replica.author)
+        if is_member
+        else None,
+        "blocked": replica.writer.bar(),
+        "revoked": replica.writer.standing.why_revoked(),
+        "revocations": _revocations(replica, members),
+        "stranded": {
+            "entries": len(replica.reissue.entries),
+            "waits_for": [replica.label(a) or a.hex()[:8] for a in replica.reissue.absent()]
+            if replica.reissue.is_active
+            else [],
+        },
+        "refused": dict(sorted(replica.held.fold.refused.items())),
+        "refusals": [
+            {"author": r.author.hex(), "lane": r.lane, "seq": r.seq, "reason": r.reason}
+            for r in replica.admission.refusals
+        ],
+        "evicted": replica.admission.deferred.evicted + replica.admission.waiting.evicted,
+        "forked": [[author.hex(), lane] for author, lane in replica.forked()],
+        "forks": [_fork(replica, author, lane) for author, lane in replica.forked()],
+        "goodbyes": [
+            {"node_id": node.hex(), "code": code, "text": text} for node, code, text in farewells
+        ],
+    }
+
+
+def _lent(replica: Replica) -> dict[str, object]:
+    """What was lent and is not checked, and from whom the log of it is still to come."""
+    held = replica.held
+    said = held.reader.meta(META_BEHIND) if held.is_behind else None
+    return {"lent": held.lent_n, "lent_by": (said or b"")[:PUBLIC_BYTES].hex()}
+
+
+def _revocations(replica: Replica, members: Collection[bytes]) -> list[dict[str, object]]:
+    """Whom the last revocations put out, the latest first."""
+    ledger = replica.held.ledger
+    links, named = ledger.links, {}
+    if (rotation := ledger.rotation) is not None:
+        for root in links.roots:
+            named[root, b""] = _put_out(replica, root, rotation, "the founder")
+    for act in sorted(links.cuts(), key=lambda act: act.header.hlc, reverse=True):
+        target = links.acts.get(act.cut.target) if act.cut is not None else None
+        grant = target.grant if target is not None else None
+        if target is None or grant is None:
+            continue
+        # A ticket's grant is to its key: whoever came by it is meant.
+        made = (below.grant for below in links.made_by(target.id) if below.grant is not None)
+        whom = next(made, grant).audience if grant.akind == JOIN else grant.audience
+        session = session_of(grant)
+        # Who had several grants lost each by an entry of its own, or has others left.
+        if (whom, session) not in named and (session or whom not in members):
+            named[whom, session] = _put_out(replica, whom, act, grant.label, is_agent=bool(session))
+        if len(named) == REVOCATIONS_TOLD_MAX:
+            break
+    return sorted(named.values(), key=lambda each: str(each["at"]), reverse=True)
+
+
+def _put_out(
+    replica: Replica, whom: bytes, act: Act, name: str, *, is_agent: bool = False
+) -> dict[str, object]:
+    by = replica.label(act.header.author)
+    return {
+        "node_id": whom.hex(),
+        "name": name if is_agent else replica.label(whom) or name,
+        "by": act.header.author.hex(),
+        "by_name": "the recovery code" if act.rotates else by,
+        "was_founder": act.rotates,
+        "at": iso(milliseconds(act.header.hlc)),
+        "reason": act.cut.text if act.cut is not None else "",
+    }
+
+
+def _median(values: list[int]) -> int | None:
+    # Of the standard library it would cost every node half a MiB.
+    ordered, middle = sorted(values), len(values) // 2
+    if not ordered:
+        return None
+    return round((ordered[middle] + ordered[~middle]) / 2)
+
+
+def _fork(replica: Replica, author: bytes, lane: int) -> dict[str, object]:
+    """Who forked which log where, and what does not count for it. Cost: O(entries behind it)."""
+    held, table = replica.held.ledger.lane(author, lane), replica.table
+    assert held is not None and held.fork_seq is not None, "a lane that has forked"
+    numbers = (table.number[entry_id] for _, entry_id in held.held_from(held.fork_seq))
+    return {
+        "node_id": author.hex(),
+        "name": replica.label(author),
+        "lane": lane,
+        "seq": held.fork_seq,
+        "void": sum(1 for n in numbers if table.verdicts[n] == Verdict.VOID),
+    }
+
+
+def _peers(
+    replica: Replica,
+    *,
+    links: Mapping[int, LinkState],
+    syncs: Mapping[int, LinkSync],
+    peers: Iterable[PeerView],
+    now: Now,
+) -> list[dict[str, object]]:
+    rows: dict[bytes, dict[str, object]] = {}
+    for view in peers:
+        rows[view.node] = _known(replica, view)
+    for link, state in links.items():
+        if state.hello is None:
+            continue
+        row = rows.setdefault(state.peer, _blank(replica, state.peer))
+        sync = syncs.get(link)
+        row.update(
+            name=name_on_card(replica.store, state.peer) or state.hello.name or row["name"],
+            state="connected",
+            region=state.hello.region,
+            rtt_ms=state.rtt_ms,
+            in_sync=sync.in_sync if sync is not None and sync.compared_ms is not None else None,
+            behind=sync.behind if sync is not None else None,
+            last_heard_s=round((now.mono_ms - state.heard_ms) / 1000, 3),
+            skew_ms=state.skew_ms(now),
+            software=state.hello.software,
+            link=state.handshake_hash[:LINK_NAME_BYTES].hex(),
+        )
+        # Who has dialled in says where it is now; what else is known of it may be long past.
+        where = state.address or next(iter(state.hello.addresses), None)
+        if where is not None:
+            row["address"] = _text_of(where)
+    return [rows[node] for node in sorted(rows)]
+
+
+def _outdated(replica: Replica, links: Iterable[LinkState]) -> list[dict[str, str]]:
+    """Peers whose version sees no claims and no revocations, and passes no beats on."""
+    old = {
+        state.peer: state.hello.name or replica.label(state.peer)
+        for state in links
+        if state.hello is not None and not state.hello.features & FEATURE_BEATS
+    }
+    return [{"node_id": node.hex(), "name": name} for node, name in sorted(old.items())]
+
+
+def _dials(peers: Iterable[PeerView]) -> list[dict[str, object]]:
+    """Addresses that are tried, and behind which nobody or a stranger (`node_id`) was met."""
+    return [
+        {
+            "address": _text_of(address),
+            "state": view.state,
+            "last_error": view.last_error,
+            "node_id": view.node.hex() or None,
+            "asked": view.asked,
+        }
+        for view in peers
+        if view.state != "connected"
+        for address in view.addresses
+    ]
+
+
+def _blank(replica: Replica, node: bytes) -> dict[str, object]:
+    return {
+        "node_id": node.hex(),
+        "name": replica.label(node),
+        "address": None,
+        "state": "unknown",
+        "region": None,
+        "rtt_ms": None,
+        "in_sync": None,
+        "last_heard_s": None,
+    }
+
+
+def _known(replica: Replica, view: PeerView) -> dict[str, object]:
+    row = _blank(replica, view.node)
+    row.update(
+        name=name_on_card(replica.store, view.node) or view.name or row["name"],
+        address=_text_of(view.addresses[0]) if view.addresses else None,
+        state=view.state,
+        last_error=view.last_error,
+        refused=view.refused,
+    )
+    return row
+
+
+def _text_of(address: Address) -> str:
+    host, port = address
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,0 +1,1 @@
+"""Operation handlers and background services, one package per feature."""

@@ -1,0 +1,1 @@
+"""Roles, revocation and the audit trail."""

@@ -1,0 +1,227 @@
+"""Who did what, when and by what right; and what of it was refused, and why."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from capability.data_body import parse_op
+from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
+from capability.links import Act
+from capability.notary import data_of
+from capability.verdict import Verdict
+from crdt.hlc import milliseconds
+from mesh.core.errors import Conflict, UsageError
+from mesh.features.access.audit_export import write_export
+from mesh.features.access.grant_chains import chain_of
+from mesh.features.access.history import described, why
+from mesh.features.agents.principals import Target, agents_of, nodes_of
+from mesh.features.agents.registry import called
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.replica.state.authorize import judge
+from mesh.replica.state.entry_store import Held
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text, iso
+from mesh.worknode.view import Views
+
+#: An entry's id, or how it begins; a node's is as long, and comes first.
+_ENTRY: Final = re.compile(r"[0-9a-f]{8,64}")
+#: Entries of one node that are read to find those of one of its agents.
+SCANNED_MAX: Final = 20_000
+#: After so many entries others get their turn.
+_TURN_ENTRIES: Final = 50
+
+
+async def audit(context: Context, given: dict[str, Any]) -> Any:
+    target = given["export"] and Path(given["export"])
+    if target and not target.is_absolute():
+        raise UsageError(f"{given['export']!r:.80} is no whole path", hint="begin with /")
+    what, name, numbers = await _meant(context, given["what"], given["limit"])
+    rows = []
+    for at, n in enumerate(numbers):
+        rows.append(_row(context, n))
+        if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
+            await trio.lowlevel.checkpoint()
+    leaves = dict.fromkeys(row["grant"] for row in rows if row["grant"])
+    answer = {
+        "what": what,
+        "name": name,
+        "entries": rows,
+        "chains": {leaf: chain_of(context, bytes.fromhex(leaf)) for leaf in leaves},
+        "file": None,
+    }
+    if target:
+        await write_export(context, target, rows, {"what": what, "name": name})
+        answer["file"] = str(target)
+    return answer
+
+
+async def _meant(context: Context, words: str | None, limit: int) -> tuple[str, str, list[int]]:
+    """What *words* name, and the numbers of its last entries, ascending; without words, of all."""
+    replica = context.node.replica
+    if words is None:
+        last = range(max(1, replica.table.last - limit + 1), replica.table.last + 1)
+        name = title_of(replica, replica.store.root)
+        return "mesh", name, sorted(last, key=replica.table.hlcs.__getitem__)
+    found = nodes_of(context, words) or agents_of(context, words)
+    if len(found) > 1:
+        named = ", ".join(each.name for each in found)
+        raise Conflict(f"{words!r:.80} means {len(found)}: {named}", hint="give the id instead")
+    if found:
+        (target,) = found
+        some = await _of_author(replica.held, target, limit)
+        return target.what, target.name, sorted(some)
+    if _ENTRY.fullmatch(words.strip().lower()) and (entries := _by_id(replica, words)):
+        if len(entries) > 1:
+            raise Conflict(f"{len(entries)} entries begin with {words}", hint="give more of the id")
+        return "operation", replica.table.ids[entries[0]].hex(), entries
+    node = resolve(replica, words)
+    return "worknode", title_of(replica, node), replica.held.touching(node)[-limit:]
+
+
+def _by_id(replica: Replica, words: str) -> list[int]:
+    """The entries whose ids begin so. Cost: O(entries), for a whole id O(1)."""
+    words = words.strip().lower()
+    if len(words) == 64:
+        n = replica.table.number.get(bytes.fromhex(words))
+        return [] if n is None else [n]
+    half = bytes.fromhex(words[: len(words) // 2 * 2])
+    return [
+        n
+        for entry_id, n in replica.table.number.whole().items()
+        if entry_id.startswith(half) and entry_id.hex().startswith(words)
+    ]
+
+
+async def _of_author(held: Held, target: Target, limit: int) -> list[int]:
+    """The last entries of a node, or of one of its agents."""
+    assert target.node is not None
+    if target.what == "node":
+        both = [*_back(held, target.node, LANE_AUTHORITY), *_back(held, target.node, LANE_DATA)]
+        return sorted(both, key=lambda n: held.table.hlcs[n])[-limit:]
+    found: list[int] = []
+    for at, n in enumerate(islice(_back(held, target.node, LANE_DATA), SCANNED_MAX)):
+        data = data_of(held.read(n))
+        if data is not None and data.session == target.session:
+            found.append(n)
+        if len(found) == limit:
+            break
+        if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
+            await trio.lowlevel.checkpoint()
+    return found
+
+
+def _back(held: Held, author: bytes, lane: int) -> Iterator[int]:
+    """The entries of a lane, the last first, those beside its main chain included."""
+    log = held.ledger.lane(author, lane)
+    if log is None:
+        return
+    beside = sorted(((seq, i) for i, (seq, *_) in log.branches.items()), reverse=True)
+    number = held.table.number
+    for seq in range(len(log), 0, -1):
+        while beside and beside[0][0] >= seq:
+            yield number[beside.pop(0)[1]]
+        yield number[log.at(seq)]
+    yield from (number[entry_id] for _, entry_id in beside)
+
+
+def _row(context: Context, n: int) -> dict[str, Any]:
+    """One entry: whose, by which grant, and what of it counts."""
+    replica = context.node.replica
+    entry, table = replica.held.read(n), replica.table
+    views = Views(replica, label=context.labels())
+    data, header = data_of(entry), entry.header
+    counts = table.verdicts[n] == Verdict.COUNTS
+    session = data.session if data is not None else b""
+    act = replica.held.ledger.links.acts.get(entry.id)
+    return {
+        "entry": entry.id.hex(),
+        "at": iso(milliseconds(header.hlc)),
+        "by": views.who(header.author),
+        "node_id": header.author.hex(),
+        "session": session.hex() or None,
+        "session_name": called(replica, header.author, session),
+        "lane": "work" if header.lane else "rights",
+        "seq": header.seq,
+        "grant": header.leaf.hex() or None,
+        "counts": counts and n not in table.parked,
+        "reason": why(replica, views, entry) if not counts else _special(n, replica),
+        "did": _acts(context, act) if data is None else _operations(replica, entry, n),
+    }
+
+
+def _special(n: int, replica: Replica) -> str | None:
+    """What there is to say of an entry that counts."""
+    if n in replica.table.parked:
+        return "its stamp is still to come"
+    return "adopted" if n in replica.table.adopted else None
+
+
+def _acts(context: Context, act: Act | None) -> list[dict[str, Any]]:
+    """What an entry of the authority lane does."""
+    label, row = context.labels(), {"field": None, "worknode": None, "counts": True, "reason": None}
+    if act is None:
+        return []
+    acts = context.node.replica.held.ledger.links.acts
+    verb, whom = "pin", b""
+    if act.grant is not None:
+        verb, whom = "grant", act.grant.audience
+    elif act.cut is not None:
+        target = acts.get(act.cut.target)
+        verb = "revoke"
+        whom = target.grant.audience if target is not None and target.grant is not None else b""
+    elif act.adopt is not None:
+        verb, whom = "adopt", act.adopt.ranges[0].author if act.adopt.ranges else b""
+    name = label(whom) if whom else ""
+    return [{**row, "did": verb, "value": f"{name} ({whom.hex()[:8]})" if name else whom.hex()[:8]}]
+
+
+def _operations(replica: Replica, entry: Entry, n: int) -> list[dict[str, Any]]:
+    """Each operation of an entry of data, and why it does not count if it does not."""
+    data, ledger = data_of(entry), replica.held.ledger
+    assert data is not None
+    counts, births = replica.table.counts(n), replica.store.judging_births()
+    under = (
+        ledger.adopter(entry.header, entry.id)
+        if n in replica.table.adopted
+        else ledger.authority(entry.header.leaf, entry.header.author)
+    )
+    found: list[dict[str, Any]] = []
+    for index in range(len(data.ops)):
+        op = parse_op(data, index)
+        if op is None:
+            found.append({"did": "unknown", "field": None, "value": None, "worknode": None})
+            found[-1] |= {"counts": False, "reason": "this version cannot read it"}
+            continue
+        reason = None
+        if counts and under is not None:
+            judged = judge(
+                op,
+                authority=under,
+                author=entry.header.author,
+                session=data.session,
+                seq=entry.header.seq,
+                births=births,
+            )
+            reason = None if judged.verdict is Verdict.COUNTS else judged.reason
+        exists = replica.store.exists(op.node)
+        found.append(
+            {
+                **described(op),
+                "worknode": {
+                    "id": id_text(op.node),
+                    "short": short_id(replica, op.node) if exists else id_text(op.node)[:8],
+                    "title": title_of(replica, op.node) if exists else "",
+                },
+                "counts": counts and reason is None,
+                "reason": reason,
+            }
+        )
+    return found

@@ -1,0 +1,135 @@
+"""
+An audit as a file that anybody can check without a node, and without believing who made it.
+
+It has the whole authority log, the entries asked for, and of their logs as many signed headers as
+show what stands before a revocation. `tools/verify_audit.py` reads it; docs/formats-state.md says
+what is in it.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from capability.entry import LANE_DATA
+from capability.notary import data_of
+from mesh.core.errors import Conflict, Precondition, StorageError
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.replica.state.fold import touched_by
+from mesh.worknode.text import iso
+
+FORMAT: Final = "worknode-mesh audit 1"
+#: Entries and headers of one file, so that it and what its making takes stay bounded. A guess.
+EXPORTED_MAX: Final = 200_000
+_TURN_ENTRIES: Final = 50
+
+
+async def write_export(
+    context: Context, target: Path, rows: Sequence[dict[str, Any]], about: dict[str, str]
+) -> None:
+    """
+    Write what an audit has found, with all that shows it, into a new file.
+
+    Raises:
+        Conflict: *target* exists.
+        Precondition: It would have more than `EXPORTED_MAX` entries.
+        StorageError: The disk refused.
+    """
+    replica = context.node.replica
+    number = replica.table.number
+    asked = [number[bytes.fromhex(row["entry"])] for row in rows]
+    acts = [n for n in range(1, replica.table.last + 1) if not replica.table.lanes[n]]
+    headers = _headers_beside(replica, asked)
+    if (count := len(acts) + len(asked) + len(headers)) > EXPORTED_MAX:
+        raise Precondition(
+            f"{count} entries are needed to show this, a file has at most {EXPORTED_MAX}",
+            hint="ask for less at once: --limit",
+        )
+    found = {
+        "format": FORMAT,
+        "mesh": replica.mesh_id.hex(),
+        "made_at": iso(context.node.now().wall_ms),
+        "made_by": replica.author.hex(),
+        **about,
+        "authority": [entry.hex() async for entry in _encoded(replica, acts)],
+        "proofs": [_proof(replica, author, lane) for author, lane in replica.forked()],
+        "headers": [
+            [signed.header_bytes.hex(), signed.signature.hex()]
+            for signed in (replica.held.read(n).signed_header for n in headers)
+        ],
+        "births": _births(replica, asked),
+        "entries": [
+            {
+                "entry": replica.held.read(n).encode().hex(),
+                "counts": row["counts"],
+                "reason": row["reason"],
+                "operations": [each["counts"] for each in row["did"]],
+            }
+            for n, row in zip(asked, rows, strict=True)
+        ],
+    }
+    await trio.to_thread.run_sync(_write, target, json.dumps(found, indent=1))
+
+
+async def _encoded(replica: Replica, numbers: Iterable[int]) -> Any:
+    for at, n in enumerate(numbers):
+        yield replica.held.read(n).encode()
+        if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
+            await trio.lowlevel.checkpoint()
+
+
+def _headers_beside(replica: Replica, asked: Sequence[int]) -> list[int]:
+    """The other entries of logs that were cut, pinned or adopted, from the first one asked on."""
+    table, ledger = replica.table, replica.held.ledger
+    first: dict[bytes, int] = {}
+    for n in asked:
+        if table.lanes[n] == LANE_DATA:
+            first[table.authors[n]] = min(first.get(table.authors[n], 1 << 62), table.seqs[n])
+    found: list[int] = []
+    for author, seq in sorted(first.items()):
+        log = ledger.lane(author, LANE_DATA)
+        assert log is not None, "an entry of it is held"
+        is_cut = any(ledger.cuts_of(act.id) for act in ledger.grants_held(author))
+        if is_cut or log.fork_seq is not None or not table.adopted.isdisjoint(asked):
+            found += [table.number[entry_id] for _, entry_id in log.held_from(seq)]
+    return sorted(set(found) - set(asked))
+
+
+def _proof(replica: Replica, author: bytes, lane: int) -> list[list[str]]:
+    halves = replica.port.fork_proof(author, lane) or ()
+    return [[half.header_bytes.hex(), half.signature.hex()] for half in halves]
+
+
+def _births(replica: Replica, asked: Sequence[int]) -> list[list[Any]]:
+    """Where the Worknodes that these entries touch were born, up to the root."""
+    births = replica.store.births
+    found: dict[bytes, list[Any]] = {}
+
+    def path(node: bytes) -> Iterator[bytes]:
+        while node not in found and (birth := births.get(node)) is not None:
+            yield node
+            node = birth.parent
+
+    for n in asked:
+        for touched in touched_by(data_of(replica.held.read(n))):
+            for node in path(touched):
+                birth = births[node]
+                found[node] = [node.hex(), birth.parent.hex(), birth.key_class, birth.key.hex()]
+    return list(found.values())
+
+
+def _write(target: Path, text: str) -> None:
+    try:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
+        with os.fdopen(os.open(target, flags, 0o600), "w", encoding="utf-8") as file:
+            file.write(text)
+    except FileExistsError:
+        raise Conflict(f"{target} exists", hint="name a new file") from None
+    except OSError as error:
+        raise StorageError(f"{target} cannot be written: {error.strerror}") from error

@@ -1,0 +1,87 @@
+"""A chain of grants in words: who gave what to whom, for how long, and whether that counts."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from capability import bodies, ops, permissions
+from capability.limits import NEVER_MS
+from capability.links import Act
+from crdt.hlc import milliseconds
+from mesh.operations.context import Context
+from mesh.replica.write.grants import revoked_by
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.text import id_text, iso
+
+_KINDS: Final = {bodies.MEMBER: "member", bodies.JOIN: "ticket", bodies.SESSION: "session"}
+_CAVEATS: Final = {
+    bodies.CAVEAT_OPS: "only operations",
+    bodies.CAVEAT_FIELDS: "only fields",
+    bodies.CAVEAT_SEQ: "entries at most",
+    bodies.CAVEAT_DEPTH: "links at most",
+    bodies.CAVEAT_SESSION: "only session",
+    bodies.CAVEAT_CHILD_PERMS: "passes on at most",
+    bodies.CAVEAT_GRANTS: "uses",
+    bodies.CAVEAT_ISSUE_BEFORE: "to be used before",
+}
+_CODES: Final = {code: name[3:].lower() for name, code in vars(ops).items() if name[:3] == "OP_"}
+
+
+def chain_of(context: Context, leaf: bytes) -> list[dict[str, Any]]:
+    """The links from the founder to the grant *leaf*, as far as they are held."""
+    acts = context.node.replica.held.ledger.links.acts
+    found = []
+    while leaf and (act := acts.get(leaf)) is not None:
+        found.append(_link(context, act))
+        leaf = act.header.leaf
+    return found[::-1]
+
+
+def _link(context: Context, act: Act) -> dict[str, Any]:
+    replica, label = context.node.replica, context.labels()
+    ledger, grant = replica.held.ledger, act.grant
+    link: dict[str, Any] = {
+        "grant": act.id.hex(),
+        "at": iso(milliseconds(act.header.hlc)),
+        "by": act.header.author.hex(),
+        "by_name": label(act.header.author),
+        "counts": act.counts,
+        "reason": None if act.counts else str(act.reason),
+    }
+    if grant is None:
+        return link
+    cuts = [cut for cut in ledger.cuts_of(act.id) if cut.cut and cut.cut.target == act.id]
+    return link | {
+        "to": grant.audience.hex(),
+        # The key in a ticket has no name; the role is said in its place.
+        "to_name": label(grant.audience) or grant.label,
+        "kind": _KINDS.get(grant.akind, "unknown"),
+        "allows": [name.lower() for name in permissions.names(grant.perms)],
+        "on": [
+            {
+                "id": id_text(scope.id),
+                "short": short_id(replica, scope.id),
+                "title": title_of(replica, scope.id) if replica.store.exists(scope.id) else "",
+            }
+            for scope in grant.scopes
+        ],
+        "expires_at": None if grant.exp_ms >= NEVER_MS else iso(grant.exp_ms),
+        "caveats": [_caveat(key, value) for key, value in grant.caveats],
+        "revoked": [revoked_by(ledger, cut) for cut in cuts],
+    }
+
+
+def _caveat(key: int, value: object) -> str:
+    """A caveat in a few words; one that nobody here can read denies everything."""
+    name = _CAVEATS.get(key)
+    if name is None:
+        return f"caveat {key}, which denies everything"
+    if key == bodies.CAVEAT_CHILD_PERMS and isinstance(value, int):
+        return f"{name} {', '.join(permissions.names(value)).lower()}"
+    if key == bodies.CAVEAT_ISSUE_BEFORE and isinstance(value, int):
+        return f"{name} {iso(value)}"
+    if key == bodies.CAVEAT_OPS and isinstance(value, tuple):
+        return f"{name} {', '.join(_CODES.get(code, str(code)) for code in value)}"
+    if isinstance(value, tuple):
+        return f"{name} {', '.join(map(str, value))}"
+    return f"{name} {value.hex() if isinstance(value, bytes) else value}"

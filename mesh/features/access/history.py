@@ -1,0 +1,184 @@
+"""What was written to a Worknode, from the log itself: also what lost, and what does not count."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import trio
+
+from capability import ops
+from capability.data_body import parse_op
+from capability.decision import Decision
+from capability.entry import Entry
+from capability.errors import FormError
+from capability.ids import TRASH, session_id
+from capability.notary import data_of
+from capability.ops import Op
+from capability.verdict import Reason, Verdict
+from crdt.hlc import milliseconds
+from mesh.core import sessions
+from mesh.features.agents.registry import called
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.levels import DECISIONS
+from mesh.worknode.resolve import resolve
+from mesh.worknode.schema import NAMESPACE_NAMES
+from mesh.worknode.store import Store
+from mesh.worknode.text import TRASH_NAME, id_text, iso, to_json
+from mesh.worknode.view import Views
+
+#: Why a move that counts has moved nothing.
+CIRCLE: Final = "it would close a circle with an older move"
+#: After so many rows others get their turn.
+_TURN_ROWS: Final = 50
+
+_VERBS: Final = {
+    ops.OP_REGISTER: "set",
+    ops.OP_MULTI_VALUE: "set",
+    ops.OP_ADD: "add",
+    ops.OP_REMOVE: "remove",
+    ops.OP_INCREMENT: "increment",
+    ops.OP_APPEND: "append",
+}
+
+
+async def history(context: Context, given: dict[str, Any]) -> Any:
+    replica = context.node.replica
+    node = resolve(replica, given["node"])
+    views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, node)
+    rows = _waiting_rows(replica, views, node)
+    for count, n in enumerate(replica.held.touching(node)[-given["limit"] :]):
+        rows += _rows_of(replica, views, node, n, skipped)
+        if count % _TURN_ROWS == 0:
+            await trio.lowlevel.checkpoint()
+            await context.node.settled()
+            # Asked anew: after a commit that failed the one before shows what is not on disk.
+            replica = context.node.replica
+            views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, node)
+    rows.sort(key=lambda row: (row["at"], row["entry"] or ""))
+    return rows
+
+
+def _skipped(store: Store, node: bytes) -> frozenset[tuple[object, ...]]:
+    """The moves of *node* that came to nothing, as (entry, index): the tree skips them."""
+    record = store.worknodes.get(node)
+    stands = store.tree.effective_move_key(node) or ()
+    moves = record.moves if record is not None else ()
+    return frozenset((key[3], key[4]) for key in moves if key > stands)
+
+
+def _rows_of(
+    replica: Replica, views: Views, node: bytes, n: int, skipped: frozenset[tuple[object, ...]]
+) -> list[dict[str, Any]]:
+    """One row for each operation of entry *n* on *node*, stamped with its own time."""
+    entry = replica.held.read(n)
+    data = data_of(entry)
+    if data is None:
+        return []
+    is_good = Verdict(replica.table.verdicts[n]) is Verdict.COUNTS
+    counts = is_good and n not in replica.table.parked
+    reason = why(replica, views, entry)
+    rows = []
+    session = called(replica, entry.header.author, data.session)
+    for index in range(len(data.ops)):
+        op = parse_op(data, index)
+        if op is None or op.node != node:
+            continue
+        is_skipped = (entry.id, index) in skipped
+        rows.append(
+            {
+                "at": iso(milliseconds(max(entry.header.hlc - op.age, 0))),
+                "by": views.who(entry.header.author),
+                "session": data.session.hex() or None,
+                "session_name": session,
+                "entry": entry.id.hex(),
+                "counts": counts and not is_skipped,
+                "reason": CIRCLE if is_skipped else None if is_good else reason,
+                **described(op),
+            }
+        )
+    return rows
+
+
+def why(replica: Replica, views: Views, entry: Entry) -> str:
+    """Why an entry does not count; of a revocation also whose it is, and its reason."""
+    ledger = replica.held.ledger
+    reason, leaf = ledger.judge(entry.header, entry.id)[1], entry.header.leaf
+    while reason is Reason.GRANT_VOID and (act := ledger.links.acts.get(leaf)) is not None:
+        reason, leaf = act.reason, act.header.leaf
+    cut = next(iter(ledger.cuts_of(leaf)), None)
+    if reason is not Reason.REVOKED or cut is None or cut.cut is None:
+        return str(ledger.judge(entry.header, entry.id)[1])
+    told = f"revoked by {views.who(cut.header.author)}"
+    return f"{told}: {cut.cut.text}" if cut.cut.text else told
+
+
+def described(op: Op) -> dict[str, Any]:
+    payload = op.payload
+    match payload:
+        case ops.Create():
+            return {"did": "create", "field": "kind", "value": payload.kind}
+        case ops.Move():
+            to = TRASH_NAME if payload.parent == TRASH else id_text(payload.parent)
+            verb = "archive" if payload.parent == TRASH else "move"
+            return {"did": verb, "field": "parent", "value": to}
+        case ops.Claim():
+            return {"did": "claim", "field": "attempt", "value": payload.attempt}
+        case ops.Release():
+            return {"did": "release", "field": None, "value": None}
+        case ops.Result():
+            verb = "complete" if payload.ok else "fail"
+            text = payload.value if isinstance(payload.value, str) else None
+            return {"did": verb, "field": "attempt", "value": payload.attempt, "text": text}
+        case ops.SetAdd() if (decision := _decision(payload)) is not None:
+            return {"did": "decide", "field": decision.name, "value": to_json(decision.value)}
+        case ops.Increment():
+            found: Any = payload.amount
+        case ops.SetRemove():
+            found = None
+        case ops.Register() | ops.MultiValue() | ops.SetAdd() | ops.Append():
+            found = to_json(payload.value)
+        case _:
+            # A kind of operation that this version keeps and does not fold.
+            return {"did": f"operation {op.code}", "field": None, "value": None}
+    return {"did": _VERBS[op.code], "field": _field(payload.ns, payload.name), "value": found}
+
+
+def _decision(payload: ops.SetAdd) -> Decision | None:
+    """What voters have decided, if it says that."""
+    if (payload.ns, payload.name) != DECISIONS[:2] or not isinstance(payload.value, bytes):
+        return None
+    try:
+        return Decision.decode(payload.value)
+    except FormError:
+        return None
+
+
+def _field(ns: int, name: str) -> str:
+    return f"{NAMESPACE_NAMES.get(ns, ns)}:{name}" if ns else name
+
+
+def _waiting_rows(replica: Replica, views: Views, node: bytes) -> list[dict[str, Any]]:
+    """LOCAL writes that are not sealed yet: durable here, shared with nobody."""
+    rows = []
+    for row in replica.pending.of_node(node):
+        write = row.write
+        value = getattr(write, "amount", getattr(write, "value", None))
+        rows.append(
+            {
+                "at": iso(milliseconds(row.hlc)),
+                "by": views.who(replica.author),
+                # As it will be called in its entry.
+                "session": session_id(row.session).hex() or None,
+                "session_name": sessions.label(row.session) or None,
+                "entry": None,
+                "counts": True,
+                "reason": "waits to be sealed",
+                "did": {"SetRegister": "set", "Increment": "increment"}.get(
+                    type(write).__name__, "append"
+                ),
+                "field": _field(write.ns, write.name),
+                "value": to_json(value),
+            }
+        )
+    return rows

@@ -1,0 +1,187 @@
+"""Claims as the doors show them: who holds a task, and what became of the caller's own claim."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from capability.ids import session_id
+from capability.ops import OP_RESULT
+from crdt.classes import frozen
+from crdt.hlc import milliseconds
+from mesh.features.agents.registry import agent_name, agent_of, agent_text, session_name
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.swarm import offers
+from mesh.worknode.cells import dot_entry
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.reading import look
+from mesh.worknode.store import STATUS
+from mesh.worknode.task import Waits
+from mesh.worknode.task_state import HOLDS, Course, Step, is_ok, token_of
+from mesh.worknode.text import id_text, iso, node_of
+from mesh.worknode.view import Views
+
+#: Beats of its node that an agent may miss before others are offered its task.
+LEASE_BEATS: Final = 3
+#: Worknodes that a reason names.
+_NAMED_MAX: Final = 3
+
+
+@frozen
+class Caller:
+    """Whoever asks: this node, and one of its sessions."""
+
+    author: bytes
+    session: bytes
+
+    @classmethod
+    def of(cls, context: Context, given: dict[str, Any]) -> Caller:
+        """The caller of an operation that was *given* these arguments."""
+        return cls(context.node.node_key, session_id(given["session"] or ""))
+
+    def has_made(self, replica: Replica, claim: Step) -> bool:
+        """Whether a claim is this caller's."""
+        author = replica.store.order(dot_entry(claim.at))[0]
+        return author == self.author and claim.session == self.session
+
+    def last_claim(self, replica: Replica, course: Course) -> Step | None:
+        """The caller's claim on a task: the one that holds, else the last one."""
+        own = [claim for claim in course.claims.values() if self.has_made(replica, claim)]
+        return max(own, key=lambda claim: claim.attempt, default=None)
+
+
+def who_holds(context: Context, claim: Step) -> str:
+    """The agent that made a claim, as people call it."""
+    replica = context.node.replica
+    author = replica.store.order(dot_entry(claim.at))[0]
+    named = agent_name(replica, agent_of(replica, author, claim.session))
+    return named or Views(replica, label=context.labels()).who(author)
+
+
+def claim_view(context: Context, node: bytes, caller: Caller) -> dict[str, Any] | None:
+    """
+    The claim that holds *node*, or the caller's own that holds no more; None if there is neither.
+
+    `lease` is `held`, `silent` while others are offered the task, or `over`; `away` whether the
+    holder's machine is not heard; `told` is what became of a claim that is over.
+    """
+    replica = context.node.replica
+    course = replica.store.course(node)
+    claim = course.holder or caller.last_claim(replica, course)
+    if claim is None:
+        return None
+    author = replica.store.order(dot_entry(claim.at))[0]
+    agent = agent_of(replica, author, claim.session)
+    is_over = claim is not course.holder
+    return {
+        "agent": agent_text(replica, agent),
+        "name": who_holds(context, claim),
+        "session": session_name(replica, agent) or None,
+        "node_id": author.hex(),
+        "attempt": claim.attempt,
+        "token": token_of(claim, replica.store.order),
+        "since": iso(milliseconds(claim.hlc)),
+        "lease": "over" if is_over else "silent" if is_silent(context, node) else "held",
+        "away": not is_over and is_away(context, author),
+        "won": not is_over and caller.has_made(replica, claim),
+        "told": None if not is_over else told(course, claim),
+    }
+
+
+def is_silent(context: Context, node: bytes) -> bool:
+    """Whether others are offered what somebody holds, because he has not been heard for long."""
+    return offers.is_silent(context.node.beats, context.node.replica.store, node)
+
+
+def is_away(context: Context, author: bytes) -> bool:
+    """Whether a machine is not heard: others are not offered what a person holds there."""
+    beats = context.node.beats
+    return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
+
+
+def told(course: Course, claim: Step) -> str | None:
+    """What the agent of a claim is told, None while it holds."""
+    fate = course.fates.get(claim.at, HOLDS)
+    return None if fate == HOLDS else fate
+
+
+def work_view(context: Context, node: bytes, given: dict[str, Any]) -> dict[str, Any]:
+    """A task with its claim and its results, as the caller sees them."""
+    claim = claim_view(context, node, Caller.of(context, given))
+    return {**context.view(node), "claim": claim, **_results(context, node)}
+
+
+def _results(context: Context, node: bytes) -> dict[str, Any]:
+    """The result that stands, and those that do not: work that was done twice."""
+    replica = context.node.replica
+    course = replica.store.course(node)
+
+    def shown(result: Step) -> dict[str, Any]:
+        author = replica.store.order(dot_entry(result.at))[0]
+        claim = course.claims[author, result.attempt]
+        account = result.value[1] if isinstance(result.value, tuple) else None
+        document = node_of(account)
+        return {
+            "by": who_holds(context, claim),
+            "attempt": result.attempt,
+            "at": iso(milliseconds(result.hlc)),
+            "text": account if isinstance(account, str) else None,
+            "document": None if document is None else id_text(document),
+        }
+
+    return {
+        "result": shown(course.result) if course.result is not None else None,
+        "alternates": [shown(result) for result in course.alternates],
+    }
+
+
+def account_in(replica: Replica, result: Step) -> str | None:
+    """What came of a task, in a line: the account itself, or the title of its document."""
+    account = result.value[1] if isinstance(result.value, tuple) else None
+    if isinstance(account, str):
+        return account
+    document = node_of(account)
+    return None if document is None else title_of(replica, document)
+
+
+def last_failure(replica: Replica, task: bytes) -> str | None:
+    """What was said when work on *task* failed last."""
+    record = replica.store.worknodes.get(task)
+    steps = sorted(record.steps if record else (), key=lambda step: step.hlc)
+    accounts = [
+        step.value[1]
+        for step in steps
+        if step.code == OP_RESULT and isinstance(step.value, tuple) and not is_ok(step)
+    ]
+    return next((one for one in reversed(accounts) if isinstance(one, str)), None)
+
+
+def way_on(status: str, short: str) -> str:
+    """What to type so that a task with this *status*, which is not offered, can be taken."""
+    match status:
+        case "failed" | "expired":
+            return f"offer it again: mesh redrive {short}"
+        case "completed":
+            return f"open it again: mesh update {short} --set status=pending"
+        case "blocked" | "cancelled":
+            return f"set it free: mesh update {short} --set status=pending"
+        case _:
+            return "mesh ready --explain"
+
+
+def in_words(replica: Replica, waits: Waits) -> str:
+    """A reason with the short ids of what it names."""
+    return f"{waits.why} {_named(replica, waits.on)}".rstrip()
+
+
+def _named(replica: Replica, nodes: Sequence[bytes]) -> str:
+    shown = ", ".join(_with_end(replica, node) for node in nodes[:_NAMED_MAX])
+    more = len(nodes) - _NAMED_MAX
+    return f"{shown} and {more} more" if more > 0 else shown
+
+
+def _with_end(replica: Replica, node: bytes) -> str:
+    """Its short id; what has failed for good, nobody need wait for."""
+    has_failed = look(replica, node).register(*STATUS) == "failed"
+    return short_id(replica, node) + (" (failed)" if has_failed else "")

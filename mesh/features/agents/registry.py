@@ -1,0 +1,121 @@
+"""
+Agents as Worknodes: each session that works gets one at its first claim, below one folder.
+
+Its id follows from the node's key and the session's, so that whoever sees a claim in the log knows
+whose it is, and no second one is ever made.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import Final
+
+from capability.ids import CLASS_OWN, own_key, session_id, worknode_id
+from capability.ops import NS_PLAIN, NS_SELF
+from mesh.core import sessions
+from mesh.core.writes import Create, Increment, SetRegister, Write
+from mesh.replica.replica import Replica
+from mesh.replica.write.grants import session_of
+from mesh.worknode.folders import folder_writes
+from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of
+from mesh.worknode.reading import Readable, look
+from mesh.worknode.text import id_text
+
+#: The agent's fields that have its session's name, and the process with which that ends.
+_SESSION: Final = "session"
+_PROCESS: Final = "process"
+_REGION: Final = "region"
+#: Begins the names of its counters of tasks that it has done for other regions.
+_HELPED: Final = "helped "
+
+
+def folder(replica: Readable) -> bytes:
+    """The folder of agents, whether it exists or not."""
+    return folder_of(replica.store.root)
+
+
+def agent_of(replica: Readable, author: bytes, session: bytes) -> bytes:
+    """The agent that a session of a node is; *session* is `H16(session, name)` or empty."""
+    return worknode_id(folder(replica), CLASS_OWN, own_key(author, session or NO_SESSION))
+
+
+def agent_writes(
+    replica: Replica, session: str, process: str, *, node_name: str, region: str
+) -> list[Write]:
+    """
+    What makes the agent of a session of this node, or says where and with which *process* it is.
+
+    Nothing if all that is so already.
+    """
+    held = session_id(session)
+    agent, place = agent_of(replica, replica.author, held), folder(replica)
+    known = look(replica, agent) if replica.store.exists(agent) else None
+    about: list[Write] = [
+        SetRegister(agent, NS_SELF, name, value)
+        for name, value in ((_PROCESS, process), (_REGION, region))
+        if value and (known is None or known.register(NS_SELF, name) != value)
+    ]
+    if known is not None:
+        return about
+    title = sessions.label(session) or node_name
+    return [
+        *folder_writes(replica.store, FOLDER),
+        Create(place, "agent", nonce=held or NO_SESSION),
+        SetRegister(agent, NS_PLAIN, "title", f"{title} at {node_name}" if session else title),
+        SetRegister(agent, NS_SELF, _SESSION, session),
+        *about,
+    ]
+
+
+def helped_write(replica: Readable, session: str, region: str) -> Write:
+    """One more task that this session has done for another region."""
+    agent = agent_of(replica, replica.author, session_id(session))
+    return Increment(agent, NS_SELF, _HELPED + region, 1)
+
+
+def helped(replica: Readable) -> dict[str, Counter[str]]:
+    """Region → for which others its agents have done how many tasks. Cost: O(agents)."""
+    found: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    for agent in replica.store.tree.family(folder(replica)):
+        sight = look(replica, agent)
+        where = sight.register(NS_SELF, _REGION)
+        for ns, name, _ in sight.cell_keys():
+            if ns == NS_SELF and name.startswith(_HELPED) and isinstance(where, str):
+                found[where][name.removeprefix(_HELPED)] += sight.total(ns, name)
+    return dict(found)
+
+
+def session_name(replica: Readable, agent: bytes) -> str:
+    """The name of the session that an agent is, empty if it is not known here."""
+    found = look(replica, agent).register(NS_SELF, _SESSION)
+    return found if isinstance(found, str) else ""
+
+
+def called(replica: Replica, author: bytes, session: bytes) -> str | None:
+    """The name of a session of any node, None if it has none, or it is not known here."""
+    if not session:
+        return None
+    if name := session_name(replica, agent_of(replica, author, session)):
+        return sessions.label(name)
+    for act in replica.held.ledger.grants_held(author):
+        grant = act.grant
+        if act.header.author == author and grant is not None and session_of(grant) == session:
+            return grant.label
+    return None
+
+
+def process_of(replica: Readable, agent: bytes) -> sessions.Process | None:
+    """The process with which the session of an agent ends, None if it outlives processes."""
+    found = look(replica, agent).register(NS_SELF, _PROCESS)
+    return sessions.read_process(found) if isinstance(found, str) else None
+
+
+def agent_name(replica: Readable, agent: bytes) -> str:
+    """What people call an agent, empty if it is not known here."""
+    found = look(replica, agent).register(NS_PLAIN, "title")
+    return found if isinstance(found, str) else ""
+
+
+def agent_text(replica: Readable, agent: bytes) -> str | None:
+    """Its id, None where no such Worknode is held: whoever may not create it works without."""
+    return id_text(agent) if replica.store.exists(agent) else None

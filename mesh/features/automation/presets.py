@@ -1,0 +1,114 @@
+"""Triggers that ship: what a swarm that nobody watches mostly needs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from mesh.core.errors import UsageError
+from mesh.worknode.fuzzy_match import alternatives
+
+_MEND: Final = (
+    "1. `mesh show {id}` says what was tried and how it failed.\n"
+    "2. `mesh error find` with that message: somebody may have solved it.\n"
+    "3. Mend it, keep the fix with `mesh error add`, and then `mesh redrive {id}`."
+)
+
+#: What `mesh trigger add` would be given for each; what is given besides takes its place.
+TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
+    "review": (
+        {
+            "type": "cron",
+            "when": "0 9 * * *",
+            "create": "Review what was changed until {date}",
+            "set": (("skills", "review"), ("max_duration", "30m"), ("expires_after", "1d")),
+        },
+    ),
+    "debugger": (
+        {
+            "type": "event",
+            "when": "kind in (task, subtask) and failures >= 2",
+            "create": "Find out why {title} fails",
+            "set": (("skills", "debug"), ("priority", "high"), ("description", _MEND)),
+        },
+    ),
+    "deadlines": (
+        {
+            "type": "deadline",
+            "when": "24h",
+            "notify": ("assignees",),
+            "text": "{id} is due in 24 hours: {title}",
+        },
+        {"type": "deadline", "when": "12h", "escalate": True, "text": "Due in 12 hours: {title}"},
+        {
+            "type": "deadline",
+            "when": "6h",
+            "create": "Due in 6 hours, and not done: {title}",
+            "set": (("skills", "emergency"), ("priority", "critical"), ("expires_after", "6h")),
+        },
+    ),
+    "stuck": (
+        {
+            "type": "event",
+            "when": "kind in (task, subtask) and status = failed",
+            "escalate": True,
+            "text": "Failed for good: {title}",
+        },
+        {
+            "type": "event",
+            "when": "kind in (task, subtask) and status = blocked",
+            "for": "4h",
+            "escalate": True,
+            "text": "Blocked for 4 hours: {title}",
+        },
+        {
+            "type": "idle",
+            "when": "4h",
+            "escalate": True,
+            "text": "Nothing was done for 4 hours, though there are open tasks",
+        },
+    ),
+    "late": (
+        {
+            "type": "deadline",
+            "when": "15%",
+            "escalate": True,
+            "text": "Takes 15 % longer than estimated: {title}",
+        },
+    ),
+    "audit": (
+        {
+            "type": "cron",
+            "when": "0 9 * * 1",
+            "create": "Audit of the week until {date}",
+            "set": (("skills", "validate"), ("expires_after", "7d")),
+        },
+    ),
+    "report": (
+        {
+            "type": "cron",
+            "when": "0 17 * * *",
+            "create": "Report of {date}",
+            "set": (("skills", "report"), ("expires_after", "1d")),
+        },
+    ),
+}
+
+
+def of_template(given: dict[str, Any]) -> list[dict[str, Any]]:
+    """
+    What to add for a template, one by one.
+
+    Raises:
+        UsageError: There is no such template, or it makes several and one of them was changed.
+    """
+    name = given["template"]
+    rows = TEMPLATES.get(name)
+    if rows is None:
+        raise UsageError(f"no template {name!r:.60}", hint=alternatives(name, list(TEMPLATES)))
+    said = {key: value for key, value in given.items() if value not in (None, (), False)}
+    if len(rows) > 1 and (set(said) - {"template", "under", "zone", "session", "answer"}):
+        raise UsageError(
+            f"{name} makes {len(rows)} triggers", hint="change them when they are there"
+        )
+    return [{**given, **row, **said, "template": None} for row in rows]

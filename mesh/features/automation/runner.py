@@ -1,0 +1,116 @@
+"""Runs the controllers of a node: what they say is written, as far as this node may."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import trio
+
+from crdt.classes import define, field
+from mesh.core.effects import Log
+from mesh.core.errors import DamagedRecord, MeshError
+from mesh.core.writes import Create
+from mesh.features.monitoring.monitor import call_people
+from mesh.features.policy.quotas import refuse_full
+from mesh.features.processes.service import keeper_of
+from mesh.features.processes.spec import Plan, State
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.triggers.control import Act, Controller, Program, View
+from mesh.triggers.controllers import controllers_of
+from mesh.worknode.store import Store
+from mesh.worknode.text import id_text
+
+#: How often it is looked whether something is due, so that a clock that was set is noticed.
+LOOK_S: Final = 1.0
+#: A node that was not heard for so long does not act for the others.
+LIVE_S: Final = 60.0
+
+
+async def control(node: Node) -> None:
+    """Let the controllers act for as long as the node runs."""
+    runner = Runner(node)
+    while True:
+        is_behind = False
+        try:
+            is_behind = await runner.step()
+        except DamagedRecord as error:
+            node.distrust(error)
+        except Exception as error:  # noqa: BLE001 - no trigger is worth a node
+            # Mostly the disk refuses, or the home may not write. It is tried again.
+            runner.note(f"{type(error).__name__}: {error}")
+        await trio.sleep(0 if is_behind else LOOK_S)
+
+
+@define(eq=False)
+class Runner:
+    """The controllers of one node, made anew when its replica is."""
+
+    node: Node
+    _store: Store | None = None
+    _controllers: tuple[Controller, ...] = ()
+    #: What was said of each trigger in the log, so that it is said once.
+    _said: dict[bytes, str] = field(factory=dict)
+
+    async def step(self) -> bool:
+        """Do what is due; whether there is more to look at."""
+        node = self.node
+        await node.settled()
+        replica, now = node.replica, node.now()
+        if replica.held.is_behind:
+            return False  # The others see to it while a new member has its log sent.
+        if self._store is not replica.store:
+            self._store, self._controllers = replica.store, controllers_of(replica.store)
+        view, is_behind = View(replica, self._live), False
+        for controller in self._controllers:
+            for act in controller.decide(view, now):
+                await self._do(act)
+            deadline_ms = controller.deadline_ms
+            is_behind = is_behind or (deadline_ms is not None and deadline_ms <= now.wall_ms)
+        return is_behind
+
+    def note(self, error: str) -> None:
+        """Say why nothing was looked at, once."""
+        if self._said.get(b"") != error:
+            self._said[b""] = error
+            self.node.log(Log("warning", "trigger.not_looked", (("error", error),)))
+
+    async def _do(self, act: Act) -> None:
+        node, problem = self.node, act.problem
+        if not problem:
+            try:
+                context = Context(node, is_running=True)
+                for write in act.writes:
+                    if isinstance(write, Create):
+                        refuse_full(context, write.parent, write.kind)
+                if act.program is not None:
+                    _start(node, act.program)
+                if act.writes:
+                    await node.submit(act.writes)
+                if act.call:
+                    call_people(node, act.call, "mesh inbox; mesh escalation show")
+            except MeshError as error:
+                problem = error.message
+        by = ("trigger", id_text(act.by))
+        if not problem:
+            node.log(Log("info", "trigger.fired", (by,)))
+        elif self._said.get(act.by) != problem:
+            self._said[act.by] = problem
+            node.log(Log("warning", "trigger.not_done", (by, ("error", problem))))
+
+    def _live(self) -> list[bytes]:
+        """The members that are heard, this one among them."""
+        node, now = self.node, self.node.now()
+        heard = (
+            (key, node.beats.last_heard_s(key, now)) for key in node.replica.held.ledger.members()
+        )
+        return [key for key, ago_s in heard if ago_s is not None and ago_s < LIVE_S]
+
+
+def _start(node: Node, program: Program) -> None:
+    """Have it looked after, unless that is so. Raises Precondition if it may not be started."""
+    keeper = keeper_of(node)
+    if program.name not in keeper.kept:
+        time_s = float(program.time_s) if program.time_s else None
+        plan = Plan(program.name, "agent", program.command, restart="never", time_s=time_s)
+        keeper.begin(plan, State())

@@ -1,0 +1,29 @@
+"""The operation `backup`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import trio
+
+from mesh.core.errors import MeshError, UsageError
+from mesh.node.backup import back_up
+from mesh.operations.context import Context
+
+
+async def backup(context: Context, given: dict[str, Any]) -> Any:
+    """Write the home into the new file `file`, which this process has to find: its whole path."""
+    target = Path(given["file"])
+    if not target.is_absolute():
+        raise UsageError(f"{given['file']!r:.80} is no whole path", hint="begin with /")
+    secret = Path(given["passphrase_file"]) if given["passphrase_file"] else None
+    node = context.node
+    with suppress(MeshError):
+        # What waits would be in it as well, but has to wait again where it is restored.
+        await node.seal()
+    make = partial(back_up, node.home, target, node.now().wall_ms, passphrase_file=secret)
+    made = await trio.to_thread.run_sync(make)
+    return {"file": str(made.path), "bytes": made.size, "entries": made.entries}

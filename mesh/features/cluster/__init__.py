@@ -1,0 +1,1 @@
+"""Membership: status, invite, approve, leave, recover and upgrade."""

@@ -1,0 +1,272 @@
+"""Operations on the mesh and this node: status, sync, peers, invite, down."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Mapping
+from typing import Any, Final, cast
+
+import trio
+
+from capability import permissions
+from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE, JOIN
+from capability.keys import SEED_BYTES, SeedSigner
+from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS, TICKET_ADDRESSES_MAX
+from capability.ticket import Ticket
+from crdt.codec import decode
+from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
+from mesh.core.inputs import Address
+from mesh.features.monitoring.disk import disk
+from mesh.features.monitoring.peer_down import over
+from mesh.operations.context import Context
+from mesh.operations.version import VERSION
+from mesh.transport.tcp import is_loopback
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.resolve import resolve
+from mesh.worknode.roles import Role, role_of
+from mesh.worknode.text import id_text, iso, parse_duration
+
+#: How often `sync --wait` looks whether the digests agree.
+SYNC_POLL_S: Final = 0.05
+#: How long a chain that goes through the new member may be. It takes two links to admit a member
+#: and one for a session, so that three generations may invite and open sessions.
+INVITE_DEPTH: Final = CHAIN_DEPTH_MAX
+
+#: Worknodes that went astray and are named in the status; `list --astray` has all.
+_ASTRAY_NAMED_MAX: Final = 3
+
+#: Keys that `status` always has; what is not measured is null.
+_STATUS_KEYS: Final = (
+    "mesh_id",
+    "node_id",
+    "name",
+    "running",
+    "listen",
+    "state_hash",
+    "worknodes",
+    "entries",
+    "frontier_hash",
+    "peers",
+    "clock",
+    "deferred",
+    "parked",
+)
+_PEER_KEYS: Final = (
+    "node_id",
+    "name",
+    "address",
+    "state",
+    "region",
+    "rtt_ms",
+    "in_sync",
+    "last_heard_s",
+)
+
+
+def _plain(value: object) -> Any:
+    """What JSON can hold: bytes as hexadecimal digits, tuples as lists."""
+    if isinstance(value, bytes):
+        return value.hex()
+    if isinstance(value, Mapping):
+        return {str(key): _plain(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_plain(item) for item in value]
+    return value
+
+
+def status_of(context: Context) -> dict[str, Any]:
+    """The status as a JSON object; without a running node nothing of the network is claimed."""
+    found = cast("dict[str, Any]", _plain(context.node.status()))
+    for key in _STATUS_KEYS:
+        found.setdefault(key, None)
+    found["running"] = context.is_running
+    found["version"] = VERSION
+    if not context.is_running:
+        found.update(listen=[], peers=[], clock={**found["clock"], "skew_ms": None}, mdns="off")
+    for peer in found["peers"] or ():
+        for key in _PEER_KEYS:
+            peer.setdefault(key, None)
+    return found
+
+
+async def status(context: Context, _: dict[str, Any]) -> Any:
+    home = context.node.home.path
+    return {
+        **status_of(context),
+        "region": context.node.beats.region,
+        "unsent": unsent(context),
+        "astray": _astray(context),
+        "home": str(home),
+        "free_bytes": shutil.disk_usage(home).free,
+        "disk": await disk(context.node),
+    }
+
+
+def unsent(context: Context) -> int:
+    """Own entries that have not left this home; 0 while there is nobody to have them."""
+    replica = context.node.replica
+    if len(replica.held.ledger.members()) < 2:
+        return 0
+    own, mark = replica.port.own_heads(replica.author), replica.held.reader.meta("sent")
+    left: Any = decode(mark, size_max=len(mark)) if mark else (0, 0)
+    return sum(max(0, held - sent) for held, sent in zip(own, left, strict=True))
+
+
+def _astray(context: Context) -> dict[str, Any]:
+    """How much came into a folder after that had been archived, and the first of it."""
+    replica, found = context.node.replica, context.node.astray.find()
+    named = [
+        {"id": id_text(node), "short": short_id(replica, node), "title": title_of(replica, node)}
+        for node in found[:_ASTRAY_NAMED_MAX]
+    ]
+    return {"count": len(found), "worknodes": named}
+
+
+async def peers(context: Context, _: dict[str, Any]) -> Any:
+    found = _plain(context.node.status()).get("peers") or []
+    for peer in found:
+        for key in _PEER_KEYS:
+            peer.setdefault(key, None)
+        if not context.is_running:
+            peer.update(state="unknown", rtt_ms=None, in_sync=None, last_heard_s=None)
+    return found
+
+
+async def forget(context: Context, given: dict[str, Any]) -> Any:
+    wanted = given["peer"]
+    known = await peers(context, {})
+    found = [peer for peer in known if peer["name"] == wanted]
+    found = found or [p for p in known if searchable(p["name"] or "") == searchable(wanted)]
+    found = found or [peer for peer in known if peer["node_id"].startswith(wanted.lower())]
+    if not found:
+        raise NotFound(
+            f"no peer {wanted!r:.80}", hint="`mesh peers` lists them; a note: mesh archive"
+        )
+    if len(found) > 1:
+        ids = ", ".join(peer["node_id"][:8] for peer in found)
+        raise Conflict(f"{len(found)} peers are called {wanted!r:.80}", hint=f"name its id: {ids}")
+    (peer,) = found
+    if peer["state"] == "connected":
+        raise Precondition(
+            f"{wanted!r:.80} is connected, so it is not gone", hint="stop its node first"
+        )
+    await context.node.forget(bytes.fromhex(peer["node_id"]))
+    # That it is down is no news to anybody any more.
+    if writes := over(context.node.replica, peer["node_id"]):
+        await context.node.submit(writes, session=given["session"] or "")
+    return peer
+
+
+async def sync(context: Context, given: dict[str, Any]) -> Any:
+    if not context.is_running:
+        raise Precondition(
+            "the node is not running, so it is in touch with nobody", hint="start it: mesh up"
+        )
+    await context.node.seal()
+    await context.node.sync_now()
+    if given["wait"]:
+        with trio.move_on_after(given["timeout"]):
+            while not _is_in_sync(peers := _connected(context)):
+                await context.tell({"peers": len(peers), "in_sync": _agreeing(peers)})
+                await trio.sleep(SYNC_POLL_S)
+    peers = _connected(context)
+    return {"in_sync": _is_in_sync(peers), "peers": peers}
+
+
+def _connected(context: Context) -> list[dict[str, Any]]:
+    return [peer for peer in status_of(context)["peers"] if peer["state"] == "connected"]
+
+
+def _agreeing(peers: list[dict[str, Any]]) -> int:
+    return sum(1 for peer in peers if peer["in_sync"])
+
+
+def _is_in_sync(peers: list[dict[str, Any]]) -> bool:
+    """Whether digests were exchanged with all who are connected, and agreed; not for nobody."""
+    return bool(peers) and _agreeing(peers) == len(peers)
+
+
+async def invite(context: Context, given: dict[str, Any]) -> Any:
+    node = context.node
+    replica = node.replica
+    under = resolve(replica, given["under"]) if given["under"] else replica.store.root
+    ttl_ms = parse_duration(given["ttl"]) * 1_000
+    if ttl_ms == 0:
+        raise UsageError("ttl is 0: nobody could use the ticket")
+    exp_ms = node.now().wall_ms + ttl_ms
+    role = role_of(replica.store, given["role"])
+    addresses = () if given["no_address"] else _addresses(context)
+    tickets = [
+        await _ticket(context, under=under, role=role, exp_ms=exp_ms, addresses=addresses)
+        for _ in range(given["uses"])
+    ]
+    return {
+        "ticket": tickets[0],
+        "tickets": tickets,
+        "expires_at": iso(exp_ms),
+        "role": role.name,
+    }
+
+
+async def _ticket(
+    context: Context, *, under: bytes, role: Role, exp_ms: int, addresses: tuple[Address, ...]
+) -> str:
+    """One ticket for one use: two uses of one join key would fork its log."""
+    node = context.node
+    seed = os.urandom(SEED_BYTES)
+    grant = await node.issue_grant(
+        SeedSigner(seed).public,
+        akind=JOIN,
+        scopes=(under,),
+        # The ticket's key must pass on what its guest may do, also what he may not pass on.
+        perms=role.perms | permissions.DELEGATE,
+        max_depth=INVITE_DEPTH,
+        exp_ms=NEVER_MS,
+        caveats=(
+            (CAVEAT_CHILD_PERMS, role.perms),
+            (CAVEAT_GRANTS, 1),
+            (CAVEAT_ISSUE_BEFORE, exp_ms),
+        ),
+        label=role.name,
+    )
+    assert isinstance(grant, bytes)
+    # Asked anew after the wait: the replica is replaced when a commit fails.
+    replica = node.replica
+    ticket = Ticket(
+        mesh=replica.mesh_id,
+        inviter=replica.author,
+        grant=grant,
+        seed=seed,
+        exp_ms=exp_ms,
+        addresses=addresses,
+        name=replica.name,
+        chain=replica.port.chain_of(grant),
+    )
+    return ticket.encode()
+
+
+def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
+    if not context.is_running:
+        raise Precondition(
+            "the node is not running, so a ticket cannot say where it listens",
+            hint="start it (`mesh up`), or give a ticket without addresses: --no-address",
+        )
+    found = context.node.advertised
+    if not found:
+        raise Precondition(
+            "this node tells nobody an address, so a ticket cannot say where it listens",
+            hint="invite from another member, or with --no-address; who joins then names a member "
+            "with --peer",
+        )
+    # One that others can dial comes before this machine's own.
+    ranked = sorted(found, key=lambda address: is_loopback(address[0]))
+    return tuple(ranked[:TICKET_ADDRESSES_MAX])
+
+
+async def down(context: Context, _: dict[str, Any]) -> Any:
+    if not context.is_running:
+        return {"node_id": context.node.node_key.hex(), "was_running": False}
+    context.stop()
+    return {"node_id": context.node.node_key.hex(), "was_running": True}

@@ -1,0 +1,116 @@
+"""Operations by which a node says something of itself to all: its name, and that it leaves."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+import trio
+
+from capability.limits import LABEL_BYTES_MAX
+from capability.ops import NS_PLAIN, NS_SELF
+from mesh.core.errors import Conflict, Denied, Precondition, Unavailable, UsageError
+from mesh.core.writes import ReleaseTask, SetRegister
+from mesh.features.agents.principals import nodes_of
+from mesh.features.agents.registry import agent_of, agent_writes, session_name
+from mesh.features.cluster.handlers import status_of, unsent
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.worknode.node_profile import LEFT, NAME, card_of, has_left
+from mesh.worknode.text import instant_value
+
+_POLL_S: Final = 0.05
+
+
+async def rename(context: Context, given: dict[str, Any]) -> Any:
+    node, name = context.node, given["name"].strip()
+    if not name.isprintable() or not 0 < len(name.encode()) <= LABEL_BYTES_MAX:
+        raise UsageError(
+            f"{given['name']!r:.80} cannot be the name of a node", hint="give a word or a few"
+        )
+    if any(other.node != node.node_key for other in nodes_of(context, name)):
+        raise Conflict(f"another member is {name!r:.80}", hint="`mesh peers` lists their names")
+    was = node.name
+    if name != was:
+        await _say(node, NAME, name, title=name)
+    return {"node_id": node.node_key.hex(), "name": name, "was": was}
+
+
+async def _say(node: Node, field: str, value: Any, *, title: str = "") -> None:
+    """Write on this node's own card, which is made if there is none."""
+    card = card_of(node.replica.store.root, node.node_key)
+    writes = agent_writes(node.replica, "", "", node_name=title or node.name, region="")
+    if title and not writes:
+        writes.append(SetRegister(card, NS_PLAIN, "title", title))
+    await node.submit([*writes, SetRegister(card, NS_SELF, field, value)])
+
+
+async def leave(context: Context, given: dict[str, Any]) -> Any:
+    node = context.node
+    held = node.replica.held.ledger
+    others = [each for each in held.members() if each != node.node_key]
+    others = [each for each in others if not has_left(node.replica.store, each)]
+    if not given["force"]:
+        if not others:
+            raise Precondition(
+                "nobody else is in this mesh: it would be gone", hint="if it may be: --force"
+            )
+        if node.node_key in held.links.roots:
+            raise Precondition(
+                "this node founded the mesh: without its key nobody stands above its first members",
+                hint="give somebody the rights first (`mesh grant NODE --role root`), then --force",
+            )
+        if not context.is_running:
+            raise Precondition(
+                "the node is not running, so nobody would get what was written last",
+                hint="start it (`mesh up`), or give that up: --force",
+            )
+    answer = {
+        "node_id": node.node_key.hex(),
+        "name": node.name,
+        "mesh": node.replica.name,
+        "members": len(others),
+        "home": str(node.home.path),
+        "done": False,
+    }
+    if given["yes"]:
+        # Whoever may write nothing any more has nothing to say, and leaves all the same.
+        with suppress(Denied, Precondition):
+            await _give_back(node)
+            await _say(node, LEFT, instant_value(node.now().wall_ms))
+        if not given["force"]:
+            try:
+                await _spread(context, given["timeout"])
+            except Unavailable:
+                await _say(node, LEFT, None)
+                raise
+        answer["done"] = True
+    return answer
+
+
+async def _give_back(node: Node) -> None:
+    """Release what this node's agents hold."""
+    await node.settled()
+    for task in node.tasks.claimed():
+        replica = node.replica
+        claim = replica.store.course(task).holder
+        if claim is not None and replica.table.authors[claim.at >> 16] == node.node_key:
+            agent = agent_of(replica, node.node_key, claim.session)
+            await node.submit([ReleaseTask(task)], session=session_name(replica, agent))
+
+
+async def _spread(context: Context, timeout_s: float) -> None:
+    """Wait until somebody has all that was written here. Raises Unavailable."""
+    if context.node.replica.writer.standing.why_revoked():
+        return
+    await context.node.seal()
+    await context.node.sync_now()
+    with trio.move_on_after(timeout_s):
+        while unsent(context) or not any(p["in_sync"] for p in status_of(context)["peers"]):
+            await context.tell({"unsent": unsent(context)})
+            await trio.sleep(_POLL_S)
+        return
+    raise Unavailable(
+        f"no member has all that was written here after {timeout_s:g} s",
+        hint="`mesh peers` says what stands in the way; or give that up: --force",
+    )

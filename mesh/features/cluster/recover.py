@@ -1,0 +1,86 @@
+"""Taking a mesh over by its recovery code, when the founder's key is lost or stolen."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from capability.entry import LANE_AUTHORITY
+from capability.errors import TicketError
+from capability.recovery import recovery_key
+from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.inputs import TakeIn
+from mesh.features.access.revocation import since_of, touched
+from mesh.features.cluster.handlers import status_of
+from mesh.operations.context import Context
+from mesh.replica.authority.rotate import signed, takeover_of
+from mesh.replica.replica import Replica
+from mesh.worknode.text import iso
+
+
+async def recover(context: Context, given: dict[str, Any]) -> Any:
+    node = context.node
+    await node.settled()
+    genesis = node.replica.held.ledger.genesis
+    assert genesis is not None, "a node that runs holds the genesis"
+    if not any(genesis.recovery):
+        raise Precondition(
+            "this mesh was founded without a recovery code",
+            hint="a steward can let in and put out those whom others let in: mesh roles",
+        )
+    try:
+        signer = recovery_key(given["code"] or "")
+    except TicketError as error:
+        raise UsageError(str(error), hint="it was shown once, by `mesh init`") from None
+    if signer.public in genesis.roots or not genesis.is_root(signer.public):
+        raise Denied("this is the recovery code of another mesh", hint="mesh status names this one")
+    replica, now = node.replica, node.now()
+    if replica.writer.blocked:
+        raise Precondition(replica.writer.blocked, hint="mesh doctor says what to do")
+    if replica.held.ledger.retires(replica.author):
+        raise Precondition(
+            "this node's own key is the one that has given way", hint="take over on another member"
+        )
+    if (signer.public, LANE_AUTHORITY) in replica.forked():
+        raise Precondition(
+            "two machines have used this code without knowing of each other: it counts no more",
+            hint="a steward can let in and put out those whom others let in: mesh roles",
+        )
+    if not given["alone"] and not _hears_others(context):
+        raise Precondition(
+            "no other member is connected, and somebody may be taking the mesh over there",
+            hint="start another one (mesh up); if you know that nobody does: --alone",
+        )
+    since_ms = since_of(given["since"], now.wall_ms)
+    plan = takeover_of(replica.held, signer.public, replica.author, since_ms)
+    if not plan.out and _leads_by(replica, signer.public):
+        raise Precondition("this node leads the mesh already", hint="see who is in: mesh peers")
+    label = context.labels()
+    answer = {
+        "name": node.name,
+        "mesh": replica.name,
+        "since": None if since_ms is None else iso(since_ms),
+        "out": [{"node_id": key.hex(), "name": label(key)} for key in plan.out],
+        **await touched(context, plan.lost),
+        "done": False,
+    }
+    if given["yes"] and not given["dry_run"]:
+        entries = signed(replica, signer, plan, since_ms=since_ms, reason=given["reason"], now=now)
+        await node.request(lambda number: TakeIn(number, entries))
+        answer["done"] = True
+    return answer
+
+
+def _hears_others(context: Context) -> bool:
+    """Whether another member than the founder is connected, or there is none."""
+    ledger = context.node.replica.held.ledger
+    others = set(ledger.members()) - ledger.links.roots - {context.node.node_key}
+    peers = status_of(context)["peers"]
+    here = {bytes.fromhex(peer["node_id"]) for peer in peers if peer["state"] == "connected"}
+    return not others or bool(others & here)
+
+
+def _leads_by(replica: Replica, key: bytes) -> bool:
+    """Whether this node has taken the mesh over, by the recovery key *key*, and still leads it."""
+    ledger = replica.held.ledger
+    granted = (act for act in ledger.grants_held(replica.author) if act.header.author == key)
+    return any(act.counts and not ledger.cuts_of(act.id) for act in granted)

@@ -1,0 +1,71 @@
+"""The operation `upgrade`: who runs which version, and what would not work between them."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from mesh.core.errors import UsageError
+from mesh.core.version import VERSION
+from mesh.engine.hello import FEATURES, PROTO_MAX, PROTO_MIN
+from mesh.gossip.messages import GoodbyeCode, Hello
+from mesh.operations.context import Context
+from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES
+from mesh.replica.replica import RULES_VERSION
+from mesh.swarm.heartbeats import FEATURE_BEATS
+from mesh.worknode.node_profile import has_left
+
+#: What somebody does not do whose version lacks a feature.
+_LACKS: Final = {
+    FEATURE_BEATS: "sees neither claims nor revocations, and tells nobody who is alive",
+    FEATURE_LOANS: "lends no log: who joins a large mesh through it waits for minutes",
+    FEATURE_STATES: "lends its log only whole: who joins a very large mesh through it waits longer",
+}
+
+
+async def upgrade(context: Context, given: dict[str, Any]) -> Any:
+    """Each member with its version, if it is connected, and what does not work with this node."""
+    if not given["check"]:
+        raise UsageError(
+            "nothing is installed from here",
+            hint="mesh upgrade --check; then upgrade the package, mesh down, mesh up",
+        )
+    node, replica = context.node, context.node.replica
+    hellos, refused = node.hellos(), _refused(node.status())
+    members = []
+    for key in sorted(replica.held.ledger.members()):
+        if key == node.node_key or has_left(replica.store, key):
+            continue
+        hello = hellos.get(key)
+        members.append(
+            {
+                "node_id": key.hex(),
+                "name": replica.label(key) or (hello.name if hello else ""),
+                "version": hello.software.rpartition("/")[2] if hello else None,
+                "problems": differences(hello) if hello else refused.get(key.hex(), []),
+            }
+        )
+    return {"version": VERSION, "rules": RULES_VERSION, "members": members}
+
+
+def _refused(status: dict[str, Any]) -> dict[str, list[str]]:
+    """Who has ended a link because the two have no version of the protocol in common."""
+    return {
+        each["node_id"]: [each["text"]]
+        for each in status["goodbyes"]
+        if each["code"] == GoodbyeCode.VERSION
+    }
+
+
+def differences(hello: Hello) -> list[str]:
+    """What does not work between this version and the one that has said *hello*."""
+    found = [text for bit, text in _LACKS.items() if not hello.features & bit]
+    if hello.features & ~FEATURES or hello.proto_max > PROTO_MAX:
+        found.append("can more than this node: upgrade this one")
+    if hello.rules != RULES_VERSION:
+        older = "it" if hello.rules < RULES_VERSION else "this one"
+        found.append(
+            f"judges by other rules, so the two may show different things: upgrade {older}"
+        )
+    if hello.proto_max < PROTO_MIN or hello.proto_min > PROTO_MAX:
+        found.append("speaks another protocol, so there is no link")
+    return found

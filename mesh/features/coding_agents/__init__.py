@@ -1,0 +1,1 @@
+"""Hooks and `prime` for coding agents."""

@@ -1,0 +1,230 @@
+"""
+Membranes: which events of a place are told to who follows from outside, and which it takes in.
+
+Whoever asks for events as they are seen from outside hears of each place only what its membrane
+lets pass, under the names that it gives. It keeps noise in and is no wall: every member holds all
+of the log. Inward it is a check: `mesh emit` about something within is refused unless it is
+accepted.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from capability.ops import NS_PLAIN, NS_PLAN
+from crdt.classes import frozen
+from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.core.events import Event
+from mesh.core.writes import SetRegister
+from mesh.features.query.listing import door_of
+from mesh.operations.context import Context
+from mesh.worknode.cells import SET
+from mesh.worknode.folders import folder_named
+from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.predicate import Predicate
+from mesh.worknode.reading import Readable, look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import Json, from_json, id_text, node_of, to_json
+from mesh.worknode.view import kind_of
+
+#: The register of a place, in the namespace that asks for PLAN.
+FIELD: Final = "_membrane"
+#: Rules of one kind that a membrane has. A guess.
+RULES_MAX: Final = 64
+#: What a swarm lets pass that has none of its own.
+_OF_SWARMS: Final = ("task.completed", "task.failed")
+
+
+@frozen
+class Membrane:
+    """
+    What one place says.
+
+    `passes` are patterns of types, `renames` and `accepts` are by type: its name outside, and the
+    fields that its data must have.
+    """
+
+    place: bytes
+    version: int
+    passes: tuple[str, ...]
+    where: str
+    renames: dict[str, str]
+    drops: tuple[str, ...]
+    accepts: dict[str, tuple[str, ...]]
+
+    def as_json(self) -> dict[str, Json]:
+        """What its register holds."""
+        return {
+            "version": self.version,
+            "pass": list(self.passes),
+            "where": self.where or None,
+            "rename": self.renames,
+            "drop": list(self.drops),
+            "accept": {name: list(fields) for name, fields in self.accepts.items()},
+        }
+
+
+def membrane_at(replica: Readable, place: bytes) -> Membrane | None:
+    """The membrane of a place: its own, or that of swarms; what cannot be read is none."""
+    match to_json(look(replica, place).register(NS_PLAN, FIELD)):
+        case {
+            "version": int(version),
+            "pass": [*passes],
+            "rename": dict(renames),
+            "drop": [*drops],
+            "accept": dict(accepts),
+            "where": str() | None as where,
+        } if all(isinstance(one, list) for one in accepts.values()):
+            fields = {name: tuple(map(str, one)) for name, one in accepts.items()}
+            names = {name: str(one) for name, one in renames.items()}
+            return Membrane(
+                place,
+                version,
+                tuple(map(str, passes)),
+                where or "",
+                names,
+                tuple(map(str, drops)),
+                fields,
+            )
+    if kind_of(replica.store, place) == "swarm":
+        return Membrane(place, 0, _OF_SWARMS, "", {}, (), {})
+    return None
+
+
+def _between(replica: Readable, node: bytes, under: bytes | None) -> Iterator[Membrane]:
+    """Those that stand between *node* and who follows at *under*, the innermost first."""
+    for place in (node, *above(replica.store, node)):
+        if place in {under, replica.store.root}:
+            return
+        if (membrane := membrane_at(replica, place)) is not None:
+            yield membrane
+
+
+# -- outward --------------------------------------------------------------------------------------
+
+
+def seen_outside(
+    context: Context, event: Event, told: dict[str, Any], under: bytes | None
+) -> dict[str, Any] | None:
+    """What *told* is to who follows at *under*; None if it does not pass."""
+    replica = context.node.replica
+    subject, found = event.node, dict(told)
+    if event.type == "node.created" and (emitted := _emitted(replica, event.node)) is not None:
+        subject, name, data = emitted
+        found |= {"type": name, "data": data, "node": id_text(subject)}
+        found |= {"short": short_id(replica, subject), "title": title_of(replica, subject)}
+    for membrane in _between(replica, subject, under):
+        if not any(fnmatchcase(found["type"], one) for one in membrane.passes):
+            return None
+        if membrane.where:
+            test = Predicate(membrane.where, door_of(context))
+            if not test(context.view(subject)):
+                return None
+        found["type"] = membrane.renames.get(found["type"], found["type"])
+        if isinstance(found["data"], dict):
+            kept = {key: one for key, one in found["data"].items() if key not in membrane.drops}
+            found["data"] = kept
+    return found
+
+
+def subject_of(replica: Readable, event: Event) -> bytes:
+    """The Worknode that an event is about: of what was emitted not the report of it."""
+    emitted = _emitted(replica, event.node) if event.type == "node.created" else None
+    return event.node if emitted is None else emitted[0]
+
+
+def _emitted(replica: Readable, node: bytes) -> tuple[bytes, str, Json] | None:
+    """Of what `mesh emit` has made: what it is about, its type and its data."""
+    if replica.store.parent(node) != folder_named(replica.store, "events"):
+        return None
+    sight = look(replica, node)
+    about = filter(None, map(node_of, sight.members(NS_PLAIN, "related", SET)))
+    body = sight.register(NS_PLAIN, "body")
+    try:
+        data = json.loads(body) if isinstance(body, str) else None
+    except (ValueError, RecursionError):
+        data = None
+    return next(about, replica.store.root), title_of(replica, node, sight), data
+
+
+# -- inward ---------------------------------------------------------------------------------------
+
+
+def refuse_foreign(context: Context, about: bytes, name: str, data: Json) -> None:
+    """
+    Refuse an event that a place above *about* does not take.
+
+    Raises:
+        Precondition: It accepts none of that type, or one of its fields is missing.
+    """
+    replica = context.node.replica
+    for membrane in _between(replica, about, None):
+        if not membrane.accepts:
+            continue
+        place = title_of(replica, membrane.place)
+        fields = membrane.accepts.get(name)
+        if fields is None:
+            known = ", ".join(sorted(membrane.accepts))
+            raise Precondition(f"{place} takes no {name!r:.60}", hint=f"it takes {known}")
+        missing = [one for one in fields if not isinstance(data, dict) or one not in data]
+        if missing:
+            raise Precondition(
+                f"{place} takes {name} with {', '.join(fields)}", hint=f"add {', '.join(missing)}"
+            )
+
+
+# -- operations -----------------------------------------------------------------------------------
+
+
+async def set_(context: Context, given: dict[str, Any]) -> Any:
+    """The rules of a place, in the place of those before, with the next version."""
+    replica, place = context.node.replica, resolve(context.node.replica, given["node"])
+    if place == replica.store.root:
+        raise UsageError("nobody follows from outside of everything", hint="name a place below it")
+    for name in ("pass", "rename", "drop", "accept"):
+        if len(given[name]) > RULES_MAX:
+            raise UsageError(f"{len(given[name])} rules of --{name}", hint=f"up to {RULES_MAX}")
+    if given["where"]:
+        Predicate(given["where"], door_of(context))
+    known = membrane_at(replica, place)
+    accepts = {}
+    for text in given["accept"]:
+        name, _, fields = text.partition(":")
+        accepts[name.strip()] = tuple(fields.replace(",", " ").split())
+    made = Membrane(
+        place,
+        (known.version if known else 0) + 1,
+        tuple(given["pass"]) or _OF_SWARMS,
+        given["where"] or "",
+        {name: str(one) for name, one in given["rename"]},
+        tuple(given["drop"]),
+        accepts,
+    )
+    write = SetRegister(place, NS_PLAN, FIELD, from_json(made.as_json()))
+    await context.node.submit([write], session=given["session"] or "")
+    return _shown(context, made)
+
+
+def _shown(context: Context, membrane: Membrane) -> dict[str, Any]:
+    return {"of": context.view(membrane.place)["path"], **membrane.as_json()}
+
+
+async def show(context: Context, given: dict[str, Any]) -> Any:
+    """The membranes around a Worknode, the innermost first."""
+    replica = context.node.replica
+    node = resolve(replica, given["node"])
+    return [_shown(context, one) for one in _between(replica, node, None)]
+
+
+async def remove(context: Context, given: dict[str, Any]) -> Any:
+    replica = context.node.replica
+    place = resolve(replica, given["node"])
+    known = membrane_at(replica, place)
+    if known is None or look(replica, place).register(NS_PLAN, FIELD) is None:
+        raise NotFound("it has no membrane of its own", hint="mesh membrane show NODE")
+    write = SetRegister(place, NS_PLAN, FIELD, None)
+    await context.node.submit([write], session=given["session"] or "")
+    return _shown(context, known)

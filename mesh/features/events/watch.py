@@ -1,0 +1,162 @@
+"""What happens, as it happens: a stream of events for people and agents who follow."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import closing
+from operator import attrgetter
+from typing import Any, Final
+
+import trio
+
+from capability.ids import TRASH
+from crdt.classes import define
+from crdt.hlc import milliseconds
+from mesh.core.errors import Precondition
+from mesh.core.events import Event
+from mesh.features.agents.registry import called
+from mesh.features.events.membranes import seen_outside, subject_of
+from mesh.node.subscriptions import Reset, Subscription
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import Store
+from mesh.worknode.text import TRASH_NAME, id_text, iso, to_json
+from mesh.worknode.view import Views
+
+#: So often a follower who wants to know is told that nothing has happened. A guess: proxies and
+#: phones cut what is silent for a minute.
+MARK_S: Final = 20.0
+_key: Final = attrgetter("key")
+
+
+@define(eq=False)
+class Following:
+    """Events as documents, for one who asks for the next; see `Subscription`."""
+
+    _context: Context
+    _types: frozenset[str]
+    _under: bytes | None
+    _events: Subscription
+    _has_marks: bool
+    _is_outside: bool = False
+    _is_begun: bool = False
+
+    @classmethod
+    def begin(cls, context: Context, given: dict[str, Any]) -> Following:
+        """Follow what the arguments of `watch` name. Close it: it takes a subscriber's place."""
+        if not context.is_running:
+            raise Precondition(
+                "the node is not running, so nothing happens", hint="start it: mesh up"
+            )
+        under = resolve(context.node.replica, given["node"]) if given["node"] else None
+        events = context.node.subscribe(given["cursor"])
+        return cls(
+            context,
+            frozenset(given["types"]),
+            under,
+            events,
+            given["marks"],
+            given.get("outside", False),
+        )
+
+    @property
+    def cursor(self) -> int:
+        """Of the last event that was looked at."""
+        return self._events.cursor
+
+    async def next(self) -> dict[str, Any]:
+        """The next event that is wanted; a reset always is, and a mark where they are."""
+        found = None
+        if self._is_begun or not self._has_marks:
+            with trio.move_on_after(MARK_S if self._has_marks else math.inf):
+                found = await self._next()
+        self._is_begun = True
+        return found or {"type": "mark", "cursor": self.cursor}
+
+    async def _next(self) -> dict[str, Any]:
+        while True:
+            event = await anext(self._events)
+            replica = self._context.node.replica
+            if isinstance(event, Reset):
+                return {"type": "reset", "cursor": event.cursor}
+            if self._types and event.type not in self._types:
+                continue
+            about = event._replace(node=subject_of(replica, event)) if self._is_outside else event
+            if self._under is None or concerns(replica.store, about, self._under):
+                told = _shown(replica, Views(replica, label=self._context.labels()), event)
+                if not self._is_outside:
+                    return told
+                if (seen := seen_outside(self._context, event, told, self._under)) is not None:
+                    return seen
+
+    def close(self) -> None:
+        self._events.close()
+
+
+async def watch(context: Context, given: dict[str, Any]) -> Any:
+    """Tell events until the caller goes away; `limit` ends it before, for scripts."""
+    with closing(Following.begin(context, given)) as following:
+        told = 0
+        while given["limit"] is None or told < given["limit"]:
+            event = await following.next()
+            await context.tell(event)
+            told += event["type"] not in {"reset", "mark"}
+        return {"cursor": following.cursor}
+
+
+def concerns(store: Store, event: Event, under: bytes) -> bool:
+    """
+    Whether an event is of *under* or of something below it: now, or as it happened.
+
+    Who follows a project hears of what leaves it. What stands nowhere now may have stood there.
+    Cost: O(depth); where it is not below now, O(its moves) as well.
+    """
+    is_nowhere = True
+    for place in _places(store, event):
+        is_nowhere = False
+        if place == under or under in above(store, place):
+            return True
+    return is_nowhere
+
+
+def _places(store: Store, event: Event) -> Iterator[bytes]:
+    """The Worknode itself if it has a place; where it stood before the event, and after it."""
+    if event.node == store.root or store.parent(event.node) is not None:
+        yield event.node
+    birth, record = store.births.get(event.node), store.worknodes.get(event.node)
+    moves = record.moves.values() if record is not None else ()
+    # No sort: one Worknode may be moved thousands of times, and each of these is an event.
+    before = max((move for move in moves if move.key[0] < event.hlc), key=_key, default=None)
+    if before is not None:
+        yield before.parent
+    elif birth is not None:
+        yield birth.parent
+    yield from (move.parent for move in moves if move.key[0] == event.hlc)
+
+
+def _shown(replica: Replica, views: Views, event: Event) -> dict[str, Any]:
+    is_worknode = replica.store.exists(event.node)
+    return {
+        "type": event.type,
+        "cursor": event.cursor,
+        "at": iso(milliseconds(event.hlc)),
+        "hlc": event.hlc,
+        "by": views.who(event.actor) if event.actor else None,
+        "session": called(replica, event.actor, event.session) if event.actor else None,
+        "node": id_text(event.node),
+        "short": short_id(replica, event.node) if is_worknode else None,
+        "title": title_of(replica, event.node) if is_worknode else None,
+        "data": _data(event),
+    }
+
+
+def _data(event: Event) -> Any:
+    if isinstance(event.data, bytes):
+        # The new parent, called as everywhere else.
+        return TRASH_NAME if event.data == TRASH else id_text(event.data)
+    if isinstance(event.data, tuple):
+        return [item.hex() if isinstance(item, bytes) else to_json(item) for item in event.data]
+    return to_json(event.data)

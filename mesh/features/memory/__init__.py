@@ -1,0 +1,1 @@
+"""Decisions, notes and messages."""

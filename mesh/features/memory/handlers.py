@@ -1,0 +1,278 @@
+"""Operations on what is remembered: decisions, errors with what mended them, and notes."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import sys
+from functools import partial
+from importlib import import_module
+from typing import Any, Final
+
+import trio
+
+from capability.ids import NONCE_BYTES
+from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
+from capability.values import TAG_PAIRS
+from mesh.core import sessions
+from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.writes import Append, SetRegister, Write
+from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.registry import agent_name, agent_of
+from mesh.features.memory.index import KINDS, recollection
+from mesh.operations.context import Context
+from mesh.operations.local_time import LocalZone
+from mesh.worknode.compose import Composed, create_writes, update_writes
+from mesh.worknode.error_fingerprint import SAME, headline, is_telling, words_of
+from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.parsing import Door
+from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
+
+#: The birth key of the folder of what is remembered, below the root.
+FOLDER: Final = "memory"
+#: After so many errors others get their turn.
+_TURN: Final = 200
+_TITLE_CHARACTERS: Final = 120
+#: Of a longer message its end is kept.
+_ERROR_CHARACTERS_MAX: Final = 8_000
+_DECISION: Final = ("question", "choice", "rationale", "made_by")
+_ERROR: Final = ("error", "fix", "root_cause", "file")
+_NOTE: Final = ("body",)
+_FIELDS: Final = {"decision": _DECISION, "issue": _ERROR}
+
+
+# -- views --------------------------------------------------------------------------------------
+
+
+def remembered_view(context: Context, node: bytes) -> dict[str, Any]:
+    """What it is called, what it says, and who said it when."""
+    view = context.view(node)
+    fields = {name: view["fields"].get(name) for name in _FIELDS.get(view["kind"], _NOTE)}
+    called = {name: view[name] for name in ("id", "short", "kind", "title", "status")}
+    return {**called, **fields, **view["created"]}
+
+
+# -- writing ------------------------------------------------------------------------------------
+
+
+async def _keep(
+    context: Context,
+    given: dict[str, Any],
+    kind: str,
+    title: str,
+    fields: dict[str, Any],
+    *,
+    key: bytes | None = None,
+) -> bytes:
+    """
+    Write it down below `under`, or in the mesh's folder; with *key* what is there is amended.
+
+    It is related to the tasks that the caller holds, so that whoever goes on with them is told.
+    """
+    replica = context.node.replica
+    held = held_by(context, Caller.of(context, given))
+    door = Door(
+        registry=KindRegistry.from_store(replica.store),
+        now_ms=context.node.now().wall_ms,
+        zone=LocalZone(),
+        find=partial(resolve, replica),
+    )
+    said = {name: value for name, value in fields.items() if value not in (None, (), [])}
+    said["related"] = [id_text(task) for task in held]
+
+    def composed(parent: bytes) -> tuple[bytes, list[Write]]:
+        nonce = None if key is not None else os.urandom(NONCE_BYTES)
+        made: Composed = create_writes(
+            door,
+            author=replica.author,
+            parent=parent,
+            kind=kind,
+            title=title,
+            fields=said,
+            key=key,
+            nonce=nonce,
+        )
+        if not replica.store.exists(made.node):
+            return made.node, list(made.writes)
+        new = {name: value for name, value in said.items() if name != "related"}
+        more = [("related", one) for one in said["related"]]
+        return made.node, list(update_writes(door, kind, made.node, set=new, add=more))
+
+    session = given["session"] or ""
+    if given["under"]:
+        node, writes = composed(resolve(replica, given["under"]))
+        await context.node.submit(writes, session=session)
+        return node
+    node, writes = composed(folder_named(replica.store, FOLDER))
+    try:
+        await context.node.submit([*folder_writes(replica.store, FOLDER), *writes], session=session)
+    except Denied:
+        if not held:
+            raise
+        # Whoever may work below one project only says it there.
+        node, writes = composed(held[0])
+        await context.node.submit(writes, session=session)
+    return node
+
+
+def held_by(context: Context, caller: Caller) -> list[bytes]:
+    """Tasks that *caller* holds, the most urgent first."""
+    replica = context.node.replica
+    found = []
+    for task in context.node.tasks.claimed():
+        holder = replica.store.course(task).holder
+        if holder is not None and caller.has_made(replica, holder):
+            found.append(task)
+    return found
+
+
+def who_says(context: Context, given: dict[str, Any]) -> str:
+    """The caller as others see it called."""
+    caller, replica = Caller.of(context, given), context.node.replica
+    known = agent_name(replica, agent_of(replica, caller.author, caller.session))
+    label, name = sessions.label(given["session"] or ""), context.node.name
+    return known or (f"{label} at {name}" if label else name)
+
+
+def comment_on(context: Context, given: dict[str, Any], node: bytes, text: str) -> Append:
+    """The caller's words on *node*, with his name: the log shows at once only his machine's."""
+    who = [("author", who_says(context, given))] if given["session"] else []
+    return Append(node, NS_COMMENT, "comments", (TAG_PAIRS, *who, ("text", text)))
+
+
+def title_from(text: str) -> str:
+    """Its first line, on which something stands. Raises UsageError if there is none."""
+    line = next((line.strip() for line in text.splitlines() if line.strip()), "")
+    if not line:
+        raise UsageError("the text is empty", hint="say what is to be remembered")
+    return line if len(line) <= _TITLE_CHARACTERS else line[: _TITLE_CHARACTERS - 1] + "…"
+
+
+async def decide(context: Context, given: dict[str, Any]) -> Any:
+    """Record a decision; one that it supersedes is marked so."""
+    replica = context.node.replica
+    old = resolve(replica, given["supersedes"]) if given["supersedes"] else None
+    fields = {
+        "question": given["question"],
+        "choice": given["choice"],
+        "rationale": given["why"],
+        "alternatives": list(given["rejected"]),
+        "confidence": given["confidence"],
+        "made_by": who_says(context, given),
+        "supersedes": None if old is None else id_text(old),
+        "status": "accepted",
+    }
+    node = await _keep(context, given, "decision", title_from(given["question"]), fields)
+    if old is not None:
+        word = SetRegister(old, NS_WORK, "status", "superseded")
+        await context.node.submit([word], session=given["session"] or "")
+    return remembered_view(context, node)
+
+
+async def remember(context: Context, given: dict[str, Any]) -> Any:
+    text = given["text"]
+    fields = {"body": text if len(text) > _TITLE_CHARACTERS or "\n" in text.strip() else None}
+    node = await _keep(context, given, "document", title_from(text), fields)
+    return remembered_view(context, node)
+
+
+def _message(given: dict[str, Any]) -> str:
+    if given["text"] is None:
+        raise UsageError("no message was given", hint="as an argument, or by --file PATH or -")
+    text: str = given["text"]
+    return text
+
+
+async def error_add(context: Context, given: dict[str, Any]) -> Any:
+    """
+    Record an error, with what mended it if that is known.
+
+    The same error has the same key on every machine, so what two of them say of it meets.
+    """
+    text = _message(given)
+    words = words_of(text)
+    marks = " ".join(sorted(words)) if is_telling(words) else text.strip()
+    fields = {
+        "error": text[-_ERROR_CHARACTERS_MAX:],
+        "fix": given["fix"],
+        "root_cause": given["cause"],
+        "file": given["where"],
+        "status": "resolved" if given["fix"] else None,
+    }
+    key = b"error:" + hashlib.blake2b(marks.encode(), digest_size=16).digest()
+    node = await _keep(context, given, "issue", title_from(headline(text)), fields, key=key)
+    # Whoever has brought a fix knows it.
+    known = await known_fixes(context, text, but=node if given["fix"] else b"")
+    return {**remembered_view(context, node), "known": known}
+
+
+# -- asking -------------------------------------------------------------------------------------
+
+
+async def recall(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+    """What has most of the words; without any the newest."""
+    memory = await recollection(context.node)
+    kinds = KINDS if given["kind"] is None else {_KINDS[given["kind"]]}
+    if given["text"]:
+        found = memory.search(given["text"], kinds, given["limit"])
+    else:
+        found = memory.latest(kinds, given["limit"])
+    await context.node.settled()
+    return [remembered_view(context, node) for node in found]
+
+
+#: What people call the kinds.
+_KINDS: Final = {"decision": "decision", "error": "issue", "note": "document"}
+
+
+async def error_find(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+    """Errors like that one, the most alike first."""
+    if given["matching"] is not None:
+        return await _matching(context, given["matching"], given["limit"])
+    text = _message(given)
+    memory = await recollection(context.node)
+    await context.node.settled()
+    found = memory.alike(context.node.replica, text, given["limit"])
+    return [{**remembered_view(context, node), "likeness": round(much, 2)} for much, node in found]
+
+
+async def _matching(context: Context, pattern: str, limit: int) -> list[dict[str, Any]]:
+    """Errors that *pattern* fits, the newest first. Cost: O(their text), whatever the pattern."""
+    try:
+        re2 = import_module("re2")
+    except ImportError:
+        raise Precondition(
+            "patterns need the package google-re2",
+            hint="pipx inject worknode-mesh google-re2, then mesh down and mesh up; or give TEXT",
+        ) from None
+    options = re2.Options()
+    options.case_sensitive, options.log_errors = False, False
+    try:
+        fitting = re2.compile(pattern, options)
+    except re2.error as error:
+        raise UsageError(
+            f"{pattern!r:.80} is no pattern: {error}", hint="see RE2's syntax"
+        ) from None
+    memory = await recollection(context.node)
+    await context.node.settled()
+    found: list[dict[str, Any]] = []
+    for number, node in enumerate(memory.latest(["issue"], sys.maxsize), 1):
+        message = look(context.node.replica, node).register(NS_PLAIN, "error")
+        if isinstance(message, str) and fitting.search(message):
+            found.append({**remembered_view(context, node), "likeness": None})
+            if len(found) == limit:
+                break
+        if number % _TURN == 0:
+            await trio.lowlevel.checkpoint()
+    return found
+
+
+async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[dict[str, Any]]:
+    """What has mended the same error before, from whichever machine it was said."""
+    memory = await recollection(context.node)
+    found = memory.alike(context.node.replica, text, 3)
+    views = [remembered_view(context, node) for much, node in found if much >= SAME and node != but]
+    return [view for view in views if view["fix"]]

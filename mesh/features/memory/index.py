@@ -1,0 +1,177 @@
+"""
+What the mesh remembers: decisions, errors and notes, found by their words.
+
+It follows the store as the backlog does. The words are in an index of SQLite that lives as long as
+the node: it is made of the replica, so there is nothing to keep or to repair.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+import weakref
+from collections.abc import Iterable, Iterator
+from heapq import nlargest
+from typing import Final
+
+from capability.ops import NS_PLAIN
+from crdt.classes import define, field
+from mesh.node.node import Node
+from mesh.operations.timeslice import READ_AT_ONCE, Turns
+from mesh.replica.replica import Replica
+from mesh.worknode.backlog import Backlog
+from mesh.worknode.error_fingerprint import ALIKE, likeness, words_of
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.names import is_archived
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.search_index import texts
+from mesh.worknode.store import Store
+from mesh.worknode.task_state import COMPLETED
+
+#: Kinds that are remembered.
+KINDS: Final = frozenset({"decision", "issue", "document", "report"})
+#: These are only listed, and not found by their words.
+LISTED: Final = frozenset({"message"})
+#: Messages that are compared word by word, of those that have most words in common. A guess.
+CANDIDATES_MAX: Final = 200
+#: Completed tasks that are remembered, so that some may be archived.
+ENDED_MAX: Final = 64
+#: Words of one question.
+QUERY_WORDS_MAX: Final = 32
+_WORD: Final = re.compile(r"\w+")
+_TABLE: Final = (
+    "CREATE VIRTUAL TABLE words USING fts5(title, text, error, "
+    "tokenize = 'porter unicode61 remove_diacritics 2')"
+)
+
+
+@define(eq=False)
+class Recollection:
+    """What one store holds of such Worknodes."""
+
+    store: Store
+    #: By kind, each with the stamp of its creation.
+    by_kind: dict[str, dict[bytes, int]] = field(factory=dict, repr=False)
+    #: Tasks that were completed last, with when. To look at all of them takes too long.
+    _ended: dict[bytes, int] = field(factory=dict, repr=False)
+    _changed: set[bytes] = field(init=False, repr=False)
+    _words: sqlite3.Connection = field(init=False, repr=False)
+    _rows: dict[bytes, int] = field(factory=dict, repr=False)
+    _nodes: dict[int, bytes] = field(factory=dict, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._changed = self.store.follow()
+        self._changed.update(self.store.worknodes)
+        # The garbage collector may close it, and runs in whatever thread it is needed.
+        self._words = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+        weakref.finalize(self, self._words.close)
+        self._words.execute(_TABLE)
+
+    async def refresh(self, replica: Replica, tasks: Backlog, turns: Turns) -> None:
+        """Look at what has changed. Cost: O(changed)."""
+        while not tasks.look_back(READ_AT_ONCE):
+            await turns.next()
+        while self._changed:
+            self._read(replica, tasks, self._changed.pop())
+            await turns.next()
+
+    def _read(self, replica: Replica, tasks: Backlog, node: bytes) -> None:
+        creation = self.store.creation(node)
+        if creation is not None and creation[1].kind in CLAIMABLE:
+            self._read_task(tasks, node)
+        if creation is None or creation[1].kind not in KINDS | LISTED:
+            return
+        self.by_kind.setdefault(creation[1].kind, {})[node] = creation[1].hlc
+        if creation[1].kind in LISTED:
+            return
+        row = self._rows.get(node)
+        if row is None:
+            row = self._rows[node] = len(self._rows) + 1
+            self._nodes[row] = node
+        self._words.execute("DELETE FROM words WHERE rowid = ?", (row,))
+        sight = look(replica, node)
+        title, error = (sight.register(NS_PLAIN, name) for name in ("title", "error"))
+        marks = " ".join(words_of(error)) if isinstance(error, str) else ""
+        self._words.execute(
+            "INSERT INTO words(rowid, title, text, error) VALUES (?, ?, ?, ?)",
+            (
+                row,
+                searchable(title) if isinstance(title, str) else "",
+                searchable("\n".join(texts(sight))),
+                marks,
+            ),
+        )
+
+    def _read_task(self, tasks: Backlog, node: bytes) -> None:
+        tasks.refresh()
+        row = tasks.row(node)
+        self._ended.pop(node, None)
+        if row is not None and row.status == COMPLETED:
+            self._ended[node] = row.ended_ms
+            if len(self._ended) > 2 * ENDED_MAX:
+                last = nlargest(ENDED_MAX, self._ended, key=self._ended.__getitem__)
+                self._ended = {task: self._ended[task] for task in last}
+
+    # -- asking ---------------------------------------------------------------------------------
+
+    def latest(self, kinds: Iterable[str], count: int) -> list[bytes]:
+        """The newest of these kinds that stand in the tree."""
+        known = {n: at for kind in kinds for n, at in self.by_kind.get(kind, {}).items()}
+        # Some may be archived; to look at each one's place first would cost more.
+        for some in (4 * count, len(known)):
+            newest = nlargest(some, known, key=known.__getitem__)
+            found = [node for node in newest if not is_archived(self.store, node)]
+            if len(found) >= count or some >= len(known):
+                break
+        return found[:count]
+
+    def ended(self, count: int) -> list[bytes]:
+        """The tasks that were completed last, of those that stand in the tree."""
+        last = sorted(self._ended, key=self._ended.__getitem__, reverse=True)
+        return [task for task in last if not is_archived(self.store, task)][:count]
+
+    def search(self, text: str, kinds: Iterable[str], limit: int) -> list[bytes]:
+        """Those that have most of the words of *text*, best first."""
+        wanted = frozenset(kinds)
+        found = self._matching("{title text}", _WORD.findall(searchable(text)), prefix="*")
+        return [node for node in found if self._kind(node) in wanted][:limit]
+
+    def alike(self, replica: Replica, text: str, limit: int) -> list[tuple[float, bytes]]:
+        """Errors like that of *text*, the most alike first, with how much."""
+        marks = words_of(text)
+        found = []
+        for node in self._matching("error", marks):
+            error = look(replica, node).register(NS_PLAIN, "error")
+            found.append((likeness(marks, words_of(error)) if isinstance(error, str) else 0, node))
+        return nlargest(limit, (one for one in found if one[0] >= ALIKE), key=lambda one: one[0])
+
+    def _kind(self, node: bytes) -> str:
+        creation = self.store.creation(node)
+        return creation[1].kind if creation is not None else ""
+
+    def _matching(self, column: str, words: Iterable[str], *, prefix: str = "") -> Iterator[bytes]:
+        # Quoted, no word is an operator of the index.
+        asked = " OR ".join(f'"{word}"{prefix}' for word in list(words)[:QUERY_WORDS_MAX])
+        if not asked:
+            return
+        rows = self._words.execute(
+            "SELECT rowid FROM words WHERE words MATCH ? ORDER BY bm25(words, 4.0) LIMIT ?",
+            (f"{column} : ({asked})", CANDIDATES_MAX),
+        ).fetchall()
+        for (row,) in rows:
+            if not is_archived(self.store, self._nodes[row]):
+                yield self._nodes[row]
+
+
+_KNOWN: Final[weakref.WeakKeyDictionary[Node, Recollection]] = weakref.WeakKeyDictionary()
+
+
+async def recollection(node: Node, turns: Turns | None = None) -> Recollection:
+    """What *node* remembers now."""
+    replica = node.replica
+    found = _KNOWN.get(node)
+    if found is None or found.store is not replica.store:
+        found = _KNOWN[node] = Recollection(replica.store)
+    await found.refresh(replica, node.tasks, turns or Turns(node))
+    return found

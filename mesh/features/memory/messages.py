@@ -1,0 +1,184 @@
+"""
+Messages between agents and people, and the word of who has read them.
+
+One goes to an agent, to all on a machine, to everybody, or to whoever holds a task, now or later.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Final
+
+from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, worknode_id
+from capability.ops import NS_PLAIN, NS_WORK
+from mesh.core.errors import NotFound
+from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.features.agents.assignment import names_of
+from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.registry import agent_of, folder
+from mesh.features.memory.handlers import held_by, title_from, who_says
+from mesh.features.memory.index import recollection
+from mesh.operations.context import Context
+from mesh.triggers.effects import PERSON
+from mesh.worknode.cells import SET
+from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.names import title_of
+from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
+from mesh.worknode.view import kind_of
+
+#: The birth key of the folder of messages, below the root.
+FOLDER: Final = "messages"
+#: Messages among which the unread ones are looked for, the newest.
+RECENT_MAX: Final = 200
+EVERYBODY: Final = "all"
+_TO, _FROM, _READ = "recipients", "sender", "read_by"
+#: Where an answer goes: the agent that the sender is, though it may have claimed nothing yet.
+_ANSWERS: Final = "_answers_to"
+#: What who gets it was called: of such an agent nothing else says so.
+_CALLED: Final = "_called"
+
+
+async def tell(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+    """Write a message to whom it names."""
+    replica = context.node.replica
+    address, called = await address_of(context, given["to"])
+    caller = Caller.of(context, given)
+    me = id_text(agent_of(replica, caller.author, caller.session))
+    place = folder_named(replica.store, FOLDER)
+    nonce = os.urandom(NONCE_BYTES)
+    message = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
+    writes: list[Write] = [
+        *folder_writes(replica.store, FOLDER),
+        Create(place, "message", nonce=nonce),
+        SetRegister(message, NS_PLAIN, "title", title_from(given["text"])),
+        SetRegister(message, NS_PLAIN, "body", given["text"]),
+        SetRegister(message, NS_PLAIN, _FROM, who_says(context, given)),
+        SetRegister(message, NS_PLAIN, _ANSWERS, me),
+        SetRegister(message, NS_PLAIN, _CALLED, called),
+        AddToSet(message, NS_PLAIN, _TO, address),
+    ]
+    await context.node.submit(writes, session=given["session"] or "")
+    return message_view(context, message)
+
+
+async def address_of(context: Context, text: str) -> tuple[str, str]:
+    """
+    Where a message to *text* goes, and what that is called.
+
+    The id of an agent or a task, the key of a machine, `all`, or a person as `@NAME`.
+
+    Raises:
+        NotFound: Nobody is called so.
+    """
+    node, replica = context.node, context.node.replica
+    if searchable(text) == EVERYBODY or (text.startswith(PERSON) and text != PERSON):
+        return searchable(text), text
+    machines = {**node.peer_names(), node.node_key: node.name}
+    agents = {
+        id_text(one): title_of(replica, one) for one in replica.store.siblings(folder(replica))
+    }
+    agents |= await _senders(context)
+    # As it is written first: two may differ only in the case of their letters.
+    for same in (str, searchable):
+        for key, name in machines.items():
+            if same(text) in {same(name), key.hex()}:
+                return key.hex(), name
+        for address, name in agents.items():
+            if same(text) in {same(name), same(name.partition(" at ")[0])}:
+                return address, name
+    try:
+        return id_text(resolve(replica, text)), text
+    except NotFound:
+        raise NotFound(
+            f"nobody is called {text!r:.80}",
+            hint="name an agent (mesh agents), a machine (mesh peers), a task, @PERSON, or all",
+        ) from None
+
+
+async def _senders(context: Context) -> dict[str, str]:
+    """Who has sent messages of late: the address of each, and what it is called."""
+    memory = await recollection(context.node)
+    found: dict[str, str] = {}
+    for message in memory.latest(["message"], RECENT_MAX):
+        sight = look(context.node.replica, message)
+        address, name = (sight.register(NS_PLAIN, field) for field in (_ANSWERS, _FROM))
+        if isinstance(address, str) and isinstance(name, str):
+            found.setdefault(address, name)
+    return found
+
+
+async def inbox(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+    """The caller's unread messages, which are marked as read by it; or those that it has sent."""
+    me = who_says(context, given)
+    if given["sent"]:
+        memory = await recollection(context.node)
+        recent = memory.latest(["message"], RECENT_MAX)
+        return [
+            one for one in (message_view(context, each) for each in recent) if one["from"] == me
+        ]
+    found = await unread(context, given)
+    if given["node"]:
+        wanted = resolve(context.node.replica, given["node"])
+        found = [message for message in found if message == wanted]
+    await context.node.settled()
+    views = [message_view(context, message) for message in found]
+    if found and not given["keep"]:
+        writes: list[Write] = []
+        for message in found:
+            writes.append(AddToSet(message, NS_PLAIN, _READ, me))
+            writes.append(SetRegister(message, NS_WORK, "status", "read"))
+        await context.node.submit(writes, session=given["session"] or "")
+    return views
+
+
+async def unread(context: Context, given: dict[str, Any]) -> list[bytes]:
+    """Messages to the caller that it has not read, the newest first."""
+    memory = await recollection(context.node)
+    replica, caller = context.node.replica, Caller.of(context, given)
+    mine = {EVERYBODY, caller.author.hex()}
+    mine.add(id_text(agent_of(replica, caller.author, caller.session)))
+    mine.update(map(id_text, held_by(context, caller)))
+    mine.update(PERSON + name for name in names_of(context, caller, given))
+    me, found = who_says(context, given), []
+    for message in memory.latest(["message"], RECENT_MAX):
+        sight = look(replica, message)
+        is_mine = mine.intersection(map(str, sight.members(NS_PLAIN, _TO, SET)))
+        is_read = me in sight.members(NS_PLAIN, _READ, SET)
+        if is_mine and not is_read and sight.register(NS_PLAIN, _FROM) != me:
+            found.append(message)
+    return found
+
+
+def message_view(context: Context, message: bytes) -> dict[str, Any]:
+    """A message with the names of whom it is from and to, and who has read it."""
+    view = context.view(message)
+    fields = view["fields"]
+    return {
+        "id": view["id"],
+        "short": view["short"],
+        "title": view["title"],
+        "from": fields.get(_FROM) or view["created"]["by"],
+        "to": [_name(context, message, address) for address in fields.get(_TO) or ()],
+        "text": fields.get("body") or view["title"],
+        "at": view["created"]["at"],
+        "read_by": fields.get(_READ) or [],
+    }
+
+
+def _name(context: Context, message: bytes, address: str) -> str:
+    """What people call an address of *message*."""
+    replica = context.node.replica
+    if address == EVERYBODY or address.startswith(PERSON):
+        return address
+    if len(address) == 2 * len(replica.author):
+        return context.labels()(bytes.fromhex(address)) or address[:8]
+    try:
+        node = resolve(replica, address)
+    except NotFound:
+        called = look(replica, message).register(NS_PLAIN, _CALLED)
+        return called if isinstance(called, str) else address[:8]
+    name = title_of(replica, node)
+    return name if kind_of(replica.store, node) == "agent" else f"who holds {name}"

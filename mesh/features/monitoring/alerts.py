@@ -1,0 +1,62 @@
+"""When somebody is told: once for each cause, and not again and again while it comes and goes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from crdt.classes import define, field, frozen
+from mesh.features.monitoring.problem import Problem
+
+if TYPE_CHECKING:
+    from mesh.features.monitoring.checks import Check
+
+
+@frozen
+class Alert:
+    """What people are told: that something is wrong, or that it is over."""
+
+    check: str
+    severity: str
+    problem: Problem
+    is_over: bool = False
+
+
+@define
+class _Cause:
+    problem: Problem
+    since_s: float
+    #: When people were told last.
+    told_s: float | None = None
+    is_told: bool = False
+    is_there: bool = True
+
+
+@define
+class Alerts:
+    """A machine: findings in, alerts out. Times are of one clock that only goes on."""
+
+    _causes: dict[tuple[str, str], _Cause] = field(factory=dict)
+
+    def take(self, check: Check, problems: Iterable[Problem], now_s: float) -> list[Alert]:
+        """What is to be told now that *check* has found *problems*, or none."""
+        found: list[Alert] = []
+        present = {(check.name, problem.subject): problem for problem in problems}
+        for key, problem in present.items():
+            cause = self._causes.setdefault(key, _Cause(problem, now_s))
+            if not cause.is_there:
+                cause.since_s, cause.is_there = now_s, True
+            cause.problem = problem
+            is_cool = cause.told_s is None or now_s - cause.told_s >= check.cool_down_s
+            if not cause.is_told and is_cool and now_s - cause.since_s >= check.after_s:
+                cause.is_told, cause.told_s = True, now_s
+                found.append(Alert(check.name, check.severity, problem))
+        for key, cause in list(self._causes.items()):
+            if key[0] != check.name or key in present:
+                continue
+            if cause.is_told:
+                found.append(Alert(check.name, check.severity, cause.problem, is_over=True))
+            cause.is_told = cause.is_there = False
+            if cause.told_s is None or now_s - cause.told_s >= check.cool_down_s:
+                del self._causes[key]
+        return found

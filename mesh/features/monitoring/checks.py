@@ -1,0 +1,140 @@
+"""What is looked at while a node runs: how often, how long it may take, how bad a finding is."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final, Literal
+
+import trio
+
+from crdt.classes import frozen
+from mesh.core.errors import MeshError, Precondition
+from mesh.features.backup.schedule import LATE_S, newest_age_s
+from mesh.features.monitoring.peer_down import down
+from mesh.features.monitoring.problem import Problem
+from mesh.features.processes.service import keeper_of
+from mesh.node.node import Node
+from mesh.observe.processes import own_memory
+
+Severity = Literal["low", "medium", "high", "critical"]
+#: A node that takes more has grown beyond what a usual mesh needs.
+MEMORY_BYTES_MAX: Final = 500 * 1024 * 1024
+#: What each entry of a large mesh may add to that; a million take 500 MB with their tasks.
+_MEMORY_OF_ENTRY: Final = 512
+#: A disk with less is about to be full. A guess: a day of a busy mesh.
+SPACE_BYTES_MIN: Final = 64 * 1024 * 1024
+#: A restored home waits for its peers before it writes; after this time somebody should know.
+BLOCKED_S: Final = 600.0
+
+Look = Callable[[Node, str], Awaitable[list[Problem]]]
+
+
+@frozen
+class Check:
+    """
+    One of them.
+
+    Attributes:
+        name: As it is shown.
+        look: Finds what is wrong; is told the folder of back-ups.
+        every_s: Between two looks.
+        time_s: A look that takes longer is a finding itself.
+        is_critical: Whether the node is of no use while it fails.
+        severity: Of its alerts.
+        after_s: How long it has to be so before there is an alert.
+        cool_down_s: Between two alerts for the same.
+    """
+
+    name: str
+    look: Look
+    every_s: float
+    time_s: float
+    is_critical: bool
+    severity: Severity
+    after_s: float = 0.0
+    cool_down_s: float = 3_600.0
+
+
+async def _node(node: Node, _: str) -> list[Problem]:
+    # Whatever is shown is on disk then: the engine turns, and so does the disk. If they do not, it
+    # takes too long, which whoever asks finds.
+    await node.settled()
+    return []
+
+
+async def _storage(node: Node, _: str) -> list[Problem]:
+    if node.failure is None:
+        return []
+    remedy = "free space, or repair the disk; writing goes on by itself"
+    return [Problem("", f"the disk takes nothing: {node.failure.message}", remedy)]
+
+
+async def _space(node: Node, _: str) -> list[Problem]:
+    free = (await trio.to_thread.run_sync(shutil.disk_usage, node.home.path)).free
+    if free >= SPACE_BYTES_MIN:
+        return []
+    found = f"{free >> 20} MiB are free on the disk of {node.home.path}"
+    return [Problem("", found, "free space: writing ends without")]
+
+
+async def _memory(node: Node, _: str) -> list[Problem]:
+    taken = own_memory()
+    if taken is None or taken <= MEMORY_BYTES_MAX + _MEMORY_OF_ENTRY * node.replica.table.last:
+        return []
+    found = f"the node takes {taken >> 20} MiB of memory"
+    return [Problem("", found, "if the mesh is not that large: mesh down, mesh up, and report it")]
+
+
+async def _log(node: Node, _: str) -> list[Problem]:
+    blocked = node.replica.writer.bar()
+    if not blocked:
+        return []
+    return [Problem("", f"this node does not write: {blocked}", "mesh doctor says what to do")]
+
+
+async def _backups(node: Node, folder: str) -> list[Problem]:
+    if not folder:
+        return []
+    try:
+        age_s = await trio.to_thread.run_sync(newest_age_s, Path(folder), node.home)
+    except (OSError, MeshError) as error:
+        return [Problem("", f"no back-up can be made: {error}", "mount its disk")]
+    up_s = (node.now().mono_ms - node.began_ms) / 1000
+    # A node that was off for a week has made none meanwhile.
+    if up_s <= LATE_S or (age_s is not None and age_s <= LATE_S):
+        return []
+    found = f"no back-up for more than {LATE_S / 3600:g} h in {folder}"
+    return [Problem("", found, f"see `backup.failed` in {node.home.log_path}")]
+
+
+async def _processes(node: Node, _: str) -> list[Problem]:
+    try:
+        kept = keeper_of(node).kept
+    except Precondition:
+        return []
+    found = []
+    for name, one in sorted(kept.items()):
+        if one.state.status == "failed":
+            code = "" if one.state.code is None else f" with exit code {one.state.code}"
+            text = f"the process {name} has failed{code}: {one.state.reason}".rstrip(": ")
+            found.append(Problem(name, text, f"mesh logs {name}, then mesh restart {name}"))
+    return found
+
+
+async def _peers(node: Node, _: str) -> list[Problem]:
+    await node.settled()
+    return list(down(node))
+
+
+CHECKS: Final = (
+    Check("node", _node, 5, 1, True, "critical", after_s=30, cool_down_s=60),
+    Check("storage", _storage, 10, 2, True, "critical", cool_down_s=60),
+    Check("space", _space, 30, 5, False, "high"),
+    Check("memory", _memory, 30, 5, False, "medium", cool_down_s=900),
+    Check("log", _log, 30, 5, False, "high", after_s=BLOCKED_S),
+    Check("backups", _backups, 600, 30, False, "high"),
+    Check("processes", _processes, 5, 1, False, "high", cool_down_s=60),
+    Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
+)

@@ -1,0 +1,167 @@
+"""Runs the checks for as long as a node runs, and tells people what they find."""
+
+from __future__ import annotations
+
+import os
+import weakref
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final
+
+import trio
+
+from crdt.classes import define, field
+from mesh.core.effects import Log
+from mesh.core.errors import MeshError
+from mesh.core.writes import Write
+from mesh.features.monitoring.alerts import Alert, Alerts
+from mesh.features.monitoring.channels import deliver
+from mesh.features.monitoring.checks import CHECKS, Check
+from mesh.features.monitoring.peer_down import outlived, over, writes
+from mesh.features.monitoring.problem import Problem
+from mesh.node.node import Node
+from mesh.worknode.text import iso
+
+#: Tries to hand an alert over, and the pause after the first of them; it grows eightfold.
+TRIES_MAX: Final = 4
+AGAIN_S: Final = 1.0
+#: Alerts on their way at once; beyond, they stand in the node's log alone.
+ALERTS_AT_ONCE_MAX: Final = 64
+_PEERS: Final = "peers"
+
+
+@define(eq=False)
+class Monitor:
+    """The checks of one node. `settings` says what holds now: `alerts`, `mail_server`, …."""
+
+    node: Node
+    settings: Callable[[], Mapping[str, Any]]
+    backup_folder: str = ""
+    alerts: Alerts = field(factory=Alerts)
+    _on_their_way: int = 0
+    _nursery: trio.Nursery | None = None
+
+    async def run(self) -> None:
+        """Look again and again."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            for check in CHECKS:
+                nursery.start_soon(self._repeat, check)
+
+    async def _repeat(self, check: Check) -> None:
+        while True:
+            problems = await look(self.node, check, self.backup_folder)
+            for alert in self.alerts.take(check, problems, trio.current_time()):
+                await self._tell(alert)
+            if check.name == _PEERS and (found := outlived(self.node)):
+                await self._write(found)
+            await trio.sleep(check.every_s)
+
+    async def _tell(self, alert: Alert) -> None:
+        problem, node = alert.problem, self.node
+        event = "alert.over" if alert.is_over else "alert.raised"
+        fields = (("check", alert.check), ("found", problem.found), ("remedy", problem.remedy))
+        node.log(Log("info" if alert.is_over else "error", event, fields))
+        if alert.check == _PEERS:
+            await self._tell_peers(alert)
+        self.hand_over(alert)
+
+    def hand_over(self, alert: Alert) -> None:
+        """Send it wherever this node's alerts go."""
+        problem, node = alert.problem, self.node
+        told = {
+            "at": iso(node.now().wall_ms),
+            "mesh": node.replica.name,
+            "node": node.name or node.node_key.hex()[:8],
+            "check": alert.check,
+            "severity": alert.severity,
+            "state": "over" if alert.is_over else "raised",
+            "found": problem.found,
+            "remedy": problem.remedy,
+        }
+        said, nursery = self.settings(), self._nursery
+        assert nursery is not None, "it runs"
+        for channel in said.get("alerts", ()):
+            if self._on_their_way < ALERTS_AT_ONCE_MAX:
+                server = said.get("mail_server", "localhost")
+                nursery.start_soon(self._deliver, channel, told, server)
+
+    async def _tell_peers(self, alert: Alert) -> None:
+        """So that none of them says the same."""
+        replica = self.node.replica
+        found = (
+            over(replica, alert.problem.subject)
+            if alert.is_over
+            else writes(replica, alert.problem, severity=alert.severity, nonce=os.urandom(16))
+        )
+        await self._write(found)
+
+    async def _write(self, found: list[Write]) -> None:
+        try:
+            await self.node.submit(found)
+        except MeshError as error:
+            self._log_loss("the mesh", error)
+
+    async def _deliver(self, channel: str, told: dict[str, Any], mail_server: str) -> None:
+        self._on_their_way += 1
+        try:
+            for number in range(TRIES_MAX):
+                try:
+                    await trio.to_thread.run_sync(
+                        partial(deliver, channel, told, mail_server), abandon_on_cancel=True
+                    )
+                except (OSError, ValueError) as error:
+                    if number == TRIES_MAX - 1:
+                        self._log_loss(channel.partition(":")[0], error)
+                        return
+                    await trio.sleep(AGAIN_S * 8**number)
+                else:
+                    return
+        finally:
+            self._on_their_way -= 1
+
+    def _log_loss(self, channel: str, error: Exception) -> None:
+        # Of an address its first word alone: the rest may be a secret.
+        fields = (("channel", channel), ("error", f"{type(error).__name__}: {error}"))
+        self.node.log(Log("error", "alert.not_delivered", fields))
+
+
+async def look(node: Node, check: Check, backup_folder: str) -> list[Problem]:
+    """What a check finds; that it has failed, or not ended in time, is a finding."""
+    problems: list[Problem] = []
+    with trio.move_on_after(check.time_s) as scope:
+        try:
+            problems = await check.look(node, backup_folder)
+        except MeshError as error:
+            return [Problem("", f"{check.name}: {error.message}", error.hint or "mesh doctor")]
+    if scope.cancelled_caught:
+        found = f"{check.name}: no answer within {check.time_s:g} s"
+        return [Problem("", found, "see what takes this machine's time or its disk")]
+    return problems
+
+
+_MONITORS: Final[weakref.WeakKeyDictionary[Node, Monitor]] = weakref.WeakKeyDictionary()
+
+
+async def watch_over(
+    node: Node, settings: Callable[[], Mapping[str, Any]], backup_folder: str = ""
+) -> None:
+    """Look after *node* until it stops."""
+    _MONITORS[node] = monitor = Monitor(node, settings, backup_folder)
+    try:
+        await monitor.run()
+    finally:
+        _MONITORS.pop(node, None)
+
+
+def call_people(node: Node, found: str, remedy: str) -> None:
+    """Tell whoever gets the alerts of this node that somebody is needed."""
+    monitor = _MONITORS.get(node)
+    if monitor is not None:
+        monitor.hand_over(Alert("escalation", "high", Problem("", found, remedy)))
+
+
+def backup_folder_of(node: Node) -> str:
+    """Where its back-ups are to be; empty without any, or where nobody looks after it."""
+    monitor = _MONITORS.get(node)
+    return "" if monitor is None else monitor.backup_folder

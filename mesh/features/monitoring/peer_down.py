@@ -1,0 +1,123 @@
+"""
+Which members are down, so that one of their peers says it, and not each.
+
+Who is to speak is found without a word: all live nodes are put in an order that follows from their
+keys and that of the silent one, the first speaks at once and the next one later, unless it has seen
+what the first has written. Two parts of a mesh that is cut in two say it once each.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from capability.ids import CLASS_OWN, digest, own_key, worknode_id
+from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
+from crdt.hlc import milliseconds
+from mesh.core.writes import Create, SetRegister, Write
+from mesh.features.monitoring.problem import Problem
+from mesh.gossip.targets import PeerView
+from mesh.node.node import Node
+from mesh.replica.replica import Replica
+from mesh.worknode.folders import ALERTS, folder_named, folder_writes
+from mesh.worknode.reading import look
+
+#: Silence after which a node counts as down.
+DOWN_S: Final = 60.0
+#: How much later each further node speaks: an entry has gone everywhere by then.
+TURN_S: Final = 15.0
+KIND: Final = "alert"
+#: What a node tells its peers when it is stopped in order; that is nobody's trouble.
+_STOPS: Final = "the node stops"
+_ORDER: Final = b"worknode-mesh alert order"
+
+
+def down(node: Node) -> Iterator[Problem]:
+    """The members that were heard since this node's start, are silent, and are ours to tell of."""
+    now, beats = node.now(), node.beats
+    members = node.replica.held.ledger.members()
+    silent: dict[bytes, float] = {}
+    views = node.known_peers()
+    for view in views:
+        silent_s = beats.last_heard_s(view.node, now) if view.node in members else None
+        is_meant = view.state != "connected" and not (view.last_error or "").endswith(_STOPS)
+        is_meant = is_meant and not has_new_key(view, views)
+        if silent_s is not None and silent_s >= DOWN_S and is_meant:
+            silent[view.node] = silent_s
+    if not silent:
+        return
+    heard = {key: beats.last_heard_s(key, now) for key in members}
+    live = [key for key, ago_s in heard.items() if ago_s is not None and ago_s < DOWN_S]
+    names = node.peer_names()
+    for key, silent_s in sorted(silent.items()):
+        turn = sorted(live, key=lambda one: digest(_ORDER, key + one)).index(node.node_key)
+        who = said_by(node.replica, key, now.wall_ms - round(1000 * silent_s))
+        if who == node.node_key or (who is None and silent_s >= DOWN_S + turn * TURN_S):
+            name = f"{names.get(key, '')} ({key.hex()[:8]})".strip()
+            remedy = f"look at that machine; if it is gone for good: mesh forget {key.hex()[:8]}"
+            yield Problem(key.hex(), f"the node {name} is down: not heard for a minute", remedy)
+
+
+def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
+    """Whether a member with another key answers where *view* did: that machine is not down."""
+    return any(
+        other.state == "connected" and not set(other.addresses).isdisjoint(view.addresses)
+        for other in views
+        if other.node != view.node
+    )
+
+
+def said_by(replica: Replica, about: bytes, since_ms: int) -> bytes | None:
+    """Who has said since then that *about* is down. Cost: O(alerts that there ever were)."""
+    for alert in _alerts(replica, about.hex()):
+        creation, birth = replica.store.creation(alert), replica.store.births.get(alert)
+        if creation and birth and milliseconds(creation[1].hlc) >= since_ms:
+            return birth.key[:32]
+    return None
+
+
+def _alerts(replica: Replica, about: str) -> Iterator[bytes]:
+    for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
+        if look(replica, alert).register(NS_SELF, "about") == about:
+            yield alert
+
+
+def over(replica: Replica, about: str) -> list[Write]:
+    """What tells the others that the node *about* is heard again, or gone for good."""
+    found = _alerts(replica, about)
+    open_ = (one for one in found if look(replica, one).register(NS_WORK, "status") != "over")
+    return [SetRegister(alert, NS_WORK, "status", "over") for alert in open_]
+
+
+def outlived(node: Node) -> list[Write]:
+    """What ends alerts that this node has raised before its start, of machines heard or gone."""
+    replica, now = node.replica, node.now()
+    views = node.known_peers()
+    gone = set(replica.held.ledger.members()).difference(view.node for view in views)
+    gone |= {view.node for view in views if has_new_key(view, views)}
+    # Alerts are about other things as well, such as plans.
+    members = {key.hex(): key for key in replica.held.ledger.members()}
+    found: list[Write] = []
+    for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
+        birth, sight = replica.store.births.get(alert), look(replica, alert)
+        is_own = birth is not None and birth.key[:32] == node.node_key
+        about = sight.register(NS_SELF, "about")
+        member = members.get(about) if is_own and isinstance(about, str) else None
+        if member is not None and sight.register(NS_WORK, "status") != "over":
+            silent_s = node.beats.last_heard_s(member, now)
+            if member in gone or (silent_s is not None and silent_s < DOWN_S):
+                found.append(SetRegister(alert, NS_WORK, "status", "over"))
+    return found
+
+
+def writes(replica: Replica, problem: Problem, *, severity: str, nonce: bytes) -> list[Write]:
+    """What tells the others that this node has said it."""
+    place = folder_named(replica.store, ALERTS)
+    alert = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
+    fields = {"about": problem.subject, "severity": severity, "remedy": problem.remedy}
+    return [
+        *folder_writes(replica.store, ALERTS),
+        Create(place, KIND, nonce=nonce),
+        SetRegister(alert, NS_PLAIN, "title", problem.found),
+        *(SetRegister(alert, NS_SELF, name, value) for name, value in fields.items()),
+    ]

@@ -1,0 +1,127 @@
+"""The operation `stats`: figures of this node, of its disk and doors, and of its agents' work."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any, Final
+
+from crdt.classes import define
+from crdt.hlc import milliseconds
+from mesh.core.errors import Precondition
+from mesh.core.timing import Timing
+from mesh.features.agents.claim_views import who_holds
+from mesh.features.monitoring.disk import disk
+from mesh.features.monitoring.metric_formats import influx, prometheus
+from mesh.features.processes.handlers import ps
+from mesh.features.tasks.ready import count
+from mesh.observe.processes import own_memory
+from mesh.operations.context import Context
+from mesh.worknode.cells import dot_entry
+from mesh.worknode.task_state import Step
+
+#: What is said of agents is of so long.
+WORK_S: Final = 3_600.0
+
+
+async def stats(context: Context, given: dict[str, Any]) -> Any:
+    """All figures; with `format` also as the lines of a monitoring system."""
+    if not context.is_running:
+        raise Precondition("the node is not running, so it does nothing", hint="start it: mesh up")
+    found = await figures(context)
+    if given["format"] is not None:
+        write = prometheus if given["format"] == "prometheus" else influx
+        found["lines"] = write(found)
+    return found
+
+
+async def figures(context: Context) -> dict[str, Any]:
+    """Measured now, or counted since the node's start. Cost: O(tasks), some 20 ms for 100,000."""
+    import resource  # noqa: PLC0415 - no command needs it
+
+    node = context.node
+    status, used = node.status(), resource.getrusage(resource.RUSAGE_SELF)
+    running = [
+        one for one in await ps(context, {"all": False}) if one["node_id"] == status["node_id"]
+    ]
+    peers: Any = status["peers"]
+    calls = {name: _shown(timing) for name, timing in sorted(node.calls.items())}
+    return {
+        "node": {
+            "id": status["node_id"],
+            "name": node.name,
+            "uptime_s": round((node.now().mono_ms - node.began_ms) / 1000, 1),
+            "memory_bytes": own_memory(),
+            "cpu_s": round(used.ru_utime + used.ru_stime, 2),
+            "processes": len(running),
+            "writing": status["writing"] == "ok",
+        },
+        "mesh": {
+            "members": status["members"],
+            "peers": len(peers),
+            "connected": sum(peer["state"] == "connected" for peer in peers),
+            "in_sync": sum(peer.get("in_sync") is True for peer in peers),
+            **{key: status[key] for key in ("entries", "worknodes", "deferred", "parked")},
+            "inputs_waiting": status["inputs_waiting"],
+            "subscribers": status["subscribers"],
+        },
+        "disk": await disk(node),
+        "storage": _shown(node.commits),
+        "operations": calls,
+        "tasks": count(context, {"under": None, "skills": None}),
+        "agents": _agents(context),
+    }
+
+
+def _shown(timing: Timing) -> dict[str, Any]:
+    return {
+        "count": timing.count,
+        "failures": timing.failures,
+        "mean_ms": timing.mean_ms,
+        "total_s": round(timing.total_s, 6),
+        "steps": timing.steps.copy(),
+    }
+
+
+@define
+class _Work:
+    """What one agent has done within the time."""
+
+    completed: int = 0
+    took_ms: int = 0
+    busy_ms: int = 0
+
+
+def _agents(context: Context) -> list[dict[str, Any]]:
+    """Those that have held a task within the last hour, whoever's they are."""
+    tasks, store = context.node.tasks, context.node.replica.store
+    tasks.refresh()
+    now_ms = context.node.now().wall_ms
+    since_ms = now_ms - round(1000 * WORK_S)
+    found: defaultdict[str, _Work] = defaultdict(_Work)
+    for node, row in tasks.rows.items():
+        if row.holder is None and row.ended_ms < since_ms:
+            continue
+        course = store.course(node)
+        if row.holder is not None:
+            _add_time(found[who_holds(context, row.holder)], row.holder, since_ms, now_ms)
+        result = course.result
+        if result is not None and milliseconds(result.hlc) >= since_ms:
+            author = store.order(dot_entry(result.at))[0]
+            claim = course.claims[author, result.attempt]
+            work, ended_ms = found[who_holds(context, claim)], milliseconds(result.hlc)
+            work.completed += 1
+            work.took_ms += max(0, ended_ms - milliseconds(claim.hlc))
+            _add_time(work, claim, since_ms, ended_ms)
+    return [
+        {
+            "name": name,
+            "completed": work.completed,
+            "mean_s": round(work.took_ms / work.completed / 1000, 1) if work.completed else None,
+            "busy": round(min(1.0, work.busy_ms / (1000 * WORK_S)), 3),
+        }
+        for name, work in sorted(found.items())
+    ]
+
+
+def _add_time(work: _Work, claim: Step, since_ms: int, until_ms: int) -> None:
+    work.busy_ms += max(0, until_ms - max(since_ms, milliseconds(claim.hlc)))

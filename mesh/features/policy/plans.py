@@ -1,0 +1,333 @@
+"""
+Plans: which files may be changed for the tasks below a place, in which phase and by whom.
+
+The rules stand in the namespace that asks for PLAN, in the one Worknode that a place can have for
+it: who may not plan can neither change, replace nor archive them away.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from capability.ids import CLASS_OWN, CLASS_SHARED, NONCE_BYTES, digest, own_key, worknode_id
+from capability.ops import NS_PLAIN, NS_PLAN, NS_SELF, NS_WORK
+from capability.permissions import PLAN
+from crdt.classes import frozen
+from crdt.hlc import milliseconds
+from mesh.core.effects import Log
+from mesh.core.errors import MeshError, NotFound, PlanViolation, UsageError
+from mesh.core.writes import Create, SetRegister, Write
+from mesh.features.agents.assignment import names_of
+from mesh.features.agents.claim_views import Caller
+from mesh.features.memory.handlers import held_by, who_says
+from mesh.features.policy.file_scopes import checked, committed, in_repository, is_within
+from mesh.operations.context import Context
+from mesh.replica.authority.revoke import membership_of
+from mesh.worknode.compose import checked_title
+from mesh.worknode.folders import ALERTS, folder_named, folder_writes
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.reading import Readable, look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import Json, from_json, id_text, to_json
+
+KEY: Final = b"plan"
+#: Begins what an alert says that it is about, where that is a plan.
+ABOUT: Final = "plan "
+#: What `mesh plan phase` takes for no phase at all.
+END: Final = "end"
+#: Phases, and agents with a scope of their own, of one plan. Guesses.
+PHASES_MAX: Final = 64
+AGENTS_MAX: Final = 256
+#: Files that one refusal names.
+NAMED_MAX: Final = 5
+_NONCE: Final = b"worknode-mesh plan violation"
+
+
+@frozen
+class Scope:
+    """Whose or when, and which files."""
+
+    name: str
+    files: tuple[str, ...]
+
+
+@frozen
+class Plan:
+    """What is in force at a place."""
+
+    node: bytes
+    phase: str
+    phases: tuple[Scope, ...]
+    agents: tuple[Scope, ...]
+    files_max: int | None
+
+    def refuses(self, path: str, names: frozenset[str], *, is_over: bool) -> str:
+        """
+        Why whoever goes by *names* may not change the file at *path* now; empty if he may.
+
+        *is_over*: it was changed before now, perhaps in an earlier phase.
+        """
+        at = next((at for at, one in enumerate(self.phases) if one.name == self.phase), None)
+        now = None if at is None else self.phases[at]
+        before = self.phases[:at] if is_over else ()
+        if now is not None and not any(is_within(path, one.files) for one in (now, *before)):
+            later = [one.name for one in self.phases if is_within(path, one.files)]
+            when = f", but within {' and '.join(later)}" if later else ""
+            return f"{path} is outside of the phase {now.name} ({', '.join(now.files)}){when}"
+        own = [one for one in self.agents if any(fnmatchcase(name, one.name) for name in names)]
+        if own and not any(is_within(path, one.files) for one in own):
+            files = ", ".join(each for one in own for each in one.files)
+            return f"{path} is outside of what {own[0].name} may change ({files})"
+        return ""
+
+
+def plan_at(replica: Readable, place: bytes, *, is_any: bool = False) -> Plan | None:
+    """The plan of a place itself; one that has ended only if *is_any*."""
+    node = worknode_id(place, CLASS_SHARED, KEY)
+    if not replica.store.exists(node):
+        return None
+    sight = look(replica, node)
+    phase, rules = sight.register(NS_PLAN, "phase"), to_json(sight.register(NS_PLAN, "rules"))
+    if not isinstance(rules, dict) or not (is_any or phase):
+        return None
+    most = rules.get("files_max")
+    return Plan(
+        node,
+        phase if isinstance(phase, str) else "",
+        _scopes(rules.get("phases")),
+        _scopes(rules.get("agents")),
+        most if type(most) is int else None,
+    )
+
+
+def _scopes(said: Json) -> tuple[Scope, ...]:
+    """What can be read of it; other versions may write more."""
+    found = []
+    for one in said if isinstance(said, list) else ():
+        match one:
+            case {"name": str(name), "files": [*files]}:
+                found.append(Scope(name, tuple(str(each) for each in files)))
+    return tuple(found)
+
+
+def plans_over(replica: Readable, node: bytes) -> Iterator[Plan]:
+    """All plans that hold for *node*, the nearest first: each of them must be kept."""
+    for place in (node, *above(replica.store, node)):
+        if (plan := plan_at(replica, place)) is not None:
+            yield plan
+
+
+# -- keeping to them ------------------------------------------------------------------------------
+
+
+async def refuse(
+    context: Context, given: dict[str, Any], paths: Sequence[str], task: bytes | None = None
+) -> None:
+    """
+    Refuse a change of files that no plan of the caller's tasks allows.
+
+    Args:
+        context: Of the call.
+        given: Says who asks.
+        paths: From the top of the repository.
+        task: For which they were changed; without one, they are to be for any that the caller
+            holds.
+
+    Raises:
+        PlanViolation: With the first reasons. It is kept as an alert, once for each file.
+    """
+    replica = context.node.replica
+    caller = Caller.of(context, given)
+    tasks = [task] if task else held_by(context, caller) or [replica.store.root]
+    over = [list(plans_over(replica, one)) for one in tasks]
+    if not all(over):
+        return
+    names, is_over = names_of(context, caller, given), task is not None
+    found: dict[str, tuple[Plan, str]] = {}
+    for path in paths:
+        # It is enough that one of the tasks allows it.
+        whys = [next(_refusals(plans, path, names, is_over=is_over), None) for plans in over]
+        if all(whys) and whys[0] is not None:
+            found[path] = whys[0]
+    most = min((plan.files_max for plan in over[0] if plan.files_max is not None), default=None)
+    if task is not None and most is not None and len(paths) > most:
+        found[""] = over[0][0], f"{len(paths)} files were changed, and a task may change {most}"
+    if not found:
+        return
+    for path, (plan, why) in list(found.items())[:NAMED_MAX]:
+        await _keep(context, given, plan, path, why)
+    more = f"; and {len(found) - NAMED_MAX} more" if len(found) > NAMED_MAX else ""
+    said = "; ".join(why for _, why in list(found.values())[:NAMED_MAX])
+    raise PlanViolation(
+        f"plan_violation: {said}{more}",
+        hint="`mesh plan show` has the plan; `mesh plan phase` goes on, for who may plan",
+    )
+
+
+def _refusals(
+    plans: Sequence[Plan], path: str, names: frozenset[str], *, is_over: bool
+) -> Iterator[tuple[Plan, str]]:
+    for plan in plans:
+        if why := plan.refuses(path, names, is_over=is_over):
+            yield plan, why
+
+
+async def _keep(context: Context, given: dict[str, Any], plan: Plan, path: str, why: str) -> None:
+    """An alert for who plans: one for each agent, file and phase, however often it is tried."""
+    replica, who = context.node.replica, who_says(context, given)
+    place = folder_named(replica.store, ALERTS)
+    cause = b"\0".join([plan.node, plan.phase.encode(), who.encode(), path.encode()])
+    nonce = digest(_NONCE, cause, NONCE_BYTES)
+    alert = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
+    if replica.store.exists(alert):
+        return
+    writes: list[Write] = [
+        *folder_writes(replica.store, ALERTS),
+        Create(place, "alert", nonce=nonce),
+        SetRegister(alert, NS_PLAIN, "title", f"{who}: {why}"[:500]),
+        SetRegister(alert, NS_SELF, "about", ABOUT + id_text(plan.node)),
+        SetRegister(alert, NS_SELF, "severity", "high"),
+    ]
+    try:
+        await context.node.submit(writes)
+    except MeshError as error:
+        # Whoever may write below one project only is refused all the same.
+        context.node.log(Log("warning", "plan.not_told", (("error", error.message),)))
+
+
+async def refuse_committed(context: Context, given: dict[str, Any], task: bytes) -> None:
+    """Look at what was committed for *task*, for whoever went around the hooks."""
+    replica, folder = context.node.replica, given.get("folder")
+    if not folder or next(plans_over(replica, task), None) is None:
+        return
+    claim = Caller.of(context, given).last_claim(replica, replica.store.course(task))
+    creation = replica.store.creation(task)
+    assert creation is not None, "it was looked up"
+    since_ms = milliseconds(creation[1].hlc if claim is None else claim.hlc)
+    branch = look(replica, task).register(NS_PLAIN, "branch")
+    known = branch if isinstance(branch, str) else None
+    files = await committed(folder, known, since_ms // 1_000)
+    await refuse(context, given, files, task)
+
+
+def may_plan(context: Context) -> bool:
+    """Whether this node has the right to change plans somewhere."""
+    held, me = context.node.replica.held, context.node.node_key
+    if held.ledger.leads(me):
+        return True
+    grants = (held.ledger.grant(one) for one in membership_of(held, me))
+    return any(grant is not None and grant.perms & PLAN for grant in grants)
+
+
+def broken(context: Context, count: int) -> list[str]:
+    """What was done against plans last, for who may plan."""
+    replica = context.node.replica
+    place, found = folder_named(replica.store, ALERTS), []
+    for alert in reversed(replica.store.siblings(place)):
+        sight = look(replica, alert)
+        about = sight.register(NS_SELF, "about")
+        if isinstance(about, str) and about.startswith(ABOUT):
+            if sight.register(NS_WORK, "status") != "over":
+                found.append(title_of(replica, alert, sight))
+            if len(found) >= count:
+                break
+    return found
+
+
+# -- operations -----------------------------------------------------------------------------------
+
+
+def _place(context: Context, given: dict[str, Any]) -> bytes:
+    replica = context.node.replica
+    return resolve(replica, given["on"]) if given["on"] else replica.store.root
+
+
+async def add(context: Context, given: dict[str, Any]) -> Any:
+    """The rules of a place; those that were there before are replaced."""
+    replica, place = context.node.replica, _place(context, given)
+    phases = [_read_scope(text) for text in given["phase"]]
+    agents = [_read_scope(text) for text in given["agent"]]
+    if not phases and not agents and given["files"] is None:
+        raise UsageError("what is allowed?", hint="--phase 'build: src/**, tests/**'")
+    if len(phases) > PHASES_MAX or len(agents) > AGENTS_MAX:
+        raise UsageError("that is too much for one plan", hint="give parts of the tree their own")
+    for one in agents:
+        one["name"] = searchable(one["name"])
+    node = worknode_id(place, CLASS_SHARED, KEY)
+    rules = {"phases": phases, "agents": agents, "files_max": given["files"]}
+    if any(one["name"] == END for one in phases):
+        raise UsageError(f"no phase can be called {END}", hint="that ends the plan")
+    first = phases[0]["name"] if phases else "always"
+    writes: list[Write] = []
+    if not replica.store.exists(node):
+        writes.append(Create(place, "plan", shared_key=KEY))
+    title = given["title"] or f"Plan of {title_of(replica, place)}"
+    writes += [
+        SetRegister(node, NS_PLAIN, "title", checked_title(title)),
+        SetRegister(node, NS_WORK, "status", "active"),
+        SetRegister(node, NS_PLAN, "rules", from_json(rules)),
+        SetRegister(node, NS_PLAN, "phase", first),
+    ]
+    await context.node.submit(writes, session=given["session"] or "")
+    return _shown(context, place)
+
+
+def _read_scope(text: str) -> dict[str, Any]:
+    name, sign, files = text.partition(":")
+    if not sign or not name.strip():
+        raise UsageError(f"{text!r:.80} has no name", hint="write build: src/**, tests/**")
+    return {"name": name.strip(), "files": checked(files)}
+
+
+async def show(context: Context, given: dict[str, Any]) -> Any:
+    """The plans that hold for a Worknode, the nearest first."""
+    replica, node = context.node.replica, _place(context, given)
+    places = (node, *above(replica.store, node))
+    return [_shown(context, place) for place in places if plan_at(replica, place, is_any=True)]
+
+
+def _shown(context: Context, place: bytes) -> dict[str, Any]:
+    replica = context.node.replica
+    plan = plan_at(replica, place, is_any=True)
+    assert plan is not None, "it was looked up"
+    return {
+        "id": id_text(plan.node),
+        "short": short_id(replica, plan.node),
+        "title": title_of(replica, plan.node),
+        "of": context.view(place)["path"],
+        "phase": plan.phase or None,
+        "phases": [{"name": one.name, "files": list(one.files)} for one in plan.phases],
+        "agents": [{"name": one.name, "files": list(one.files)} for one in plan.agents],
+        "files_max": plan.files_max,
+    }
+
+
+async def phase(context: Context, given: dict[str, Any]) -> Any:
+    """Go to a phase of the plan, or end it."""
+    replica, place = context.node.replica, _place(context, given)
+    plan = plan_at(replica, place, is_any=True)
+    if plan is None:
+        raise NotFound("there is no plan", hint="mesh plan add, or name its place: --on NODE")
+    names, wanted = [one.name for one in plan.phases], given["phase"]
+    if wanted not in [*names, END]:
+        known = ", ".join([*names, END])
+        raise UsageError(f"no phase {wanted!r:.60}", hint=f"there are {known}")
+    is_end = wanted == END
+    writes: list[Write] = [
+        SetRegister(plan.node, NS_PLAN, "phase", None if is_end else wanted),
+        SetRegister(plan.node, NS_WORK, "status", "completed" if is_end else "active"),
+    ]
+    await context.node.submit(writes, session=given["session"] or "")
+    return _shown(context, place)
+
+
+async def check(context: Context, given: dict[str, Any]) -> Any:
+    """Whether the caller may change these files now."""
+    task = resolve(context.node.replica, given["on"]) if given["on"] else None
+    folder = given["folder"] or "/"
+    known = {path: in_repository(folder, path) for path in given["paths"]}
+    await refuse(context, given, [path for path in known.values() if path is not None], task)
+    return [{"path": path, "file": file} for path, file in known.items()]

@@ -1,0 +1,57 @@
+"""
+How much a swarm takes: fields of the swarm that bound what is created and held below it.
+
+They are looked at where people and agents write. Imports bring what there is, and what two sides
+created while apart is all kept, so a swarm may hold more than it takes.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from capability.ops import NS_PLAIN
+from mesh.core.errors import BackPressure, Precondition
+from mesh.operations.context import Context
+from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.view import kind_of
+
+
+def refuse_full(context: Context, parent: bytes, kind: str) -> None:
+    """
+    Refuse one more Worknode below *parent* where a swarm above it takes no more.
+
+    Raises:
+        BackPressure: As many tasks are open as there may be.
+        Precondition: It would stand too deep.
+    """
+    store = context.node.replica.store
+    for depth, swarm in enumerate([parent, *above(store, parent)], 1):
+        if kind_of(store, swarm) != "swarm":
+            continue
+        deepest, tasks = _limit(context, swarm, "depth_max"), _limit(context, swarm, "tasks_max")
+        if deepest is not None and depth > deepest:
+            raise Precondition(
+                f"{_named(context, swarm)} has {deepest} levels at most",
+                hint="create it further up, or raise depth_max of the swarm",
+            )
+        if tasks is None or kind not in CLAIMABLE:
+            continue
+        backlog = context.node.tasks
+        count = sum(swarm in above(store, task) for task in backlog.open())
+        if count >= tasks:
+            raise BackPressure(
+                f"{_named(context, swarm)} has {count} open tasks, and takes {tasks}",
+                hint="try again when some are done, or raise tasks_max of the swarm",
+            )
+
+
+def _limit(context: Context, swarm: bytes, name: str) -> int | None:
+    found: Any = look(context.node.replica, swarm).register(NS_PLAIN, name)
+    return found if type(found) is int else None
+
+
+def _named(context: Context, swarm: bytes) -> str:
+    replica = context.node.replica
+    return f"swarm {short_id(replica, swarm)} ({title_of(replica, swarm)})"

@@ -1,0 +1,240 @@
+"""Operations on processes: those of this node, and what the others say of theirs."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from capability.values import Value
+from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.core.limits import BEAT_MS
+from mesh.core.sessions import Process, read_process
+from mesh.features.processes import launch
+from mesh.features.processes.record import milliseconds_of, told, values, worknode_of
+from mesh.features.processes.service import keeper_of
+from mesh.features.processes.spec import THERE, Health, Plan, State
+from mesh.features.processes.supervisor import Kept
+from mesh.observe.processes import Usage, lives, look
+from mesh.operations.context import Context
+from mesh.worknode.text import id_text, iso, parse_duration
+
+_NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,63}")
+_SIZE: Final = re.compile(r"(\d+)\s*([KMG]?)(?:i?B)?", re.IGNORECASE)
+#: Beats of a node that may be missed before nobody answers for its processes.
+_MISSED_MAX: Final = 3
+#: What is read of the output at once.
+OUTPUT_BYTES_MAX: Final = 256 * 1024
+
+
+async def spawn(context: Context, given: dict[str, Any]) -> Any:
+    """Start a process, and look after it from now on."""
+    keeper = keeper_of(context.node)
+    command = tuple(given["command"])
+    if not command or not Path(command[0]).is_absolute():
+        raise UsageError("the program is no whole path", hint="begin with /")
+    plan = Plan(
+        name=_name(given["name"], Path(command[0]).name, keeper.kept),
+        type=given["type"],
+        command=command,
+        folder=given["folder"],
+        environment=dict(_pair(text) for text in given["env"]),
+        restart=given["restart"],
+        memory_bytes=_bytes(given["memory"]),
+        cpu_s=_seconds(given["cpu"]),
+        time_s=_seconds(given["time"]),
+        is_sandboxed=given["sandbox"],
+        health=_health(given["health"], given["every"]),
+    )
+    return await _begun(context, keeper.begin(plan, State()))
+
+
+async def register(context: Context, given: dict[str, Any]) -> Any:
+    """Look after a process that others have started: it is shown, and may be stopped."""
+    keeper, found = keeper_of(context.node), look(given["pid"])
+    if found is None or found.is_over:
+        raise NotFound(f"no process {given['pid']} on this machine", hint="ps -e")
+    name = _name(given["name"], found.program or "process", keeper.kept)
+    plan = Plan(name, given["type"], found.command, restart="never", is_ours=False)
+    now_ms = context.node.now().wall_ms
+    state = State("running", process=found.process, started_ms=now_ms)
+    return await _begun(context, keeper.begin(plan, state))
+
+
+async def _begun(context: Context, kept: Kept) -> dict[str, Any]:
+    await kept.begun.wait()
+    await keeper_of(context.node).tell()
+    if kept.state.status == "failed" and not kept.state.ended_ms:
+        raise Precondition(f"{kept.plan.name} {kept.state.reason}", hint="see its words")
+    return _own(context, kept)
+
+
+def _name(given: str | None, program: str, taken: dict[str, Kept]) -> str:
+    """The name that was given, else that of the program, with a number if it runs already."""
+    if given is not None:
+        if _NAME.fullmatch(given) is None:
+            raise UsageError(f"{given!r:.80} is no name", hint="letters, digits, - and _")
+        return given
+    plain = re.sub(r"[^\w.-]", "-", program).strip("-.")[:56] or "process"
+    names = (plain, *(f"{plain}-{number}" for number in range(2, len(taken) + 3)))
+    return next(name for name in names if name not in taken or taken[name].over.is_set())
+
+
+def _pair(text: str) -> tuple[str, str]:
+    name, sign, value = text.partition("=")
+    if not name or not sign or "\0" in text:
+        raise UsageError(f"{name!r:.80} has no value", hint="write NAME=VALUE")
+    return name, value
+
+
+def _seconds(text: str | None) -> float | None:
+    return None if text is None else float(parse_duration(text))
+
+
+def _bytes(text: str | None) -> int | None:
+    if text is None:
+        return None
+    found = _SIZE.fullmatch(text.strip())
+    if found is None:
+        raise UsageError(f"{text!r:.80} is not a size", hint="write 500M or 2G")
+    return int(found[1]) << {"": 0, "K": 10, "M": 20, "G": 30}[found[2].upper()]
+
+
+def _health(text: str | None, every: str) -> Health | None:
+    if text is None:
+        return None
+    port, sign, path = text.partition("/")
+    if not port.isdecimal() or not 0 < int(port) < 65_536 or re.search(r"\s", path):
+        raise UsageError(
+            f"{text!r:.80} is no port of this machine", hint="write 8080, or 8080/health"
+        )
+    return Health(int(port), sign + path, max(1.0, float(parse_duration(every))))
+
+
+# -- what there is ------------------------------------------------------------------------------
+
+
+async def ps(context: Context, given: dict[str, Any]) -> Any:
+    """Processes that are there; with `all` also those that were, and those of silent nodes."""
+    node = context.node
+    own = await keeper_of(node).launched() if context.is_running else {}
+    found = [_own(context, kept) for kept in own.values()]
+    for one in told(node):
+        if one.node != node.node_key:
+            is_heard = context.is_running and _is_heard(context, one.node)
+        elif one.name in own:
+            continue
+        else:
+            # Nobody looks after it, but one can look whether it is there.
+            is_heard = one.process is None or lives(one.process)
+        status = one.fields["status"]
+        if one.is_there and not is_heard:
+            status = "stopped" if one.node == node.node_key else "unknown"
+        found.append(_shown(context, one.node, one.name, {**one.fields, "status": status}))
+    wanted = (one for one in found if given["all"] or one["status"] in THERE)
+    return sorted(wanted, key=lambda one: (one["node"], one["name"]))
+
+
+def _is_heard(context: Context, author: bytes) -> bool:
+    beats = context.node.beats
+    last_s, beat = beats.last_heard_s(author, context.node.now()), beats.last_beat(author)
+    beat_ms = BEAT_MS if beat is None else max(beat.beat_ms, beats.beat_ms)
+    return last_s is not None and last_s * 1000 < _MISSED_MAX * beat_ms
+
+
+def _own(context: Context, kept: Kept) -> dict[str, Any]:
+    node, plan = context.node, kept.plan
+    fields = values(plan, kept.state)
+    found = _shown(context, node.node_key, plan.name, fields, kept.usage)
+    return {**found, "healthy": kept.is_healthy}
+
+
+def _shown(
+    context: Context,
+    author: bytes,
+    name: str,
+    fields: dict[str, Value],
+    taken: Usage | None = None,
+) -> dict[str, Any]:
+    """One process; what it takes is known of those of this node alone."""
+    process = _process(fields)
+    environment = fields["environment"]
+    began_ms, ended_ms = (milliseconds_of(fields[key]) for key in ("started_at", "ended_at"))
+    return {
+        "id": id_text(worknode_of(context.node.replica, name, author)),
+        "name": name,
+        "node": context.labels()(author) or author.hex()[:8],
+        "node_id": author.hex(),
+        "pid": None if process is None else process.pid,
+        "environment": environment.split() if isinstance(environment, str) else [],
+        "started_at": None if began_ms is None else iso(began_ms),
+        "ended_at": None if ended_ms is None else iso(ended_ms),
+        **{key: fields[key] for key in ("type", "status", "command", "restart", "reason")},
+        "exit_code": fields["exit_code"],
+        "restarts": fields["restarts"] or 0,
+        "memory_bytes": None if taken is None else taken.memory_bytes,
+        "cpu_s": None if taken is None else taken.cpu_s,
+        "healthy": None,
+    }
+
+
+def _process(fields: dict[str, Value]) -> Process | None:
+    found = fields["process"]
+    return read_process(found) if isinstance(found, str) else None
+
+
+# -- one of them --------------------------------------------------------------------------------
+
+
+def _find(context: Context, name: str) -> Kept:
+    """The process of this node that is called so; of another's it is said where it is."""
+    kept = keeper_of(context.node).kept.get(name)
+    if kept is None:
+        others = (one for one in told(context.node) if one.name == name and one.is_there)
+        where = next((context.labels()(one.node) or one.node.hex()[:8] for one in others), "")
+        if where:
+            raise Precondition(f"{name} is a process of {where}", hint="say it there")
+    return keeper_of(context.node).find(name)
+
+
+async def stop(context: Context, given: dict[str, Any]) -> Any:
+    kept = _find(context, given["name"])
+    await keeper_of(context.node).stop(kept)
+    await keeper_of(context.node).tell()
+    return _own(context, kept)
+
+
+async def restart(context: Context, given: dict[str, Any]) -> Any:
+    keeper, kept = keeper_of(context.node), _find(context, given["name"])
+    if not kept.plan.is_ours:
+        raise Precondition(f"{kept.plan.name} was started by others", hint="start it yourself")
+    await keeper.stop(kept)
+    return await _begun(context, keeper.begin(kept.plan, State()))
+
+
+async def logs(context: Context, given: dict[str, Any]) -> Any:
+    """The end of what a process has written, or what it has since the place `after`."""
+    kept = _find(context, given["name"])
+    if not kept.plan.is_ours:
+        raise Precondition(f"{kept.plan.name} was started by others", hint="see where it writes")
+    path = launch.log_of(context.node, kept.plan.name)
+    text, place = await trio.to_thread.run_sync(_read, path, given["after"])
+    if given["after"] is None:
+        text = "".join(text.splitlines(keepends=True)[-given["lines"] :])
+    return {"text": text, "place": place, "over": kept.over.is_set()}
+
+
+def _read(path: Path, after: int | None) -> tuple[str, int]:
+    try:
+        with path.open("rb") as file:
+            size = file.seek(0, os.SEEK_END)
+            # The file begins anew when it is full.
+            least = 0 if after is None or after > size else after
+            file.seek(max(least, size - OUTPUT_BYTES_MAX))
+            data = file.read(OUTPUT_BYTES_MAX)
+            return data.decode(errors="replace"), file.tell()
+    except FileNotFoundError:
+        return "", 0

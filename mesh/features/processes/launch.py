@@ -1,0 +1,153 @@
+"""
+Starting and ending a process: an argument vector, a session and group of its own, no shell.
+
+Its output goes into a file and not through the node, so that it outlives a node that is killed. Its
+environment says whose it is, by which what a crash has left is found, and all that it has started.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from mesh.core.errors import Precondition
+from mesh.core.sessions import Process
+from mesh.features.processes.spec import FOLDER, Plan
+from mesh.node.node import Node
+from mesh.observe.logs import LOG_BYTES_MAX
+from mesh.observe.processes import lives, look, marked
+
+#: What a process is given to end by itself before it is killed.
+GRACE_S: Final = 5.0
+MARK: Final = "MESH_PROCESS"
+_POLL_S: Final = 0.05
+
+
+def mark_of(node: Node, name: str) -> str:
+    """The variable that all processes of this name have, and no others."""
+    return f"{MARK}={node.node_key.hex()[:16]}/{name}"
+
+
+def log_of(node: Node, name: str) -> Path:
+    """Where its output is."""
+    return node.home.path / FOLDER / f"{name}.log"
+
+
+async def start(node: Node, plan: Plan) -> trio.Process:
+    """
+    Start it.
+
+    Raises:
+        OSError: It is not there, or the system refused.
+        Precondition: It is to run in a sandbox, and this machine has none.
+    """
+    name, _, value = mark_of(node, plan.name).partition("=")
+    environment = {"MESH_HOME": str(node.home.path), **plan.environment, name: value}
+    command = (*_wrapped(node, plan), *plan.command)
+    output = os.open(log_of(node, plan.name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    try:
+        return await trio.lowlevel.open_process(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=subprocess.STDOUT,
+            cwd=plan.folder,
+            env=environment,
+            start_new_session=True,
+        )
+    finally:
+        os.close(output)
+
+
+def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
+    """What stands before its words; each of these becomes the process itself."""
+    setpriv = shutil.which("setpriv")
+    plain = (setpriv, "--no-new-privs", "--") if setpriv else ()
+    if not plan.is_sandboxed:
+        return plain
+    bwrap = shutil.which("bwrap")
+    if bwrap is None:
+        raise Precondition(
+            "this machine has no sandbox", hint="install bubblewrap, or leave out --sandbox"
+        )
+    home, socket = node.home, node.home.find_socket()
+    if plan.folder == "/":
+        raise Precondition("in a sandbox it writes in its folder alone, and / is all", hint="cd")
+    doors = () if socket is None else ("--ro-bind", str(socket.parent), str(socket.parent))
+    # The empty /tmp must not hide `mesh` itself, where that is installed there.
+    ours = (Path(sys.prefix), Path(__file__).parents[3])
+    hidden = [str(folder) for folder in ours if Path("/tmp") in folder.parents]  # noqa: S108
+    # It reads the machine, writes in its own folder, and never sees the node's key.
+    return (
+        *plain,
+        *(bwrap, "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),  # noqa: S108
+        *(word for folder in hidden for word in ("--ro-bind", folder, folder)),
+        *("--bind", plan.folder, plan.folder),
+        *("--ro-bind", str(home.path), str(home.path)),
+        *doors,
+        *("--tmpfs", str(home.path / FOLDER)),
+        *("--ro-bind", "/dev/null", str(home.key_path), "--"),
+    )
+
+
+def cut_log(path: Path) -> None:
+    """Keep the output within its bound. What is written in this very moment may be lost."""
+    with suppress(OSError):
+        if path.stat().st_size > LOG_BYTES_MAX:
+            shutil.copyfile(path, path.with_name(f"{path.name}.1"))
+            os.truncate(path, 0)
+
+
+async def end(node: Node, plan: Plan, process: Process) -> None:
+    """End it and all that it has started: it is asked first, and killed after `GRACE_S`."""
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        if not _tell(node, plan, process, number):
+            return
+        with trio.move_on_after(GRACE_S):
+            while await trio.to_thread.run_sync(_is_there, node, plan, process):  # noqa: ASYNC110
+                await trio.sleep(_POLL_S)
+            return
+
+
+def _is_there(node: Node, plan: Plan, process: Process) -> bool:
+    return lives(process) or (plan.is_ours and bool(_rest(node, plan)))
+
+
+def _rest(node: Node, plan: Plan) -> list[int]:
+    """What is left of it, also of what has left its group. Zombies have no environment."""
+    return marked(mark_of(node, plan.name))
+
+
+def _tell(node: Node, plan: Plan, process: Process, number: int) -> bool:
+    """Send a signal to all of them; whether there was anybody."""
+    found = False
+    if lives(process):
+        found = True
+        with suppress(ProcessLookupError, PermissionError):
+            (os.killpg if plan.is_ours else os.kill)(process.pid, number)
+    for pid in _rest(node, plan) if plan.is_ours else ():
+        found = True
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
+    return found
+
+
+def orphan(node: Node, plan: Plan) -> Process | None:
+    """What runs of it though nobody has noted that: the node was killed as it had started it."""
+    found = [each for pid in _rest(node, plan) if (each := look(pid)) is not None]
+    pids = {each.process.pid for each in found}
+    return next((each.process for each in found if each.parent not in pids), None)
+
+
+def identity(pid: int) -> Process:
+    """A child that has not been waited for: it is there, if only as a zombie."""
+    found = look(pid)
+    return Process(pid, "?") if found is None else found.process

@@ -1,0 +1,38 @@
+"""Whether a process answers: on this machine, and nowhere else."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import trio
+
+from mesh.features.processes.spec import Health
+
+#: A process must have answered within this time.
+ANSWER_S: Final = 5.0
+_HOST: Final = "127.0.0.1"
+_LINE_BYTES_MAX: Final = 4_096
+
+
+async def answers(health: Health) -> bool:
+    """Whether it takes a connection and, where a path is named, says there that all is well."""
+    with trio.move_on_after(ANSWER_S):
+        try:
+            async with await trio.open_tcp_stream(_HOST, health.port) as stream:
+                return not health.path or await _says_yes(stream, health.path)
+        except (OSError, trio.BrokenResourceError, ValueError):
+            return False
+    return False
+
+
+async def _says_yes(stream: trio.SocketStream, path: str) -> bool:
+    # One line is all that is wanted, so no client for HTTP is loaded.
+    await stream.send_all(f"GET {path} HTTP/1.0\r\nHost: {_HOST}\r\n\r\n".encode())
+    data = b""
+    while b"\n" not in data and len(data) < _LINE_BYTES_MAX:
+        more = await stream.receive_some(_LINE_BYTES_MAX)
+        if not more:
+            break
+        data += more
+    words = data.split(b" ", 2)
+    return words[0].startswith(b"HTTP/") and len(words) > 1 and 200 <= int(words[1]) < 400

@@ -1,0 +1,117 @@
+"""
+What a process is and how it is to run, kept in the home for the next start of the node.
+
+The file has the words and the environment as they are, so it is as private as the node's key. What
+the mesh is told is in `mesh.features.processes.record`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, Literal
+
+from attrs import asdict
+
+from crdt.classes import define, field, frozen
+from mesh.core.effects import Log
+from mesh.core.sessions import Process, read_process
+from mesh.node.node import Node
+
+FOLDER: Final = "processes"
+Restart = Literal["always", "on-failure", "never"]
+Status = Literal["starting", "running", "stopping", "stopped", "failed"]
+#: Those in which there is a process, or soon will be.
+THERE: Final = frozenset({"starting", "running", "stopping"})
+
+
+@frozen
+class Health:
+    """Where a process answers on this machine, and how often it is asked."""
+
+    port: int
+    #: Asked for by HTTP; empty: it is enough that somebody takes the connection.
+    path: str = ""
+    every_s: float = 30.0
+
+
+@frozen
+class Plan:
+    """How a process is to run. One that was started by others has no command to start again."""
+
+    name: str
+    type: str
+    command: tuple[str, ...]
+    folder: str = "/"
+    environment: dict[str, str] = field(factory=dict)
+    restart: Restart = "on-failure"
+    memory_bytes: int | None = None
+    cpu_s: float | None = None
+    time_s: float | None = None
+    is_sandboxed: bool = False
+    health: Health | None = None
+    is_ours: bool = True
+
+
+@define
+class State:
+    """What has become of it."""
+
+    status: Status = "starting"
+    process: Process | None = None
+    #: Whether it runs again when the node does.
+    is_wanted: bool = True
+    started_ms: int = 0
+    ended_ms: int = 0
+    code: int | None = None
+    reason: str = ""
+    #: Starts after the first one.
+    restarts: int = 0
+
+
+def write(folder: Path, plan: Plan, state: State) -> None:
+    """
+    Keep both; whole or as it was.
+
+    Raises:
+        OSError: The disk refused.
+    """
+    process = None if state.process is None else state.process.text()
+    told = {"plan": asdict(plan), "state": {**asdict(state, recurse=False), "process": process}}
+    new = folder / f"{plan.name}.new"
+    with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+        json.dump(told, file)
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(folder / f"{plan.name}.json")
+
+
+def read_all(node: Node) -> list[tuple[Plan, State]]:
+    """What the last run of the node has kept. One that cannot be read is left out, and said."""
+    found = []
+    for path in sorted((node.home.path / FOLDER).glob("*.json")):
+        try:
+            found.append(_read(json.loads(path.read_text(encoding="utf-8"))))
+        except (OSError, ValueError, TypeError, KeyError) as error:
+            fields = (("file", str(path)), ("error", str(error)))
+            node.log(Log("error", "process.unreadable", fields))
+    return found
+
+
+def _read(told: dict[str, Any]) -> tuple[Plan, State]:
+    plan, state = told["plan"], told["state"]
+    health = plan["health"]
+    plan |= {
+        "command": tuple(plan["command"]),
+        "health": None if health is None else Health(**health),
+    }
+    return Plan(**plan), State(**state | {"process": read_process(state["process"] or "")})
+
+
+def remove(folder: Path, name: str) -> None:
+    """Forget it, with its output."""
+    for ending in (".json", ".log", ".log.1"):
+        with suppress(OSError):
+            (folder / f"{name}{ending}").unlink(missing_ok=True)

@@ -1,0 +1,1 @@
+"""Lists, search, SQL, reports and export."""

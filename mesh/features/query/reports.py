@@ -1,0 +1,166 @@
+"""What came of the work below a Worknode: counts, times, sums, and who has done it."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Any, Final
+
+from crdt.classes import define, field
+from crdt.hlc import milliseconds
+from mesh.core.errors import UsageError
+from mesh.features.agents.claim_views import who_holds
+from mesh.features.query.durations import took_s
+from mesh.features.query.listing import each_view
+from mesh.operations.context import Context
+from mesh.operations.local_time import LocalZone
+from mesh.worknode.cells import REGISTER, RegisterCell, dot_entry
+from mesh.worknode.dates import WEEKDAYS, parse_instant
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import iso, parse_duration
+from mesh.worknode.view import Glance, walk
+
+#: Tasks that a report names, the latest; it counts them all.
+NAMED_MAX: Final = 1_000
+_WEEKDAY_CHARACTERS_MIN: Final = 3
+_SPAN: Final = re.compile(r"(?:last\s+)?(\d.*)")
+_BEGINS: Final = {
+    "today": lambda day: day,
+    "yesterday": lambda day: day - timedelta(days=1),
+    "this week": lambda day: day - timedelta(days=day.weekday()),
+    "last week": lambda day: day - timedelta(days=day.weekday() + 7),
+    "this month": lambda day: day.replace(day=1),
+    "last month": lambda day: (day.replace(day=1) - timedelta(days=1)).replace(day=1),
+    "this year": lambda day: day.replace(month=1, day=1),
+}
+
+
+@define
+class _Report:
+    """What is counted on the way through the tree."""
+
+    since_ms: int
+    until_ms: int
+    statuses: Counter[str] = field(factory=Counter)
+    sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
+    finished: list[dict[str, Any]] = field(factory=list)
+    count: int = 0
+    estimate_s: int = 0
+    took_s: int = 0
+
+
+async def report(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+    """Look at each Worknode once. Cost: O(Worknodes below)."""
+    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    root = resolve(replica, given["node"]) if given["node"] else replica.store.root
+    since = begin_of(given["since"], now_ms, LocalZone()) if given["since"] else 0
+    until = parse_instant(given["until"], now_ms, LocalZone()) if given["until"] else now_ms
+    found = _Report(since, until)
+    every = [(0, root), *walk(replica.store, root)]
+    async for _, view in each_view(context, every, make=Glance):
+        if view["kind"] in CLAIMABLE:
+            _add_task(context, found, view)
+        for name, value in view["fields"].items():
+            if name in _ADDED:
+                found.sums[name] += float(value)
+    by: defaultdict[tuple[str, bool], list[dict[str, Any]]] = defaultdict(list)
+    for one in found.finished:
+        by[one["by"], one["is_agent"]].append(one)
+    done, total = found.statuses["completed"], found.count - found.statuses["cancelled"]
+    return {
+        "of": {key: context.view(root)[key] for key in ("id", "short", "title")},
+        "since": iso(since) if since else None,
+        "until": iso(until),
+        "tasks": found.count,
+        "percent": round(100 * done / total) if total else None,
+        "by_status": dict(found.statuses.most_common()),
+        "finished": len(found.finished),
+        "by": [
+            {
+                "who": who,
+                "is_agent": is_agent,
+                "finished": len(tasks),
+                "took_s": sum(task["took_s"] or 0 for task in tasks),
+            }
+            for (who, is_agent), tasks in sorted(by.items(), key=lambda item: -len(item[1]))
+        ],
+        "estimate_s": found.estimate_s,
+        "took_s": found.took_s,
+        "sums": dict(sorted(found.sums.items())),
+        "last": sorted(found.finished, key=lambda one: one["at"], reverse=True)[:NAMED_MAX],
+    }
+
+
+#: Fields that are worth adding up: money, above all.
+_ADDED: Final = frozenset({"amount"})
+
+
+def _add_task(context: Context, found: _Report, view: Glance) -> None:
+    replica = context.node.replica
+    node = view.node
+    found.count += 1
+    found.statuses[view["status"]] += 1
+    if view["status"] != "completed":
+        return
+    course = replica.store.course(node)
+    if course.result is not None:
+        author = replica.table.authors[course.result.at >> 16]
+        claim = course.claims[author, course.result.attempt]
+        # Only people's claims last without being heard.
+        who, is_agent, at_ms = who_holds(context, claim), claim.value != 0, _at(course.result.hlc)
+    else:
+        cell = replica.store.cell(node, (*STATUS, REGISTER))
+        assert isinstance(cell, RegisterCell), "its status was set by hand"
+        author = replica.store.order(dot_entry(cell.dot))[0]
+        who, is_agent, at_ms = context.labels()(author) or author.hex()[:8], False, _at(cell.hlc)
+    if not found.since_ms <= at_ms <= found.until_ms:
+        return
+    took, estimate = took_s(replica, node), view["fields"].get("estimate")
+    if took is not None and estimate:
+        found.estimate_s, found.took_s = found.estimate_s + estimate, found.took_s + took
+    line = {"id": view["id"], "short": view["short"], "title": view["title"], "by": who}
+    found.finished.append({**line, "is_agent": is_agent, "at": iso(at_ms), "took_s": took})
+
+
+def _at(hlc: int) -> int:
+    return milliseconds(hlc)
+
+
+def _weekday(word: str) -> int | None:
+    """Which day of the week it names, also by its first letters."""
+    is_named = len(word) >= _WEEKDAY_CHARACTERS_MIN
+    return next((i for i, day in enumerate(WEEKDAYS) if is_named and day.startswith(word)), None)
+
+
+def begin_of(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
+    """
+    When a span begins that people name: `this week`, `7d`, or a day, which begins at its midnight.
+
+    Raises:
+        UsageError: It names none, or one that is still to come.
+    """
+    words = " ".join(text.lower().split())
+    now = datetime.fromtimestamp(now_ms / 1_000, zone)
+    today = now.replace(hour=0, minute=0, second=0, microsecond=0)
+    if words in _BEGINS:
+        return int(_BEGINS[words](today).timestamp()) * 1_000
+    if (number := _weekday(words.removeprefix("last "))) is not None:
+        back = (today.weekday() - number - 1) % 7 + 1
+        return int((today - timedelta(days=back)).timestamp()) * 1_000
+    span = _SPAN.fullmatch(words)
+    if span is not None and not re.match(r"\d{1,4}[-/.]", words):
+        return now_ms - 1_000 * parse_duration(span[1])
+    try:
+        found = parse_instant(text, now_ms, zone)
+    except UsageError as error:
+        named = ", ".join(_BEGINS)
+        raise UsageError(error.message, hint=f"write a day, 7d, or {named}") from None
+    day = datetime.fromtimestamp(found / 1_000, zone)
+    if (day.hour, day.minute, day.second) == (23, 59, 59):
+        found = int(day.replace(hour=0, minute=0, second=0, microsecond=0).timestamp()) * 1_000
+    if found > now_ms:
+        raise UsageError(f"{text!r:.60} is still to come", hint="name a day that was, or 7d")
+    return found

@@ -1,0 +1,174 @@
+"""
+Questions in SQL, to a copy of the tree in tables that people and their tools understand.
+
+The copy is made for each question, or kept in a file that DB Browser, pandas and datasette open.
+Nothing that is done to it comes back into the mesh.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sqlite3
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from mesh.core.errors import Conflict, StorageError, Unavailable, UsageError
+from mesh.features.query.listing import each_view
+from mesh.operations.context import Context
+from mesh.worknode.view import walk
+
+#: Rows of one answer, and how long one question may take.
+ROWS_MAX: Final = 10_000
+QUERY_S_MAX: Final = 10.0
+#: Steps of SQLite between two looks at the clock.
+_STEPS: Final = 10_000
+_AT_ONCE: Final = 500
+_ALLOWED: Final = frozenset(
+    {sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_RECURSIVE}
+)
+
+_TABLES: Final = """
+CREATE TABLE worknodes (id TEXT PRIMARY KEY, short TEXT, kind TEXT, title TEXT, status TEXT,
+  priority INTEGER, parent TEXT, path TEXT, depth INTEGER, children INTEGER, due TEXT,
+  estimate_s INTEGER, created_at TEXT, created_by TEXT, updated_at TEXT, updated_by TEXT);
+CREATE TABLE fields (node TEXT, name TEXT, value);
+CREATE TABLE comments (node TEXT, at TEXT, author TEXT, text TEXT);
+"""
+_INDEXES: Final = """
+CREATE INDEX fields_of ON fields (node, name);
+CREATE INDEX worknodes_below ON worknodes (parent);
+CREATE VIEW tasks AS SELECT * FROM worknodes WHERE kind IN ('task', 'subtask');
+CREATE VIEW links AS SELECT node, name, value AS other FROM fields
+  WHERE name IN ('depends_on', 'blocks', 'related', 'discovered_from', 'also_child_of');
+"""
+
+
+async def sql(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+    """Answer one question, or keep the copy."""
+    if (given["query"] is None) == (given["save"] is None):
+        raise UsageError("give a question, or --save FILE", hint='mesh sql "SELECT * FROM tasks"')
+    if given["save"] is not None:
+        return await _save(context, Path(given["save"]))
+    with tempfile.TemporaryDirectory(prefix="mesh-sql-") as folder:
+        path = Path(folder) / "mesh.db"
+        await _copy(context, path)
+        return await trio.to_thread.run_sync(_ask, path, given["query"], abandon_on_cancel=True)
+
+
+async def _save(context: Context, path: Path) -> dict[str, Any]:
+    try:
+        os.close(os.open(path, os.O_CREAT | os.O_EXCL, 0o600))
+    except FileExistsError:
+        raise Conflict(
+            f"{path} exists already", hint="give a new file, or remove that one"
+        ) from None
+    except OSError as error:
+        raise StorageError(f"{path}: {error.strerror}", hint="give another place") from error
+    with ExitStack() as half_done:
+        half_done.callback(path.unlink)
+        count = await _copy(context, path)
+        half_done.pop_all()
+    return {"columns": [], "rows": [], "file": str(path), "worknodes": count}
+
+
+async def _copy(context: Context, path: Path) -> int:
+    """Write all Worknodes of the tree into a new database; how many they are."""
+    replica = context.node.replica
+    every = [
+        (0, replica.store.root),
+        *((n + 1, node) for n, node in walk(replica.store, replica.store.root)),
+    ]
+    with closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)) as database:
+        database.executescript(
+            f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"
+        )
+        waiting: list[tuple[int, dict[str, Any]]] = []
+        async for found in each_view(context, every):
+            waiting.append(found)
+            if len(waiting) >= _AT_ONCE:
+                await trio.to_thread.run_sync(_put, database, waiting)
+                waiting = []
+        await trio.to_thread.run_sync(_put, database, waiting)
+        # A script begins by committing what is open.
+        await trio.to_thread.run_sync(database.executescript, _INDEXES)
+    return len(every)
+
+
+def _put(database: sqlite3.Connection, views: list[tuple[int, dict[str, Any]]]) -> None:
+    database.executemany(
+        f"INSERT INTO worknodes VALUES ({', '.join('?' * 16)})",  # noqa: S608 - question marks
+        [_row(depth, view) for depth, view in views],
+    )
+    values = [(view["id"], *pair) for _, view in views for pair in _values(view["fields"])]
+    database.executemany("INSERT INTO fields VALUES (?, ?, ?)", values)
+    said = [
+        (view["id"], one.get("at"), one.get("author"), one.get("text"))
+        for _, view in views
+        for one in view["fields"].get("comments") or ()
+    ]
+    database.executemany("INSERT INTO comments VALUES (?, ?, ?, ?)", said)
+
+
+def _row(depth: int, view: Mapping[str, Any]) -> tuple[Any, ...]:
+    plain = ("id", "short", "kind", "title", "status", "priority", "parent", "path")
+    fields, created, updated = view["fields"], view["created"], view["updated"]
+    return (
+        *map(_plain, map(view.get, plain)),
+        *(depth, view["children"], _plain(fields.get("due")), _plain(fields.get("estimate"))),
+        *(created["at"], created["by"], updated["at"], updated["by"]),
+    )
+
+
+def _values(fields: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    """A row for each member of a set."""
+    for name, value in fields.items():
+        if name != "comments":
+            for one in value if isinstance(value, list) else (value,):
+                yield name, _plain(one)
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, dict | list):
+        return json.dumps(value, ensure_ascii=False)
+    # SQLite's integers have 64 bits.
+    return str(value) if isinstance(value, int) and abs(value) >= 2**63 else value
+
+
+def _ask(path: Path, query: str) -> dict[str, Any]:
+    """Read only, bounded in rows and time."""
+    until = time.monotonic() + QUERY_S_MAX
+    with closing(sqlite3.connect(path.as_uri() + "?mode=ro", uri=True)) as database:
+        database.set_authorizer(lambda action, *_: 0 if action in _ALLOWED else 1)
+        database.set_progress_handler(lambda: time.monotonic() > until, _STEPS)
+        try:
+            cursor = database.execute(query)
+            rows = cursor.fetchmany(ROWS_MAX)
+        except sqlite3.OperationalError as error:
+            if "interrupted" in str(error):
+                raise Unavailable(
+                    f"the question took longer than {QUERY_S_MAX:g} s",
+                    hint="ask for less, or use your own tools: mesh sql --save FILE",
+                ) from error
+            raise _refuse(error) from error
+        except (sqlite3.Error, sqlite3.Warning, ValueError) as error:
+            raise _refuse(error) from error
+        columns = [column[0] for column in cursor.description or ()]
+    return {"columns": columns, "rows": [[_shown(cell) for cell in row] for row in rows]}
+
+
+def _refuse(error: Exception) -> UsageError:
+    return UsageError(
+        f"SQLite says: {error}",
+        hint="one SELECT; the tables are worknodes, tasks, fields, comments and links",
+    )
+
+
+def _shown(cell: Any) -> Any:
+    return cell.hex() if isinstance(cell, bytes) else cell

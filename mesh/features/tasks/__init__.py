@@ -1,0 +1,1 @@
+"""The work queue: offer, claim, release and finish tasks."""

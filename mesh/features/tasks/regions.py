@@ -1,0 +1,37 @@
+"""Operations on regions: who is where, and how much there is to do."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from mesh.features.agents.registry import helped
+from mesh.operations.context import Context
+from mesh.swarm.regions import Region, survey
+
+
+async def regions(context: Context, _: dict[str, Any]) -> list[dict[str, Any]]:
+    """Each region with a node or a ready task."""
+    done_for = helped(context.node.replica)
+    node, backlog = context.node, context.node.tasks
+    now = node.now()
+    known = survey(node.beats, backlog, now)
+    ready = Counter(
+        {name: sum(1 for _ in backlog.ready(now.wall_ms, (name,))) for name in backlog.regions()}
+    )
+    found = []
+    for name in sorted({*known, *(+ready)}):
+        region = known.get(name, Region())
+        found.append(
+            {
+                "region": name,
+                "nodes": region.nodes,
+                "agents": region.running + region.idle,
+                "ready": ready[name],
+                "running": region.running,
+                "idle": region.idle,
+                "helped": dict(sorted(done_for.get(name, {}).items())),
+                "heard_s": None if region.heard_s is None else round(region.heard_s, 1),
+            }
+        )
+    return found

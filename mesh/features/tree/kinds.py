@@ -1,0 +1,112 @@
+"""Operations on kinds: which there are, and registering one for the whole mesh."""
+
+from __future__ import annotations
+
+from typing import Any, Final, cast, get_args
+
+from capability.limits import NAME_BYTES_MAX
+from capability.ops import NS_CONFIG, NS_WORK
+from mesh.core.errors import Conflict, UsageError
+from mesh.core.writes import SetRegister
+from mesh.operations.context import Context
+from mesh.worknode.fuzzy_match import as_choice
+from mesh.worknode.kinds import COMMON, KIND_PREFIX, SHIPPED, KindRegistry
+from mesh.worknode.schema import Field, FieldType, Kind, ValueType
+
+_TYPES: Final = get_args(FieldType)
+_VALUES: Final = get_args(ValueType)
+_COMMON: Final = {field.name: field for field in COMMON}
+
+
+async def kind_list(context: Context, _: dict[str, Any]) -> Any:
+    registry = KindRegistry.from_store(context.node.replica.store)
+    return [_shown(registry.kinds[name]) for name in sorted(registry.kinds)]
+
+
+async def kind_add(context: Context, given: dict[str, Any]) -> Any:
+    store = context.node.replica.store
+    registry = KindRegistry.from_store(store)
+    name = registry.meant(as_choice(given["name"]))
+    if name in SHIPPED:
+        raise Conflict(
+            f"the kind {name!r} ships with the mesh",
+            hint="choose another name; fields of your own need no kind: --set new:NAME=VALUE",
+        )
+    if not name.isprintable() or not 0 < len(name.encode()) <= NAME_BYTES_MAX - len(KIND_PREFIX):
+        raise UsageError(f"{given['name']!r:.80} cannot be the name of a kind", hint="give a word")
+    known = registry.kinds.get(name)
+    fields = {field.name: field for field in (known.fields if known else ())}
+    fields |= {field.name: field for field in map(_field, given["fields"])}
+    if given["status"]:
+        choices = _choices(given["status"])
+        fields["status"] = Field(
+            "status", "register", "choice", NS_WORK, choices, default=choices[0]
+        )
+    own = tuple(field for field in fields.values() if _COMMON.get(field.name) != field)
+    about = given["about"] or (known.help if known else "")
+    kind = Kind(name, known.version if known else 1, own, help=about)
+    if known is None or _shown(kind) != _shown(known):
+        kind = Kind(name, known.version + 1 if known else 1, own, help=about)
+        # What cannot be read again would be set aside by every node.
+        Kind.from_value(name, kind.to_value())
+        write = SetRegister(store.root, NS_CONFIG, KIND_PREFIX + name, kind.to_value())
+        await context.node.submit([write], session=given["session"] or "")
+    return _shown(kind)
+
+
+def _field(text: str) -> Field:
+    """`name`, `name:type:value` or `name=choice,choice`; the type and value in any order."""
+    head, _, choices = text.partition("=")
+    name, *words = (part.strip() for part in head.split(":"))
+    type_, value = "register", "choice" if choices else "text"
+    for word in map(as_choice, words):
+        if word in _TYPES:
+            type_ = word
+        elif word in _VALUES and not choices:
+            value = word
+        else:
+            raise UsageError(
+                f"{word!r:.60} is no type of a field",
+                hint=f"a field is one of {', '.join(_TYPES)}; its value {', '.join(_VALUES)}",
+            )
+    if not name.isidentifier() or name.startswith("_") or len(name.encode()) > NAME_BYTES_MAX:
+        raise UsageError(
+            f"{name!r:.80} cannot be the name of a field",
+            hint="give a word, such as size or due_on",
+        )
+    if type_ == "counter":
+        value = "int"
+    return Field(
+        name,
+        cast("FieldType", type_),
+        cast("ValueType", value),
+        choices=_choices(choices) if choices else (),
+    )
+
+
+def _choices(text: str) -> tuple[str, ...]:
+    found = tuple(dict.fromkeys(as_choice(part) for part in text.split(",") if part.strip()))
+    if not found:
+        raise UsageError(f"{text!r:.60} names no choice", hint="write them like draft,done")
+    return found
+
+
+def _shown(kind: Kind) -> dict[str, Any]:
+    status = kind.field("status")
+    return {
+        "name": kind.name,
+        "version": kind.version,
+        "help": kind.help,
+        "open": kind.open,
+        "status": list(status.choices) if status else [],
+        "fields": [
+            {
+                "name": field.name,
+                "type": field.type,
+                "value": field.value,
+                "choices": list(field.choices),
+            }
+            for field in kind.fields
+            if _COMMON.get(field.name) != field and field.name != "status"
+        ],
+    }

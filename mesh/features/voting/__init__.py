@@ -1,0 +1,1 @@
+"""Exclusive tasks and consistency levels."""

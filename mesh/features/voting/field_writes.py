@@ -1,0 +1,152 @@
+"""Writing fields, each at its level: at once, with later ones, or when voters have agreed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import trio
+
+from capability.decision import VALUE_BYTES_MAX, Decision, checked
+from crdt.classes import frozen
+from crdt.codec import encode
+from mesh.core.errors import Conflict, Precondition, Unavailable, Unknown, UsageError
+from mesh.core.inputs import EVENTUAL, LOCAL, DecideValue, Stands
+from mesh.core.writes import Append, Increment, SetRegister, Write
+from mesh.features.query.listing import door_of
+from mesh.features.voting.levels import DECIDED, chosen
+from mesh.operations.context import Context
+from mesh.worknode.compose import field_of, in_words, refuse_other
+from mesh.worknode.contention import counted
+from mesh.worknode.levels import Level, LevelName, level_of, published, seen
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import look
+from mesh.worknode.text import to_json
+from mesh.worknode.view import kind_of
+
+
+@frozen
+class _Levelled:
+    """A write, what was said of its field, and how it is written now."""
+
+    write: Write
+    level: Level | None
+    now: LevelName
+
+    @classmethod
+    def of(cls, context: Context, write: Write) -> _Levelled:
+        if not isinstance(write, SetRegister | Increment | Append):
+            return cls(write, None, "eventual")
+        level = level_of(context.node.replica.store, write.node, write.name)
+        if level is None:
+            return cls(write, None, "eventual")
+        return cls(write, level, chosen(context, write.node, write.name, level)[0])
+
+
+async def submit(context: Context, given: dict[str, Any], writes: Sequence[Write]) -> None:
+    """
+    Make the *writes* of one update.
+
+    Raises:
+        Conflict: Somebody else has changed a field about which voters decide; nothing is written.
+        Unavailable: No majority of them can be asked.
+        Unknown: None has answered, and they may still let it through.
+    """
+    every = [_Levelled.of(context, write) for write in writes]
+    decided = [one for one in every if one.now == "consensus"]
+    if given["expect"] and len(decided) != 1:
+        raise UsageError(
+            "--if is for one field about which voters decide", hint="see `mesh levels list`"
+        )
+    if len(decided) > 1:
+        names = ", ".join(one.write.name for one in decided if isinstance(one.write, SetRegister))
+        raise UsageError(f"voters decide about {names}", hint="change one of them at a time")
+    # Who goes away in the middle shall not keep from others what was decided; it takes a second.
+    with trio.CancelScope(shield=bool(decided)):
+        await _write(context, given, every)
+
+
+async def _write(context: Context, given: dict[str, Any], every: Sequence[_Levelled]) -> None:
+    made: list[Write] = []
+    for one in every:
+        write, level = one.write, one.level
+        if one.now == "consensus" and isinstance(write, SetRegister) and level is not None:
+            made += await _decide(context, given, write, level)
+        else:
+            made.append(write)
+            if level is not None and level.name == "auto" and isinstance(write, SetRegister):
+                made.append(counted(context.node.replica.store, write.node, write.name))
+    # Beside what is signed or counted there is more than can wait here.
+    can_wait = not any(one.level is not None and one.level.name in DECIDED for one in every)
+    is_local = can_wait and (given["local"] or all(one.now == "local" for one in every))
+    session = given["session"] or ""
+    # Somebody may have written down what was decided here.
+    if made:
+        await context.node.submit(made, session=session, level=LOCAL if is_local else EVENTUAL)
+
+
+async def _decide(
+    context: Context, given: dict[str, Any], write: SetRegister, level: Level
+) -> list[Write]:
+    """Have the voters let *write* through; what is to be written then."""
+    store, is_auto = context.node.replica.store, level.name == "auto"
+    try:
+        found = await _ask(context, given, write, level)
+    except (Unavailable, Unknown):
+        if not is_auto or given["expect"]:
+            raise
+        # Nobody can be asked any more: it falls to the usual level.
+        return [write, counted(store, write.node, write.name)]
+    store = context.node.replica.store
+    stands = published(store, write.node, level, found.decision)
+    if is_auto:
+        stands.append(counted(store, write.node, write.name, has_met=bool(found.by)))
+    decision = Decision.decode(found.decision)
+    is_as_wanted = decision.value == write.value and not given["expect"]
+    if not found.by or is_as_wanted:
+        # Also when somebody else wanted the same, or this node itself, and heard no answer then.
+        return stands
+    if stands:
+        await context.node.submit(stands, session=given["session"] or "")
+    who = context.labels()(found.by) or found.by.hex()[:8]
+    now = in_words(to_json(decision.value))
+    short = short_id(context.node.replica, write.node)
+    raise Conflict(
+        f"{who} was first: {write.name} is {now} now",
+        hint=f"look at it, and say again what you want: mesh show {short}",
+    )
+
+
+async def _ask(context: Context, given: dict[str, Any], write: SetRegister, level: Level) -> Stands:
+    store, group, value = context.node.replica.store, level.voters, encode(write.value)
+    if group is None:
+        raise Precondition(f"nobody decides about {write.name}", hint="mesh levels set")
+    if len(value) > VALUE_BYTES_MAX:
+        raise UsageError(
+            f"{write.name}: a value of {len(value)} bytes; voters decide about {VALUE_BYTES_MAX}",
+            hint="keep a long text in another field",
+        )
+    # In one step: what is compared is what was seen at that decision.
+    _refuse_other(context, given, write)
+    after = seen(store, write.node, level, write.ns, write.name)
+    found = await context.node.request(
+        lambda number: DecideValue(
+            number, group.keys, group.lot, write.node, write.ns, write.name, after, value
+        )
+    )
+    assert isinstance(found, Stands), "as DecideValue says"
+    if checked(level.groups[-1], write.node, found.decision) is None:
+        # Any member can send an answer.
+        raise Unknown("an answer came that no majority has signed", hint="say it again to be sure")
+    return found
+
+
+def _refuse_other(context: Context, given: dict[str, Any], write: SetRegister) -> None:
+    """What `--if` says has to be so."""
+    replica, door = context.node.replica, door_of(context)
+    stands = to_json(look(replica, write.node).register(write.ns, write.name))
+    kind = door.registry.get(kind_of(replica.store, write.node))
+    for name, expected in given["expect"]:
+        if field_of(kind, name).name != write.name:
+            raise UsageError(f"--if {name}: it is {write.name} that is changed")
+        refuse_other(kind, name, expected, stands, door)

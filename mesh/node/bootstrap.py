@@ -1,0 +1,241 @@
+"""
+Borrowing: a new member of a large mesh has the state of a member before it starts.
+
+It dials the members that its ticket names, says hello as it would on any link, and asks for the
+state or the whole log, part by part (`mesh.replica.bootstrap.sender`). Whatever goes wrong, the home is as
+it was, and the log comes by repair. What was lent is looked at while the node works
+(`mesh.node.bootstrap_verify`).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from io import BufferedReader, RawIOBase
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import trio
+
+from capability.entry import Entry
+from capability.keys import SeedSigner
+from crdt.classes import define, field
+from mesh.channel import Channel, ChannelError, ChannelEvent, Closed, HandshakeFailed, Message
+from mesh.core.chunks import read_pieces
+from mesh.core.errors import MeshError
+from mesh.core.inputs import Address
+from mesh.core.limits import MESSAGE_BYTES_MAX
+from mesh.core.records import PutMeta
+from mesh.engine import hello as hellos
+from mesh.engine.hello import Caller, EngineConfig, Refused
+from mesh.engine.wire import decode_message, encode_message
+from mesh.gossip.messages import Hello
+from mesh.node.clock import system_now
+from mesh.node.handshake import ChannelKeys, shake_hands
+from mesh.node.setup import META_TICKET_PEERS, read_addresses
+from mesh.replica.bootstrap.backfill import behind
+from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES, Borrow, BorrowPart, Lent
+from mesh.replica.replica import Replica
+from mesh.replica.state.entry_store import META_LENT
+from mesh.replica.write.genesis import META_JOIN_SEED, META_MESH, META_NAME
+from mesh.storage import Home, SqliteStore
+from mesh.storage.bootstrap import take_in, take_state
+from mesh.storage.transaction import Transaction
+from mesh.transport import tcp
+
+#: A member has said hello within this time, or the log comes by repair. A guess.
+MEET_S_MAX: Final = 10.0
+#: All of it has come by then: a gigabyte over a slow line.
+BORROW_S_MAX: Final = 600.0
+#: A member that sends nothing for so long has gone. Before the first part it saves its state, which
+#: takes some seconds for a million entries, and more on a busy machine.
+PART_S_MAX: Final = 30.0
+#: Parts that are asked for ahead.
+AHEAD: Final = 3
+_READ_BYTES: Final = 256 * 1024
+_TROUBLE: Final = (
+    *(ChannelError, MeshError, Refused, tcp.DialError, ValueError, OSError),
+    *(trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError),
+)
+
+
+async def borrow(
+    home_path: Path, peers: Sequence[Address] = (), told: Callable[[int], None] = lambda _: None
+) -> int:
+    """
+    Have a member lend its log to a home that has joined and never run.
+
+    Args:
+        home_path: On which no node runs.
+        peers: Where members listen, besides those that the ticket names.
+        told: Called with how many bytes have come, after each part.
+
+    Returns:
+        How many entries it has now; 0 if nothing was lent, and nothing has changed.
+    """
+    with suppress(*_TROUBLE):
+        home = Home.open(home_path)
+        with home.lock(), SqliteStore(home.database_path) as store:
+            if store.meta(META_JOIN_SEED) is None or store.last_n() != 1 or store.pending():
+                return 0
+            named = read_addresses(store.meta(META_TICKET_PEERS))
+            with trio.move_on_after(BORROW_S_MAX):
+                return await _borrow(home, store, tuple(dict.fromkeys((*named, *peers))), told)
+    return 0
+
+
+async def _borrow(
+    home: Home, store: SqliteStore, addresses: Sequence[Address], told: Callable[[int], None]
+) -> int:
+    signer = SeedSigner(home.seed())
+    mesh_id = store.meta(META_MESH) or b""
+    replica = Replica.load(store, signer=signer, now=system_now())
+    keys = ChannelKeys.create(signer, mesh_id)
+    call = await _first_of(addresses, keys)
+    if call is None:
+        return 0
+    try:
+        asked = await _ask(call, replica, store)
+        if asked is None:
+            return 0
+        question = encode_message(asked)
+        for _ in range(AHEAD):
+            await call.say(question)
+        mark = behind(call.caller.key, 0) if isinstance(asked, BorrowPart) else None
+        with BufferedReader(_Parts(call, question, told)) as file:
+            return await trio.to_thread.run_sync(_take, store, file, replica.held.read(1), mark)
+    finally:
+        await call.end()
+
+
+def _take(store: SqliteStore, file: BinaryIO, genesis: Entry, mark: PutMeta | None) -> int:
+    """Put what comes in the place of the log; *mark* says that the log itself does not."""
+    last = 0
+    take = take_in if mark is None else take_state
+
+    def write(connection: object) -> None:
+        nonlocal last
+        last = take(connection, read_pieces(file), genesis)  # type: ignore[arg-type]
+        marks = [PutMeta(META_LENT, last.to_bytes(8, "big")), *([] if mark is None else [mark])]
+        Transaction(connection, {}).write(marks)  # type: ignore[arg-type]
+
+    with store.in_bulk():
+        store.begin_anew(write)
+    return last
+
+
+@define(eq=False)
+class _Call:
+    """A channel with a member of the mesh."""
+
+    stream: trio.abc.Stream
+    channel: Channel
+    caller: Caller
+    heard: deque[ChannelEvent] = field(factory=deque)
+
+    async def say(self, data: bytes) -> None:
+        self.channel.send(data)
+        await self.stream.send_all(self.channel.take_output())
+
+    async def hear(self, kinds: type | tuple[type, ...]) -> object:
+        """The next message of these kinds; others are not for this call."""
+        while True:
+            while self.heard:
+                event = self.heard.popleft()
+                if isinstance(event, Closed):
+                    raise HandshakeFailed(event.reason)
+                if isinstance(event, Message):
+                    message = decode_message(event.data, size_max=MESSAGE_BYTES_MAX)
+                    if isinstance(message, kinds):
+                        return message
+            with trio.fail_after(PART_S_MAX):
+                data = await self.stream.receive_some(_READ_BYTES)
+            if not data:
+                raise HandshakeFailed("the member has hung up")
+            self.heard.extend(self.channel.receive(bytes(data)))
+            # Its heart-beats are answered, too.
+            if answer := self.channel.take_output():
+                await self.stream.send_all(answer)
+
+    async def end(self) -> None:
+        with trio.CancelScope(shield=True), trio.move_on_after(1), suppress(*_TROUBLE):
+            self.channel.close("borrowed")
+            await self.stream.send_all(self.channel.take_output())
+        await trio.aclose_forcefully(self.stream)
+
+
+async def _first_of(addresses: Sequence[Address], keys: ChannelKeys) -> _Call | None:
+    """Call all of them; who of this mesh answers first."""
+    found: list[_Call] = []
+
+    async def call(address: Address) -> None:
+        with suppress(*_TROUBLE):
+            stream = await tcp.dial(address)
+            try:
+                channel = keys.channel(outbound=True)
+                done = await shake_hands(stream, channel, keys, expected=None)
+                caller = Caller(done.peer, done.handshake_hash)
+                if not found:
+                    found.append(_Call(stream, channel, caller, deque(done.early)))
+                    nursery.cancel_scope.cancel()
+            finally:
+                if not found or found[0].stream is not stream:
+                    await trio.aclose_forcefully(stream)
+
+    with trio.move_on_after(MEET_S_MAX):
+        async with trio.open_nursery() as nursery:
+            for address in addresses:
+                nursery.start_soon(call, address)
+    return found[0] if found else None
+
+
+async def _ask(call: _Call, replica: Replica, store: SqliteStore) -> Borrow | BorrowPart | None:
+    """What a member is ready to lend, None if nothing."""
+    name = (store.meta(META_NAME) or b"").decode(errors="ignore")
+    # No addresses: nobody is to dial this node before it listens.
+    config = EngineConfig(name)
+    own = hellos.say(replica, store, caller=call.caller, config=config, now=system_now())
+    await call.say(encode_message(own))
+    hello = await call.hear(Hello)
+    assert isinstance(hello, Hello)
+    hellos.check(hello, replica=replica, caller=call.caller, now=system_now())
+    asked: list[Borrow | BorrowPart] = []
+    if hello.features & FEATURE_STATES:
+        asked.append(BorrowPart(0, 0))
+    if hello.features & FEATURE_LOANS:
+        asked.append(Borrow())
+    for question in asked:
+        await call.say(encode_message(question))
+        first = await call.hear(Lent)
+        assert isinstance(first, Lent)
+        if not first.done:
+            return question
+    return None
+
+
+class _Parts(RawIOBase):
+    """What is lent, as a file for a worker thread: it is written down while the rest comes."""
+
+    def __init__(self, call: _Call, question: bytes, told: Callable[[int], None]) -> None:
+        self._call, self._question, self._told = call, question, told
+        self._left, self._size, self._is_done = memoryview(b""), 0, False
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        while not self._left and not self._is_done:
+            trio.from_thread.run(self._next)
+        some, self._left = self._left[: len(buffer)], self._left[len(buffer) :]
+        buffer[: len(some)] = some
+        return len(some)
+
+    async def _next(self) -> None:
+        part = await self._call.hear(Lent)
+        assert isinstance(part, Lent)
+        self._is_done = part.done
+        if not part.done:
+            self._left, self._size = memoryview(part.data), self._size + len(part.data)
+            self._told(self._size)
+            await self._call.say(self._question)

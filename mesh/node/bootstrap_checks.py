@@ -1,0 +1,109 @@
+"""
+What is false of a loan, as a process of its own finds it in a copy (`mesh.node.bootstrap_verify`).
+
+The state comes first. Entries name their predecessor by its hash, so the last signature of a lane
+vouches for all of it; the others matter only to peers, to whom entries are passed on one by one.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import sys
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from capability.entry import Entry, SignedHeader, verify_entry
+from capability.errors import CapabilityError
+from capability.notary import data_of
+from mesh.core.errors import MeshError
+from mesh.core.records import PutSnapshot
+from mesh.node.clock import wall_ms
+from mesh.replica.replica import RULES_VERSION
+from mesh.replica.state.compare import difference, waits_alike
+from mesh.replica.state.entry_store import Held
+from mesh.replica.state.fold import touched_by
+from mesh.replica.state.load import load_held, read_proof
+from mesh.replica.write.genesis import META_MESH
+from mesh.storage import SqliteStore
+
+STATE: Final = "state"
+SIGNATURES: Final = "signatures"
+#: Others have the processor first.
+_NICENESS: Final = 10
+
+
+def main() -> None:
+    """The process: its arguments are those of `problems`."""
+    os.nice(_NICENESS)
+    # All that it makes is needed until it ends.
+    gc.disable()
+    print(json.dumps(problems(Path(sys.argv[1]), sys.argv[2])))  # noqa: T201 - to who started it
+
+
+def problems(copy: Path, what: str) -> dict[str, str]:
+    """
+    What is wrong with the `log` that was lent, else with the `state`; empty where nothing is.
+
+    Args:
+        copy: The database, which is changed.
+        what: `STATE` costs a fold of each entry, `SIGNATURES` a signature.
+    """
+    with SqliteStore(copy) as store:
+        mesh_id = store.meta(META_MESH) or b""
+        try:
+            if what == STATE:
+                return {"log": "", "state": _problem_of_state(store, mesh_id)}
+            return {"log": _problem_of_log(store, mesh_id), "state": ""}
+        except (MeshError, CapabilityError, ValueError, LookupError, TypeError) as error:
+            return {"log": f"{type(error).__name__}: {error}", "state": ""}
+
+
+def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
+    """Raises what comes of a false log."""
+    load = partial(
+        load_held, store, mesh_id=mesh_id, author=b"", wall_ms=wall_ms(), rules=RULES_VERSION
+    )
+    lent = store.snapshot() or (0, b"")
+    store.commit([PutSnapshot(0, b"")])
+    whole = load()
+    for signed in _vouching(whole):
+        verify_entry(signed, mesh_id)
+    store.commit([PutSnapshot(*lent)])
+    try:
+        quick = load()
+        if quick.saved_n != lent[0]:
+            return "it cannot be read"
+        # Whoever lends could let a write of somebody else wait for ever.
+        waits = "" if waits_alike(quick, whole) else "what waits for a birth"
+        return difference(quick, whole) or waits
+    except Exception as error:  # noqa: BLE001 - whatever somebody else's snapshot leads to
+        return f"it cannot be read: {error}"
+
+
+def _vouching(held: Held) -> Iterator[Entry | SignedHeader]:
+    """All that no later entry vouches for: ends of lanes, branches, and proofs of forks."""
+    for key in held.ledger.lanes():
+        if lane := held.ledger.lane(*key):
+            yield from (held.read(held.table.number[one]) for one in (lane.tip[1], *lane.branches))
+    for proof in held.reader.proofs():
+        yield from read_proof(proof)
+
+
+def _problem_of_log(store: SqliteStore, mesh_id: bytes) -> str:
+    """What is false of entries or index."""
+    touching: dict[bytes, list[int]] = {}
+    for stored in store.entries():
+        try:
+            verify_entry(stored.entry, mesh_id)
+        except CapabilityError as error:
+            return f"entry {stored.n}: {error}"
+        for node in dict.fromkeys(touched_by(data_of(stored.entry))):
+            touching.setdefault(node, []).append(stored.n)
+    for node, numbers in touching.items():
+        if store.touching(node) != numbers:
+            return f"the index of {node.hex()[:8]}"
+    return ""

@@ -1,0 +1,1 @@
+"""Operation specs, argument validation and dispatch, shared by all interfaces."""

@@ -1,0 +1,60 @@
+"""The one table of operations. Every door looks here, so that all doors do the same."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from mesh.operations.spec import Family, Operation
+from mesh.operations.specs import (
+    access,
+    cluster,
+    escalation,
+    gates,
+    health,
+    imports,
+    kinds,
+    membranes,
+    memory,
+    plans,
+    processes,
+    queries,
+    queue,
+    tasks,
+    tokens,
+    triggers,
+    voting,
+    worknodes,
+)
+
+__all__ = ["FAMILIES", "GROUPS", "OPERATIONS"]
+
+FAMILIES: Final[tuple[Family, ...]] = (
+    cluster.FAMILY,
+    access.FAMILY,
+    tasks.FAMILY,
+    queue.FAMILY,
+    voting.FAMILY,
+    memory.FAMILY,
+    triggers.FAMILY,
+    escalation.FAMILY,
+    plans.FAMILY,
+    gates.FAMILY,
+    membranes.FAMILY,
+    processes.FAMILY,
+    health.FAMILY,
+    worknodes.FAMILY,
+    queries.FAMILY,
+    kinds.FAMILY,
+    imports.FAMILY,
+    tokens.FAMILY,
+)
+
+OPERATIONS: Final[Mapping[str, Operation]] = {
+    operation.name: operation for family in FAMILIES for operation in family.operations
+}
+
+#: First words of commands of two, each with its line in the help.
+GROUPS: Final[Mapping[str, str]] = {
+    word: line for family in FAMILIES for word, line in family.groups
+}

@@ -1,0 +1,263 @@
+"""Rows: operations on work that agents and people share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.specs.worknodes import WORKNODES_MAX
+
+#: Cards of one column. A guess: nobody reads more, and a browser takes a second for them.
+CARDS_MAX: Final = 2_000
+
+_MISSING: Final = (3, "no such Worknode")
+_HELD: Final = (4, "somebody else holds it")
+_LOST: Final = (4, "the caller's claim is over")
+_NOT_READY: Final = (5, "it has ended, or waits for others")
+_DENIED: Final = (6, "no capability covers it")
+
+_NODES: Final = Argument("node", required=True, place="NODE", help="The task.", is_several=True)
+_OFFLINE: Final = Argument(
+    "offline", value="TIME", help="How long the agent may be away: 8h. People may stay away."
+)
+_PERSON: Final = Argument(
+    "person", "flag", default=False, is_typed=False, help="Whether a person asks, at a terminal."
+)
+_PROCESS: Final = Argument(
+    "process", bytes_max=128, is_typed=False, help="The process with which the session ends."
+)
+_BRANCH: Final = Argument(
+    "branch", bytes_max=256, is_typed=False, help="The git branch on which the caller works."
+)
+_WAITS: Final = Argument(
+    "waits", "flag", default=False, is_typed=False, help="Whether the caller will ask again."
+)
+_UNDER: Final = Argument("under", value="NODE", help="Only below this one.")
+_SKILLS: Final = Argument("skills", value="S,…", help="Only what asks for no other skills.")
+_LIMIT: Final = Argument(
+    "limit", "int", default=WORKNODES_MAX, least=0, most=WORKNODES_MAX, help="At most so many."
+)
+_CLAIMED: Final = "the Worknode with `claim`, `result` and `alternates`"
+
+_READY: Final = Operation(
+    "ready",
+    "mesh.features.tasks.lifecycle:ready",
+    (
+        Argument("claim", "flag", default=False, help="Take the best that is to be had."),
+        Argument("explain", "flag", default=False, help="Also what is not ready, and why."),
+        _UNDER,
+        _SKILLS,
+        _LIMIT,
+        _OFFLINE,
+        _PERSON,
+        _PROCESS,
+        _BRANCH,
+        _WAITS,
+    ),
+    effect="read",
+    acts=True,
+    help="What can be started now, the most urgent first.",
+    text="Pending tasks of which nothing that they wait for, and no task below them, is open. A "
+    "step of priority weighs as much as a day of waiting, what is due within a day is as urgent "
+    "as a critical task, and what others wait for is as urgent as they are. Those of this node's "
+    "region come first.",
+    answer="a list of Worknodes; with --claim the one that was taken, or null",
+    needs="CLAIM for --claim",
+    errors=(_MISSING, _DENIED),
+)
+
+_CLAIM: Final = Operation(
+    "claim",
+    "mesh.features.tasks.lifecycle:claim",
+    (_NODES, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
+    effect="write",
+    acts=True,
+    help="Take a task, so that nobody else does it.",
+    text="It is yours until you finish it or give it back; an agent's or a script's ends with its "
+    "process, too. To claim what one holds already changes nothing.",
+    answer=_CLAIMED,
+    needs="CLAIM",
+    errors=(_MISSING, _HELD, _NOT_READY, _DENIED),
+)
+
+_RENEW: Final = Operation(
+    "renew",
+    "mesh.features.tasks.lifecycle:renew",
+    (_NODES,),
+    effect="read",
+    acts=True,
+    help="Whether a claim still holds.",
+    text="Nothing has to be renewed: the node says for its agents that they live.",
+    answer=_CLAIMED,
+    errors=(_MISSING, _LOST),
+)
+
+_RELEASE: Final = Operation(
+    "release",
+    "mesh.features.tasks.lifecycle:release",
+    (
+        _NODES,
+        Argument("later", value="TIME", help="Offer it again no sooner than in 5m, 2h, …"),
+        Argument("note", value="TEXT", help="What whoever goes on with it should know."),
+        Argument("force", "flag", default=False, help="Take it from whoever holds it."),
+    ),
+    effect="write",
+    acts=True,
+    help="Give a task back, for others to take.",
+    answer=_CLAIMED,
+    needs="CLAIM, with --force APPROVE",
+    errors=(_MISSING, _HELD, (5, "nobody holds it"), _DENIED),
+)
+
+_PROGRESS: Final = Operation(
+    "progress",
+    "mesh.features.tasks.lifecycle:progress",
+    (
+        _NODES._replace(is_several=False),
+        Argument("percent", "int", required=True, place="PERCENT", least=0, most=100, help="Done."),
+        Argument("note", value="TEXT", help="What is going on."),
+        _BRANCH,
+    ),
+    effect="write",
+    acts=True,
+    help="Say how far a task is.",
+    text="As often as one likes: reports are coalesced for some seconds before they spread.",
+    answer=_CLAIMED,
+    needs="WRITE",
+    errors=(_MISSING, _LOST, _DENIED),
+)
+
+_DONE: Final = Operation(
+    "done",
+    "mesh.features.tasks.lifecycle:done",
+    (
+        _NODES,
+        Argument(
+            "result",
+            value="TEXT",
+            file="result",
+            bytes_max=4 * 1024 * 1024,
+            help="What came of it; a longer text becomes a document below the task.",
+        ),
+        Argument("claim_next", "flag", default=False, help="Take the next one, too."),
+        _UNDER._replace(help="The next one only from below this."),
+        _SKILLS,
+        _OFFLINE,
+        _PERSON,
+        _PROCESS,
+        Argument("folder", bytes_max=4_096, is_typed=False, help="Where the work was done."),
+    ),
+    effect="write",
+    acts=True,
+    bytes_max=25 * 1024 * 1024,
+    help="Finish a task.",
+    text="A free one is claimed and finished in one. Of work that was done twice the first result "
+    "stands, and the others are kept as alternates.",
+    answer=f"{_CLAIMED}, with --claim-next `next`; `checked_by` if it has to pass gates first",
+    needs="CLAIM",
+    errors=(_MISSING, _HELD, (5, "it is not ready, or was made outside of the plan"), _DENIED),
+)
+
+_FAIL: Final = Operation(
+    "fail",
+    "mesh.features.tasks.lifecycle:fail",
+    (_NODES, Argument("reason", value="TEXT", help="What went wrong."), _PROCESS),
+    effect="write",
+    acts=True,
+    help="Say that a task could not be done.",
+    text="It is offered again after a while, longer each time; after three retries, or "
+    "`max_retries`, it stays failed until somebody sets its status to pending.",
+    answer=f"{_CLAIMED}, and `known`: what solved the same error before, as `error find` has it",
+    needs="CLAIM",
+    errors=(_MISSING, _LOST, _HELD, _DENIED),
+)
+
+_AGENTS: Final = Operation(
+    "agents",
+    "mesh.features.tasks.lifecycle:agents",
+    (),
+    effect="read",
+    help="Who works on what.",
+    text="With --watch it is shown again and again.",
+    is_by_hand=True,
+    answer="a list of `agent, name, session, node, region, state, task, progress, since, lease`; "
+    "`state` is `working`, `away` while that machine is not heard and the task stays with it, or "
+    "`silent` when others are offered it",
+)
+
+_BACKLOG: Final = Operation(
+    "backlog",
+    "mesh.features.tasks.lifecycle:backlog",
+    (_UNDER, _SKILLS),
+    effect="read",
+    help="How much there is to do.",
+    text="`later` is put off for a time, `waiting` for other tasks; `stuck` has failed for good, "
+    "is blocked or expired, and waits for a person.",
+    answer="`ready, claimed, later, waiting, stuck`",
+    errors=(_MISSING,),
+)
+
+_BOARD: Final = Operation(
+    "board",
+    "mesh.features.query.board:board",
+    (
+        _UNDER,
+        Argument(
+            "state",
+            choices=("stuck", "waiting", "ready", "claimed", "ended"),
+            help="Cards of this column alone; all are counted.",
+        ),
+        _LIMIT._replace(default=60, most=CARDS_MAX, help="At most so many cards of each column."),
+    ),
+    effect="read",
+    is_command=False,
+    help="All tasks by what is to become of them, for people who look.",
+    text="`stuck` needs a person, `waiting` waits for other tasks or a time. What is to be done "
+    "comes in its order, the rest with the latest first.",
+    answer="`under` and `columns`, each with its `count` and `tasks`",
+    errors=(_MISSING,),
+)
+
+_STEAL: Final = Operation(
+    "steal",
+    "mesh.features.tasks.lifecycle:steal",
+    (_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
+    effect="write",
+    acts=True,
+    help="Take a task of another region now.",
+    text="Of the nearest that has more ready tasks than idle agents, if there is one. Agents whose "
+    "own region has nothing to do help by themselves.",
+    answer="the Worknode with `claim`, or null if no other region has anything ready",
+    needs="CLAIM",
+    errors=((5, "this node is in no region"), _DENIED),
+)
+
+_REGIONS: Final = Operation(
+    "regions",
+    "mesh.features.tasks.regions:regions",
+    effect="read",
+    help="Where agents and tasks are.",
+    text="`running` agents hold a task, of whatever region; `idle` ones wait for one. `heard_s` is "
+    "how old the latest news of the region is, `helped` for which others it has done how many "
+    "tasks.",
+    answer="a list of `region, nodes, agents, ready, running, idle, heard_s, helped`",
+)
+
+FAMILY: Final = Family(
+    "tasks",
+    "Work",
+    (
+        _READY,
+        _CLAIM,
+        _PROGRESS,
+        _DONE,
+        _FAIL,
+        _RELEASE,
+        _RENEW,
+        _BACKLOG,
+        _AGENTS,
+        _BOARD,
+        _REGIONS,
+        _STEAL,
+    ),
+)

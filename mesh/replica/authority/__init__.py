@@ -1,0 +1,1 @@
+"""Revoke grants, adopt orphaned writes and rotate keys."""

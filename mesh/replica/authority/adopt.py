@@ -1,0 +1,74 @@
+"""
+Adopting: what a member wrote and does not count is taken in by this node's authority.
+
+The entries stay their author's, and stay where they are in his log. Which of their operations count
+then is what this node might have written itself.
+"""
+
+from __future__ import annotations
+
+from capability.authority import Authority
+from capability.entry import KIND_ADOPT, LANE_AUTHORITY, LANE_DATA
+from capability.forks import is_above
+from capability.limits import ADOPTS_MAX
+from capability.reserved import Adopt as Body
+from capability.reserved import Adoption
+from capability.verdict import Verdict
+from mesh.core.effects import Effect
+from mesh.core.errors import Denied, Precondition
+from mesh.core.inputs import Adopt, Now
+from mesh.replica.state.entry_store import Held
+from mesh.replica.write.writer import Writer
+
+
+def left_out(held: Held, author: bytes, node: bytes | None) -> list[int]:
+    """The entries of *author* that could be adopted, all or those that touch *node*; ascending."""
+    table, lane = held.table, held.ledger.lane(author, LANE_DATA)
+    covered = held.ledger.covered(author, LANE_DATA)
+    if lane is None or covered is None:
+        return []
+    touching = None if node is None else set(held.touching(node))
+    numbers = (table.number[entry_id] for _, entry_id in lane.held_from(1))
+    return [
+        n
+        for n in numbers
+        if table.verdicts[n] != Verdict.COUNTS
+        and table.required[n]
+        and (touching is None or n in touching)
+    ]
+
+
+def may_adopt(writer: Writer, author: bytes, now: Now) -> Authority | None:
+    """The authority by which this node may take in what *author* wrote, None if it has none."""
+    granted = [passes for _, passes in writer.held.ledger.grants_to(author)]
+    mine = (by for by in writer.standing.candidates(b"", now) if not by.bars_acts())
+    return next((by for by in mine if any(is_above(by, passes) for passes in granted)), None)
+
+
+def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes]:
+    """
+    Take entries in: effects and the id of the adoption.
+
+    Raises:
+        Denied: This node does not stand above their author; nothing changed.
+    """
+    writer.may_write(LANE_AUTHORITY)
+    by = may_adopt(writer, request.author, now)
+    if by is None:
+        raise Denied(
+            "this node may not take that in: it does not stand above who wrote it",
+            hint="ask whoever invited that member, or the founder of the mesh",
+        )
+    ranges: list[Adoption] = []
+    for n in request.entries:
+        seq, entry_id = writer.held.table.seqs[n], writer.held.table.ids[n]
+        first = seq
+        if ranges and ranges[-1].last_seq == seq - 1:
+            first = ranges.pop().first_seq
+        ranges.append(Adoption(request.author, first, seq, entry_id))
+    if len(ranges) > ADOPTS_MAX:
+        raise Precondition(
+            f"these entries are {len(ranges)} parts of a log, {ADOPTS_MAX} are adopted at once",
+            hint="adopt what was written on one Worknode after the other: --on",
+        )
+    return writer.issue(KIND_ADOPT, Body(tuple(ranges)).encode(), by.leaf, now)

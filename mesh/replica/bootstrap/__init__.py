@@ -1,0 +1,1 @@
+"""State transfer to a new member."""

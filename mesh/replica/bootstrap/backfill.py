@@ -1,0 +1,172 @@
+"""
+Following: a new member that was lent a state has the log sent after it, while it works.
+
+It asks whoever lent the state, since entries have that member's numbers, and has each part on disk
+before it asks for the next; so a node that was killed goes on where it was. If that member has gone
+and another has the whole log, all that was lent is thrown away, and comes from there by repair.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from io import BytesIO
+from typing import Final
+
+from capability.ids import WORKNODE_BYTES
+from capability.keys import PUBLIC_BYTES
+from crdt.classes import define, field
+from mesh.core.chunks import ENTRIES, META_BEHIND, TOUCHES, read_pieces, split
+from mesh.core.effects import Effect, Log, Persist, Send
+from mesh.core.inputs import Now
+from mesh.core.ports import LogReader, Peer
+from mesh.core.records import PutLent, PutMeta, PutTouches, Record
+from mesh.replica.bootstrap.sender import FEATURE_STATES, BorrowPart, Lent
+from mesh.replica.replica import Replica
+from mesh.replica.state.entry_store import META_FALSE
+
+#: What people wait for comes first. A guess: by then the new member has its first task.
+FIRST_MS: Final = 2_000
+#: How often the link is asked for, while there is none.
+REACH_MS: Final = 2_500
+#: Who lent the state has gone when it was not there for so long, and others are. A guess.
+GONE_MS: Final = 60_000
+#: A piece that has not come whole: the longest entry, and others with it.
+PIECE_BYTES_MAX: Final = 8 * 1024 * 1024
+#: Asked of others: who would lend this has a whole log, and was not lent it itself.
+_WHOLE: Final = BorrowPart(1, 1)
+_NUMBER_BYTES: Final = 8
+
+
+def behind(lender: bytes, after: int) -> PutMeta:
+    """That the log is still to come from *lender*, after entry *after*."""
+    return PutMeta(META_BEHIND, lender + after.to_bytes(_NUMBER_BYTES, "big"))
+
+
+@define
+class Following:
+    """Asks for what is missing of the log; idle in a node that has it."""
+
+    replica: Replica
+    encode: Callable[[BorrowPart], bytes]
+    #: Has a link with a node kept, or made.
+    reach: Callable[[bytes, Now], list[Effect]]
+    lender: bytes = b""
+    after: int = 0
+    #: The link with the lender, and those with others who may have the log.
+    link: int | None = None
+    others: set[int] = field(factory=set)
+    deadline: int | None = None
+    hears: tuple[type, ...] = (Lent,)
+    _asked: BorrowPart | None = None
+    _begun: bytes = b""
+    _gone_ms: int | None = None
+
+    @classmethod
+    def load(
+        cls,
+        replica: Replica,
+        reader: LogReader,
+        encode: Callable[[BorrowPart], bytes],
+        reach: Callable[[bytes, Now], list[Effect]],
+    ) -> Following:
+        """As the last run has left it."""
+        said = reader.meta(META_BEHIND) or b""
+        lender, after = said[:PUBLIC_BYTES], int.from_bytes(said[PUBLIC_BYTES:], "big")
+        return cls(replica, encode, reach, lender, after, deadline=0 if lender else None)
+
+    def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
+        """The lender is here: ask it soon."""
+        if not self.lender:
+            return []
+        if not peer.features & FEATURE_STATES:
+            return []
+        if peer.key != self.lender:
+            self.others.add(link)
+            return []
+        self.link, self._asked, self._begun, self._gone_ms = link, None, b"", None
+        self.deadline = now.mono_ms + FIRST_MS
+        return []
+
+    def closed(self, link: int) -> None:
+        self.others.discard(link)
+        if link == self.link:
+            self.link, self._asked = None, None
+            self.deadline = 0
+
+    def tick(self, now: Now) -> list[Effect]:
+        """Ask if it is time, or see to it that there is somebody to ask."""
+        if self.deadline is None or now.mono_ms < self.deadline:
+            return []
+        if self.link is not None:
+            # Once it was asked the answers set the pace.
+            self.deadline = None
+            return [] if self._asked is not None else self._ask()
+        self.deadline = now.mono_ms + REACH_MS
+        if not self.others:
+            self._gone_ms = None
+        elif self._gone_ms is None:
+            self._gone_ms = now.mono_ms + GONE_MS
+        elif now.mono_ms >= self._gone_ms:
+            # They may be as new, and what is here all that is left of the tree.
+            asked = [Send(link, self.encode(_WHOLE)) for link in sorted(self.others)]
+            return [*self.reach(self.lender, now), *asked]
+        return self.reach(self.lender, now)
+
+    def _ask(self) -> list[Effect]:
+        assert self.link is not None
+        if self._asked is None:
+            self._asked = BorrowPart(self.after, self.replica.held.lent_n)
+        return [Send(self.link, self.encode(self._asked))]
+
+    def handle(self, link: int, message: Lent, now: Now) -> list[Effect]:
+        """The next part of the log, or its end."""
+        if link in self.others and self.link is None and self.lender and not message.done:
+            return self._give_up("who has lent it is not there any more")
+        if link != self.link or self._asked is None:
+            return []
+        if message.done:
+            return self._end(now)
+        whole, self._begun = split(self._begun + message.data)
+        try:
+            records = self._read(whole)
+        except (TypeError, ValueError) as error:
+            return self._give_up(str(error))
+        kept = [Persist((*records, behind(self.lender, self.after)))] if records else []
+        return [*kept, *self.reach(self.lender, now), *self._ask()]
+
+    def _read(self, pieces: bytes) -> list[Record]:
+        """What is to be written. Raises TypeError or ValueError if it is something else."""
+        if len(self._begun) > PIECE_BYTES_MAX:
+            raise ValueError(f"a piece of more than {PIECE_BYTES_MAX} bytes")
+        records: list[Record] = []
+        until = self.replica.held.lent_n
+        for kind, *fields, data in read_pieces(BytesIO(pieces)):
+            if kind == ENTRIES:
+                first, last = fields
+                if first != self.after + 1 or not first <= last <= until:
+                    raise ValueError(f"entries {first} to {last} follow entry {self.after}")
+                records.append(PutLent(first, last, data))
+                self.after = last
+            elif kind == TOUCHES:
+                if any(len(node) != WORKNODE_BYTES or n > until for node, n, _ in fields):
+                    raise ValueError("an index of other entries")
+                records.append(PutTouches(tuple(fields)))
+            else:
+                raise ValueError(f"a piece of kind {kind}")
+        return records
+
+    def _end(self, now: Now) -> list[Effect]:
+        self._asked = None
+        if self.after < self.replica.held.lent_n:
+            # It has too much to do, or has begun anew itself.
+            self.deadline = now.mono_ms + REACH_MS
+            return []
+        # All of it is on disk: each part was, before the next was asked for.
+        self.lender, self.deadline = b"", None
+        self.replica.held.is_behind = False
+        return [Persist((PutMeta(META_BEHIND, b""),)), Log("info", "loan.whole", ())]
+
+    def _give_up(self, why: str) -> list[Effect]:
+        # Whoever checks the loan sees it, and has the engine built anew without it.
+        self.lender, self.deadline, self._asked = b"", None, None
+        return [Persist((PutMeta(META_FALSE, why.encode()),))]

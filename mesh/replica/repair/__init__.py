@@ -1,0 +1,1 @@
+"""Recovery of damaged or re-keyed homes."""

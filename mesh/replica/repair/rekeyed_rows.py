@@ -1,0 +1,152 @@
+"""
+LOCAL rows that an old key leaves: were they sealed already, or not?
+
+As in `mesh.replica.repair.startup_rows`, a row that waits in a copy may have spread long ago. So with a
+change of key rows become entries of the old key, set aside with the others, and are said again when
+each member has been compared with: without what a counted entry of the old log has sealed. The same
+goes for what an operation had sealed before any peer was met.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, Self
+
+from capability.data_body import Data, build_data, encode_data, parse_op
+from capability.entry import KIND_DATA, LANE_DATA, Entry, make_entry
+from capability.ids import session_id
+from capability.keys import Signer
+from capability.notary import data_of
+from capability.ops import Op
+from crdt.classes import define, field
+from crdt.codec import decode, encode
+from crdt.errors import CodecError
+from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
+from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
+from mesh.replica.repair.startup_rows import META_FOUND, Sealed, ids_in, local_writes, stamp_in
+from mesh.replica.state.entry_store import Held
+from mesh.replica.write.pending import META_EARLY, Row, decode_row
+
+#: Which of the entries that were set aside are of rows, and up to which stamp a copy may have
+#: brought these, so that the log may have them as what they grew to.
+META_HANDED: Final = "stranded_rows"
+
+
+def parsed(data: Data) -> list[tuple[int, Op]]:
+    """The operations that this version can read, each with its index."""
+    return [(i, op) for i in range(len(data.ops)) if (op := parse_op(data, i)) is not None]
+
+
+@define
+class Handed:
+    """What of the entries to be said again is left to be said."""
+
+    held: Held
+    ids: frozenset[bytes] = frozenset()
+    old_until: int = 0
+    #: What the log had sealed before this is none of theirs.
+    oldest: int = 0
+    _sealed: dict[bytes, Sealed] = field(factory=dict)
+
+    @classmethod
+    def load(cls, held: Held, mark: bytes | None) -> Self:
+        """As `mark_of` has it."""
+        ids, until, oldest = _read(mark)
+        return cls(held, frozenset(ids), until, oldest)
+
+    def left(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
+        """The operations of *entry* that can be said and that the old log has not."""
+        found = parsed(data)
+        if entry.id not in self.ids:
+            return found
+        sealed = self._log_of(entry.header.author)
+        gone = {
+            at
+            for at, place, stamp, value in local_writes(entry, data)
+            if sealed.has(place, stamp, value, may_have_grown=stamp <= self.old_until)
+        }
+        return [(at, op) for at, op in found if at not in gone]
+
+    def _log_of(self, author: bytes) -> Sealed:
+        """What the counted entries of an old key have sealed. Cost: O(those as young), once."""
+        sealed = self._sealed.get(author)
+        if sealed is None:
+            sealed = self._sealed[author] = Sealed()
+            lane = self.held.ledger.lane(author, LANE_DATA)
+            for _, entry_id in lane.held_from(1) if lane is not None else ():
+                n = self.held.table.number[entry_id]
+                if self.held.table.hlcs[n] >= self.oldest and self.held.table.counts(n):
+                    entry = self.held.read(n)
+                    for _, place, stamp, value in local_writes(entry, self.held.data_of(entry)):
+                        sealed.add(place, stamp, value)
+        return sealed
+
+
+def entries_of(
+    rows: Sequence[tuple[int, bytes]], old: Signer, mesh_id: bytes, *, after: int
+) -> Iterator[Entry]:
+    """The rows as entries of the old key, behind the place *after*; nobody else ever sees them."""
+    group: list[Row] = []
+    size = 0
+    for row in sorted((decode_row(data) for _, data in rows), key=lambda row: row.session):
+        more = len(row.encode())
+        is_full = len(group) == GROUP_OPS_MAX or size + more > GROUP_BYTES_MAX
+        if group and (is_full or row.session != group[0].session):
+            after += 1
+            yield _sealed_by(old, mesh_id, group, after)
+            group, size = [], 0
+        group.append(row)
+        size += more
+    if group:
+        yield _sealed_by(old, mesh_id, group, after + 1)
+
+
+def _sealed_by(old: Signer, mesh_id: bytes, rows: Sequence[Row], seq: int) -> Entry:
+    hlc = max(row.hlc for row in rows)
+    ops = [row.operation(hlc - row.hlc) for row in rows]
+    return make_entry(
+        old,
+        mesh_id=mesh_id,
+        lane=LANE_DATA,
+        seq=seq,
+        prev=mesh_id,
+        hlc=hlc,
+        kind=KIND_DATA,
+        leaf=b"",
+        body=encode_data(build_data(ops, session=session_id(rows[0].session))),
+    )
+
+
+def mark_of(meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]) -> bytes:
+    """
+    The value of `META_HANDED`.
+
+    Args:
+        meta: What stands under names in the old home.
+        rows: The entries that its rows have become.
+        stranded: All that is set aside.
+    """
+    before, until, _ = _read(meta.get(META_HANDED))
+    last = max((entry.header.hlc for entry in rows), default=0)
+    kept = meta.get(META_FOUND)
+    # As `FoundRows.load` would: what was written since, before a repair, is the home's own.
+    is_own = kept is not None and (META_BLOCKED in meta or META_RECOVER in meta)
+    until = max(until, stamp_in(kept, else_=last) if is_own and kept is not None else last)
+    known = {*before, *ids_in(meta.get(META_EARLY, b"")), *(entry.id for entry in rows)}
+    handed = [entry for entry in stranded if entry.id in known]
+    stamps = [write[2] for entry in handed for write in local_writes(entry, data_of(entry))]
+    ids = tuple(entry.id for entry in handed)
+    return encode((until, min(stamps, default=0), ids)) if ids else b""
+
+
+def _read(mark: bytes | None) -> tuple[tuple[bytes, ...], int, int]:
+    """One that cannot be read names none, so that nothing is lost by it."""
+    try:
+        value = decode(mark, size_max=len(mark)) if mark else None
+    except CodecError:
+        return (), 0, 0
+    match value:
+        case (int(until), int(oldest), tuple(ids)):
+            return tuple(one for one in ids if isinstance(one, bytes)), until, oldest
+        case _:
+            return (), 0, 0

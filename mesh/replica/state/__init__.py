@@ -1,0 +1,1 @@
+"""The entry index, applying entries, and snapshots."""

@@ -1,0 +1,185 @@
+"""
+The table of held entries: what is known of each without reading it.
+
+A local number *n* is the entry's place in this replica's log, from 1, ascending by arrival. Dots,
+indexes and the fold speak of entries by it, since an int costs a tenth of a hash.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable, Iterator, MutableSequence
+from itertools import groupby
+from typing import Generic, TypeVar
+
+from capability.entry import KIND_DATA, KIND_GRANT, LANE_DATA, Entry, Header
+from capability.ids import ZERO_ID
+from capability.verdict import Reason, Verdict
+from crdt.classes import define, field
+from mesh.replica.state.entry_numbers import Numbers
+from mesh.replica.state.index_page import TablePage, TableRow
+from mesh.replica.state.paged_index import Contents, Past, numbers_of
+from mesh.worknode.cells import DOT_INDEX_BITS, DOT_INDEX_MASK, Dot
+
+Item = TypeVar("Item")
+
+
+class Column(Generic[Item]):
+    """Values by local number: *pick* finds those of the *past* in their page."""
+
+    __slots__ = ("_past", "_pick", "fresh")
+
+    def __init__(
+        self, past: Past, pick: Callable[[TablePage, int], Item], fresh: MutableSequence[Item]
+    ) -> None:
+        self._past, self._pick = past, pick
+        #: Row 0, and then all after the past.
+        self.fresh = fresh
+
+    def __len__(self) -> int:
+        return self._past.count + len(self.fresh)
+
+    def __getitem__(self, n: int) -> Item:
+        at = n - self._past.count
+        if at > 0:
+            return self.fresh[at]
+        return self._pick(*self._past.row(n)) if n else self.fresh[0]
+
+    def __iter__(self) -> Iterator[Item]:
+        return map(self.__getitem__, range(len(self)))
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Column) and list(self) == list(other)
+
+    __hash__ = None  # type: ignore[assignment]  # it grows
+
+
+@define
+class EntryTable:
+    """Columns indexed by local number; row 0 is unused."""
+
+    past: Past = field(init=False, eq=False)
+    ids: Column[bytes] = field(init=False)
+    authors: Column[bytes] = field(init=False)
+    leaves: Column[bytes] = field(init=False)
+    seqs: Column[int] = field(init=False)
+    hlcs: Column[int] = field(init=False)
+    lanes: bytearray = field(factory=lambda: bytearray(1))
+    verdicts: bytearray = field(factory=lambda: bytearray(1))
+    #: Whether the frontier covers the entry: only then may anything rest on it.
+    required: bytearray = field(factory=lambda: bytearray(1))
+    parked: set[int] = field(factory=set)
+    #: What counts by the authority of another than its author.
+    adopted: set[int] = field(factory=set)
+    number: Numbers = field(init=False)
+    #: One object for equal authors and leaves.
+    _names: dict[bytes, bytes] = field(factory=dict)
+    _by_leaf: dict[bytes, array[int]] = field(factory=dict)
+    #: So far `_by_leaf` goes, from the end of the past.
+    _cited: int = 0
+
+    def __attrs_post_init__(self) -> None:
+        self.begin_after(Past())
+
+    def begin_after(self, past: Past) -> None:
+        """Have an empty table go on behind *past*; the columns of single bytes are the caller's."""
+        self.past, self.number, self._cited = past, Numbers(past), past.count
+        self.ids = Column(past, TablePage.id, [b""])
+        self.authors = Column(past, TablePage.author, [b""])
+        self.leaves = Column(past, TablePage.leaf, [b""])
+        self.seqs = Column(past, TablePage.seq, array("Q", [0]))
+        self.hlcs = Column(past, TablePage.hlc, array("Q", [0]))
+
+    @property
+    def last(self) -> int:
+        """The greatest local number; 0 while nothing is held."""
+        return len(self.lanes) - 1
+
+    def append(self, entry_id: bytes, header: Header) -> int:
+        """Give the next local number to an entry; its id may still be empty while it is open."""
+        n, shared = len(self.lanes), self._names.setdefault
+        self.ids.fresh.append(entry_id)
+        self.authors.fresh.append(shared(header.author, header.author))
+        self.leaves.fresh.append(shared(header.leaf, header.leaf))
+        self.lanes.append(header.lane)
+        self.verdicts.append(Verdict.UNDECIDED)
+        self.required.append(1)
+        self.seqs.fresh.append(header.seq)
+        self.hlcs.fresh.append(header.hlc)
+        if entry_id:
+            self.number[entry_id] = n
+        return n
+
+    def citing(self, leaf: bytes) -> list[int]:
+        """What was made under a grant, ascending. Cost: O(these + entries since the last call)."""
+        n = self._cited + 1
+        # One grant is mostly cited many times on end.
+        for cited, run in groupby(self.leaves.fresh[n - self.past.count :]):
+            numbers = range(n, n + len(list(run)))
+            self._by_leaf.setdefault(cited, array("Q")).extend(numbers)
+            n = numbers.stop
+        self._cited = self.last
+        return [*self.past.citing(leaf), *self._by_leaf.get(leaf, ())]
+
+    def count_since(self, hlc: int) -> int:
+        """How many have this stamp or a later one. Cost: O(pages that have some and not all)."""
+        count, full = 0, self.past.contents.full
+        mixed = [range(numbers_of(len(full)).start, self.last + 1)]
+        for page, summary in enumerate(full):
+            if summary.earliest >= hlc:
+                count += len(numbers_of(page))
+            elif summary.latest >= hlc:
+                mixed.append(numbers_of(page))
+        return count + sum(self.hlcs[n] >= hlc for numbers in mixed for n in numbers)
+
+    def paged(self, contents: Contents) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
+        """Add to *contents* what it lacks: the pages that are full by number, and the rest."""
+        filled: list[tuple[int, bytes]] = []
+        while (whole := numbers_of(number := len(contents.full))).start <= self.last:
+            rows = range(whole.start, min(whole.stop, self.last + 1))
+            page = TablePage.of([self.ids[n] for n in rows], [*map(self.header_facts, rows)])
+            if rows != whole:
+                return tuple(filled), contents.add(page)
+            filled.append((number, contents.add(page)))
+        return tuple(filled), b""
+
+    def judged(self, n: int, verdict: Verdict, reason: Reason) -> None:
+        """Take over what the ledger says of an entry."""
+        self.verdicts[n] = verdict
+        if reason is Reason.ADOPTED:
+            self.adopted.add(n)
+        else:
+            self.adopted.discard(n)
+
+    def name(self, n: int, entry: Entry) -> None:
+        """Give a provisional row the id that sealing has made."""
+        assert not self.ids[n], f"entry {n} is named already"
+        self.ids.fresh[n - self.past.count] = entry.id
+        self.number[entry.id] = n
+
+    def counts(self, n: int) -> bool:
+        """Whether the entry's operations are to be folded now."""
+        return self.verdicts[n] == Verdict.COUNTS and n not in self.parked
+
+    def order(self, n: int) -> tuple[bytes, int, bytes]:
+        """(author, seq, id): what breaks a tie of stamps."""
+        if 0 < n <= self.past.count:
+            page, row = self.past.row(n)
+            return page.author(row), page.seqs[row], page.id(row)
+        at = n and n - self.past.count
+        return self.authors.fresh[at], self.seqs.fresh[at], self.ids.fresh[at]
+
+    def dot_id(self, at: Dot) -> bytes:
+        """A dot's name everywhere: entry id ‖ index in two bytes."""
+        # `dot_entry` and `dot_index`, which each hash of a state would call once per value.
+        return self.ids[at >> DOT_INDEX_BITS] + (at & DOT_INDEX_MASK).to_bytes(2, "big")
+
+    def header_facts(self, n: int) -> TableRow:
+        """(author, lane, seq, hlc, leaf)."""
+        return self.authors[n], self.lanes[n], self.seqs[n], self.hlcs[n], self.leaves[n]
+
+    def header(self, n: int) -> Header:
+        """All of a header that a verdict or a clock looks at, without reading the log for it."""
+        author, lane, seq, hlc, leaf = self.header_facts(n)
+        kind = KIND_DATA if lane == LANE_DATA else KIND_GRANT
+        return Header(author, lane, seq, ZERO_ID, hlc, kind, leaf, 0, ZERO_ID)

@@ -1,0 +1,206 @@
+"""
+Start-up: from the log on disk to the state in memory.
+
+The ledger is whole first, so that every verdict is final before anything is folded. Ledger and fold
+come from this node's own snapshot and the tail after it, or from the log alone: both give the same
+state, which tests show.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+
+from capability.entry import Entry, SignedHeader, decode_signed_header
+from capability.errors import FormError
+from capability.form import record
+from capability.ids import root_worknode
+from capability.ledger import Change, Ledger
+from capability.notary import ED25519, Notary
+from crdt.codec import decode
+from crdt.errors import CodecError
+from crdt.hlc import Clock, milliseconds
+from mesh.core.chunks import META_BEHIND
+from mesh.core.errors import DamagedRecord, StorageError
+from mesh.core.limits import SKEW_MS_MAX
+from mesh.core.ports import LogReader
+from mesh.core.progress import counted
+from mesh.replica.state import snapshot
+from mesh.replica.state.entry_index import EntryTable
+from mesh.replica.state.entry_store import META_LENT, META_PARKED, Held
+from mesh.replica.state.fold import facts_of
+from mesh.worknode.store import Store
+
+_PROOF_BYTES_MAX = 2048
+
+
+def load_held(
+    reader: LogReader,
+    *,
+    mesh_id: bytes,
+    author: bytes,
+    wall_ms: int,
+    rules: int,
+    notary: Notary = ED25519,
+) -> Held:
+    """
+    Everything that is held, judged and folded.
+
+    Raises:
+        StorageError: The log contradicts itself. Cost: of the tail after the snapshot; of the whole
+            log where a log has forked, or without a snapshot.
+    """
+    kept = reader.snapshot()
+    if kept is None or not 0 < kept[0] <= reader.last_n():
+        kept = None
+    try:
+        return _load(_empty(reader, mesh_id, author, notary), kept, wall_ms=wall_ms, rules=rules)
+    except (snapshot.Unreadable, DamagedRecord):
+        # It may have been put in by half, so nothing that it was put into is used.
+        return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
+
+
+def _empty(reader: LogReader, mesh_id: bytes, author: bytes, notary: Notary) -> Held:
+    table = EntryTable()
+    store = Store(root_worknode(mesh_id), table.order, table.dot_id)
+    return Held(Ledger(mesh_id), table, store, Clock(), reader, author, notary.data)
+
+
+def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: int) -> Held:
+    table, folded = held.table, kept[0] if kept is not None else 0
+    held.parked_from = int.from_bytes(held.reader.meta(META_PARKED) or b"", "big")
+    held.lent_n = int.from_bytes(held.reader.meta(META_LENT) or b"", "big")
+    held.is_behind = held.reader.meta(META_BEHIND) is not None
+    if held.parked_from:
+        # Parked until the first batch ends: nobody has heard of it, and a load tells nobody.
+        wall_ms = min(wall_ms, milliseconds(held.parked_from) - SKEW_MS_MAX - 1)
+    is_lent = bool(held.lent_n)
+    parts = kept and snapshot.read(kept[1], n=folded, rules=rules, is_lent=is_lent)
+    held.saved_n = folded if parts else 0
+    is_known = parts is not None and snapshot.restore_log(held, parts)
+    changes = _load_ledger(held, after=folded if is_known else 0)
+    has_forked = _load_proofs(held) or any(map(_is_of_forks, changes))
+    if is_known and not has_forked:
+        _judge(held, wall_ms, after=folded, again=_suspects(held, changes, until=folded))
+    else:
+        _judge(held, wall_ms, after=0)
+    held.fold.is_quiet = True
+    unsaved = range(held.saved_n + 1, table.last + 1)
+    numbers = counted("building the state (3/3)", unsaved, len(unsaved))
+    if parts is None:
+        for n in numbers:
+            _fold_one(held, n)
+    else:
+        _fold_tail(held, snapshot.restore(held, parts), numbers)
+    held.found_n = table.last
+    held.store.displaced()  # All of that was told before.
+    held.fold.is_quiet = False
+    return held
+
+
+def _fold_tail(held: Held, basis: snapshot.Basis, tail: Iterable[int]) -> None:
+    """What came after the snapshot, and what rested on verdicts that are different now."""
+    try:
+        for n in tail:
+            _fold_one(held, n)
+        snapshot.settle(held, basis)
+    except snapshot.DISORDER as error:
+        # A record of the snapshot is unpacked only when something is folded into it. A mistake of
+        # the fold itself shows again when everything is folded from the log.
+        raise snapshot.Unreadable(f"{type(error).__name__}: {error}") from error
+
+
+def _load_ledger(held: Held, *, after: int) -> list[Change]:
+    """Feed the log after *after* to ledger and table; what that changes of verdicts."""
+    changes: list[Change] = []
+    total = held.reader.last_n() - after
+    for stored in counted("reading the log (1/3)", held.reader.entries(after), total):
+        entry = stored.entry
+        try:
+            if (change := held.ledger.add(entry)) and after:
+                changes.append(change)
+        except AssertionError as error:
+            raise StorageError(
+                f"log entry {stored.n} does not continue its lane: {error}",
+                hint="the log is damaged; run `mesh doctor`",
+            ) from error
+        n = held.table.append(entry.id, entry.header)
+        if after:
+            held.remember(n, entry)
+        if n != stored.n:
+            raise StorageError(
+                f"log number {stored.n} stands at place {n}",
+                hint="the log is damaged; run `mesh doctor`",
+            )
+    return changes
+
+
+def _is_of_forks(change: Change) -> bool:
+    return bool(change.lanes or change.ended or change.forked or change.dropped)
+
+
+def _suspects(held: Held, changes: Iterable[Change], *, until: int) -> list[int]:
+    """Entries up to *until* that may count otherwise, by grants and members that came later."""
+    table = held.table
+    leaves = {leaf for change in changes for leaf in change.leaves}
+    found = {n for leaf in leaves for n in table.citing(leaf) if n <= until}
+    introduced = {author for change in changes for author in change.introduced}
+    # Who came in the tail has written nothing before it, unless that had waited.
+    if not introduced.isdisjoint(entry.header.author for entry in held.kept.values()):
+        found.update(n for n in range(1, until + 1) if table.authors[n] in introduced)
+    return sorted(found)
+
+
+def _load_proofs(held: Held) -> bool:
+    """Feed the fork proofs to the ledger; whether there are any."""
+    found = held.reader.proofs()
+    for data in found:
+        held.ledger.add_proof(*read_proof(data), was_held=True)
+    return bool(found)
+
+
+def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
+    """The halves of a fork proof as it stands on disk. Raises StorageError."""
+    try:
+        first, second = record(decode(data, size_max=_PROOF_BYTES_MAX), 2, "fork proof")
+        return decode_signed_header(first), decode_signed_header(second)
+    except (CodecError, FormError) as error:
+        raise StorageError(
+            f"a fork proof cannot be read: {error}", hint="the log is damaged; run `mesh doctor`"
+        ) from error
+
+
+def _judge(held: Held, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:
+    """Set the verdicts after *after*, and *again* those of some before; find what is parked now."""
+    table = held.table
+    if after:
+        _observe(held, wall_ms, until=after)
+    new = range(after + 1, table.last + 1)
+    for n in chain(again, counted("checking rights (2/3)", new, len(new))):
+        # Reading the log again would cost as much as the rest of the start.
+        header = table.header(n)
+        table.judged(n, *held.ledger.judge(header, table.ids[n]))
+        table.required[n] = held.ledger.requires(header, table.ids[n])
+        if n > after:
+            held.observe(n, header, wall_ms=wall_ms)
+
+
+def _observe(held: Held, wall_ms: int, *, until: int) -> None:
+    """Take note of the stamps up to *until*; each is looked at only if one is in the future."""
+    # Stamps ascend along a chain, and no log has forked.
+    lanes = (held.ledger.lane(*key) for key in held.ledger.lanes())
+    table, last = held.table, max(lane.stamp for lane in lanes if lane is not None)
+    if milliseconds(last) <= wall_ms + SKEW_MS_MAX:
+        held.clock.observe(last)
+        return
+    for n in range(1, until + 1):
+        held.observe(n, table.header(n), wall_ms=wall_ms)
+
+
+def _fold_one(held: Held, n: int) -> None:
+    entry: Entry = held.read(n)
+    data = held.data_of(entry)
+    if held.table.required[n]:
+        held.fold.learn_births(data)
+    if data is not None and held.table.counts(n):
+        held.fold.fold(facts_of(n, entry), data)

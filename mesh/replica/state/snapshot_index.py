@@ -1,0 +1,120 @@
+"""
+The part of a snapshot by which a start need not read the log: table and ledger.
+
+It is made where no log has forked, which is nearly everywhere. It has all acts, which are few, and
+the entry with which each data lane ends; all else of the lanes stays in the pages of the table
+(`mesh.replica.state.paged_index`). The ledger's verdicts follow from what it holds and from no order, so they
+are those that the snapshot names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import index
+from typing import Any
+
+from capability.entry import LANE_AUTHORITY, LANE_DATA, decode_entry
+from capability.lane import Lane
+from capability.verdict import Verdict
+from crdt.codec import Value
+from mesh.replica.state.entry_index import EntryTable
+from mesh.replica.state.entry_store import Held
+from mesh.replica.state.paged_index import Contents, Past, PastOfLane, Summary, numbers_of
+
+#: Pages of the table by number.
+Pages = tuple[tuple[int, bytes], ...]
+
+
+def dump(held: Held) -> tuple[Value, Pages]:
+    """
+    What `restore` takes, nil where a lane is no plain chain; and the pages that have filled since.
+
+    These count as saved from now on. Cost: O(acts + lanes + entries since the last call).
+    """
+    table, ledger = held.table, held.ledger
+    lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
+    if not all(lane.is_plain for lane in lanes):
+        return None, ()
+    tips = (table.number[lane.tip[1]] for lane in lanes if lane.height)
+    held.kept = {n: held.read(n) for n in sorted({*_places(table.lanes, LANE_AUTHORITY), *tips})}
+    contents = table.past.contents
+    filled, rest = table.paged(contents)
+    found = (
+        tuple(contents.full),
+        tuple((by, tuple(seqs), tuple(pages)) for by, (seqs, pages) in contents.starts.items()),
+        tuple((leaf, tuple(pages)) for leaf, pages in contents.cited.items()),
+        rest,
+        tuple((n, entry.encode()) for n, entry in held.kept.items()),
+    )
+    return found, filled
+
+
+def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted: int) -> None:
+    """
+    Put into an empty table and ledger what *found* has.
+
+    Raises:
+        LookupError, TypeError, ValueError, AssertionError, FormError: The bytes are in no order.
+    """
+    *listed, rest, kept = found
+    table, contents = held.table, _contents(*listed)
+    past = Past(len(verdicts) - 1, contents, held.reader.table_page, table.lanes)
+    last = numbers_of(len(contents.full))
+    if past.count + 1 not in last:
+        raise ValueError(f"{len(contents.full)} pages of {past.count} entries")
+    table.begin_after(past)
+    table.lanes += bytes((LANE_DATA,)) * past.count
+    table.required, table.verdicts = bytearray(required), bytearray(verdicts)
+    table.adopted.update(_places(table.verdicts, adopted))
+    for n in table.adopted:
+        table.verdicts[n] = Verdict.COUNTS
+    held.kept = {n: decode_entry(data) for n, data in kept}
+    for n, entry in held.kept.items():
+        if not 0 < entry.header.seq <= n <= table.last:
+            raise ValueError(f"there is no entry {n}")
+        table.number[entry.id], table.lanes[n] = n, entry.header.lane
+    if past.count in last:
+        past.open(len(contents.full), rest)
+    _restore_ledger(held)
+
+
+def _contents(full: Any, starts: Any, cited: Any) -> Contents:
+    """Raises TypeError where something else stands for a number: somebody may have lent it."""
+    return Contents(
+        [Summary(*map(index, summary)) for summary in full],
+        {by: ([*map(index, seqs)], [*map(index, pages)]) for by, seqs, pages in starts},
+        {leaf: [*map(index, pages)] for leaf, pages in cited},
+    )
+
+
+def _restore_ledger(held: Held) -> None:
+    table, tips = held.table, []
+    for entry in held.kept.values():
+        if entry.header.lane == LANE_AUTHORITY:
+            held.ledger.add(entry)
+        else:
+            tips.append(entry)
+    if len(held.kept) - len(tips) + sum(tip.header.seq for tip in tips) != table.last:
+        raise ValueError(f"its lanes do not have {table.last} entries")
+    doubted = _doubted(table)
+    for tip in tips:
+        author = tip.header.author
+        lane = Lane.ending_with(held.ledger.mesh_id, tip, PastOfLane(table.past, author))
+        held.ledger.restore(author, lane, doubted.get(author, ()))
+
+
+def _doubted(table: EntryTable) -> dict[bytes, list[int]]:
+    """By author the seqs of data that does not count, or not by his rights."""
+    others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
+    found: dict[bytes, list[int]] = {}
+    for n in sorted(table.adopted.union(*(_places(table.verdicts, one) for one in others))):
+        if table.lanes[n] == LANE_DATA:
+            found.setdefault(table.authors[n], []).append(table.seqs[n])
+    return found
+
+
+def _places(column: bytearray, value: int) -> Iterator[int]:
+    """The local numbers at which a rare *value* stands."""
+    n = 0
+    while (n := column.find(value, n + 1)) > 0:
+        yield n

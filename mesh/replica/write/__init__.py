@@ -1,0 +1,1 @@
+"""Local writes: validate, apply, batch and sign."""

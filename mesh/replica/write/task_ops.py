@@ -1,0 +1,149 @@
+"""
+A local session's acts on the course of a task: whether they can be, and what they are in the log.
+
+What an act comes to depends on who holds the task just now, so it is looked at here, where writes
+follow one another, and not at the door.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from capability import ops
+from capability.ops import Op, WireDot
+from capability.permissions import APPROVE
+from crdt.classes import define, field
+from crdt.codec import INT_MAX
+from mesh.core.errors import Conflict, Denied, Precondition, UsageError
+from mesh.core.writes import ClaimTask, CourseWrite, FinishTask, ReleaseTask, SetRegister
+from mesh.worknode.cells import Dot, dot_entry
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.task_state import COMPLETED, LOST, Course, Step
+
+#: Gives local dots as they will stand on the wire, ascending.
+Citer = Callable[[Sequence[Dot]], tuple[WireDot, ...]]
+
+#: What a claim is told after which its work may still be delivered.
+_LATE: Final = frozenset({LOST, "taken over", "released", "freed", COMPLETED})
+
+
+@define
+class CoursePlanner:
+    """The acts of one submit of *session*, which is `H16(session, name)` or empty."""
+
+    store: Store
+    author: bytes
+    session: bytes
+    #: Attempts that this submit claims: its later writes may finish them.
+    claimed: dict[bytes, int] = field(factory=dict)
+    #: Claims and results that its words take back.
+    undone: set[Dot] = field(factory=set)
+    #: Whether one of them is on a task that was claimed: what that shows is its course, which knows
+    #: nothing of LOCAL writes that wait.
+    is_on_claimed: bool = False
+    #: Whether it takes a task from another node, for which it needs APPROVE.
+    overrides: bool = False
+
+    def undoes(self, n: int) -> bool:
+        """Whether a word takes back something of entry *n*."""
+        return any(dot_entry(at) == n for at in self.undone)
+
+    def check(self, write: CourseWrite) -> None:
+        """
+        Whether it can be done; nothing has changed when it raises.
+
+        Raises:
+            Conflict: Somebody else holds the task, or nobody does.
+            Precondition: It has ended.
+            UsageError: The lease is out of range.
+        """
+        course = self.store.course(write.node)
+        match write:
+            case ClaimTask(node=node, lease_ms=lease_ms, over=over):
+                if not 0 <= lease_ms <= INT_MAX:
+                    raise UsageError(f"a lease of {lease_ms} ms is out of range")
+                if course.is_ended:
+                    raise Precondition(f"the task is {course.status}", hint="mesh ready")
+                holder = course.holder
+                if holder is not None and holder.at != over and not self.is_own(holder):
+                    raise Conflict("somebody else holds the task", hint="mesh ready")
+                self.claimed[node] = write.attempt or course.top + 1
+            case ReleaseTask(by_right=by_right):
+                holder = course.holder
+                if holder is None or not (by_right or self.is_own(holder)):
+                    raise Conflict("this session does not hold the task")
+                self.overrides |= self.store.order(dot_entry(holder.at))[0] != self.author
+            case FinishTask(node=node, ok=ok):
+                if self._attempt(course, node, ok=ok) is None:
+                    raise Conflict("this session has not claimed the task")
+
+    def check_right(self, perms: int) -> None:
+        """Raises Denied if a task is taken from another node without the permission for it."""
+        if self.overrides and not perms & APPROVE:
+            raise Denied(
+                "taking a task from its holder needs APPROVE, which this node does not have there",
+                hint="ask whoever coordinates the work",
+            )
+
+    def is_own(self, claim: Step) -> bool:
+        """Whether this session has made *claim*."""
+        author = self.store.order(dot_entry(claim.at))[0]
+        return author == self.author and claim.session == self.session
+
+    def _attempt(self, course: Course, node: bytes, *, ok: bool) -> int | None:
+        """Under which claim of this session its work is delivered: the held one, else the last."""
+        if course.holder is not None and self.is_own(course.holder):
+            return course.holder.attempt
+        if node in self.claimed:
+            return self.claimed[node]
+        if not ok:
+            return None
+        own = (claim for claim in course.claims.values() if self.is_own(claim))
+        late = (claim.attempt for claim in own if course.fates[claim.at] in _LATE)
+        done = {result.attempt for result in (*course.alternates, course.result) if result}
+        return max((attempt for attempt in late if attempt not in done), default=None)
+
+    def operation(self, write: CourseWrite, cite: Citer) -> Op | None:
+        """The operation of a checked act; None when it would change nothing."""
+        course, node = self.store.course(write.node), write.node
+        holder = course.holder
+        match write:
+            case ClaimTask(lease_ms=lease_ms):
+                if holder is not None and self.is_own(holder):
+                    return None
+                return Op(
+                    ops.OP_CLAIM, 0, node, (), ops.Claim(write.attempt or course.top + 1, lease_ms)
+                )
+            case ReleaseTask():
+                if holder is None:  # A LOCAL status that was sealed just now has ended it.
+                    return None
+                return Op(ops.OP_RELEASE, 0, node, (), ops.Release(cite([holder.at])))
+            case FinishTask(ok=ok, account=account):
+                attempt = self._attempt(course, node, ok=ok)
+                if attempt is None:
+                    return None
+                return Op(ops.OP_RESULT, 0, node, (), ops.Result(attempt, ok, account))
+
+    def echo(self, node: bytes, index: int) -> Op:
+        """The status that operation *index* of the entry has led to, for older nodes."""
+        status = self.store.course(node).status
+        return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))
+
+    def word(self, write: SetRegister, cite: Citer, age: int) -> Op:
+        """
+        A status set by hand, which names what it takes back: the result that stands, or the claim.
+
+        Who holds the task and says that it is completed delivers its work by that.
+        """
+        course, value = self.store.course(write.node), write.value
+        target = course.result or course.holder
+        self.is_on_claimed |= course.top > 0
+        if target is None:
+            return Op(ops.OP_REGISTER, age, write.node, (), ops.Register(*STATUS, value))
+        if value == COMPLETED and target is course.holder and self.is_own(target):
+            result = ops.Result(target.attempt, ok=True, value=None)
+            return Op(ops.OP_RESULT, 0, write.node, (), result)
+        self.undone.add(target.at)
+        cites = cite([target.at])
+        return Op(ops.OP_REGISTER, age, write.node, cites, ops.Register(*STATUS, value))

@@ -1,0 +1,194 @@
+"""
+A log as it is lent to a new member, in pieces (`mesh.core.chunks`), and how it is taken in.
+
+Whole, it comes with its index and a snapshot, to go on from at once. Or the snapshot comes first,
+with the few entries that a start reads, and the log behind it while the member works. Nothing of it
+is believed for good before all signatures were looked at (`mesh.node.bootstrap_verify`).
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Iterator
+from itertools import count, islice
+from typing import Any, Final
+
+from capability.entry import Entry
+from mesh.core.chunks import (
+    ENTRIES,
+    PAGE,
+    PROOF,
+    SNAPSHOT,
+    SOME,
+    TOUCHES,
+    TOUCHES_PAGE,
+    head_of,
+    piece,
+)
+from mesh.storage.bundles import BUNDLE_ENTRIES, fitting, pack_entries, unpack_entries
+from mesh.storage.log import Log, entry_row, is_bundle
+from mesh.storage.rules import bundle_checksum
+from mesh.storage.transaction import put_snapshot
+
+_TOUCHES: Final = (
+    "SELECT k, n, id, more FROM touch JOIN worknode USING (k) "
+    "WHERE (k, n) > (?, ?) AND n <= ? ORDER BY k, n LIMIT ?"
+)
+_INSERT: Final = "INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+_AS_THEY_COME: Final = {
+    PAGE: "INSERT INTO page VALUES (?, ?)",
+    PROOF: "INSERT OR REPLACE INTO proof VALUES (?, ?, ?)",
+}
+
+
+def lend(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
+    """
+    The log up to entry *until*, the last that is committed; nothing without a snapshot.
+
+    Cost: a page is read when it is asked for; what is packed already goes as it is.
+    """
+    kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
+    if not kept:
+        return
+    yield from lend_log(log, 0, until)
+    for author, lane, proof in log.rows("SELECT author, lane, data FROM proof"):
+        yield piece(PROOF, author, lane, data=proof)
+    yield from _pages(log)
+    yield from (head_of(SNAPSHOT, kept, size=len(data)), data)
+
+
+def table_page(log: Log, number: int) -> bytes:
+    """See `mesh.core.ports.LogReader`."""
+    rows = log.rows("SELECT data FROM page WHERE number = ?", number)
+    return rows[0][0] if rows and isinstance(rows[0][0], bytes) else b""
+
+
+def _pages(log: Log) -> Iterator[bytes]:
+    # They never change, so those that a later snapshot has added meanwhile do no harm.
+    for number in count():
+        if not (data := table_page(log, number)):
+            return
+        yield piece(PAGE, number, data=data)
+
+
+def lend_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
+    """The snapshot, with the genesis and the entries from its last one to *until*; or nothing."""
+    kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
+    numbers = sorted({1, *range(kept, until + 1)})
+    while kept and numbers:
+        found = [entry for n in numbers[:BUNDLE_ENTRIES] if (entry := log.entry(n)) is not None]
+        found = found[: fitting(found)]
+        yield piece(SOME, *numbers[: len(found)], data=pack_entries(found))
+        numbers = numbers[len(found) :]
+    if kept:
+        yield from _pages(log)
+        yield from (head_of(SNAPSHOT, kept, size=len(data)), data)
+
+
+def lend_log(log: Log, after: int, until: int) -> Iterator[bytes]:
+    """The entries after *after* up to *until*, and the index of all."""
+    while after < until:
+        row = log.row_at(after + 1)
+        if row is not None and is_bundle(row) and row[0] == after + 1 and row[5] <= until:
+            after = row[5]
+            yield piece(ENTRIES, row[0], after, data=row[4])
+        else:
+            most = min(BUNDLE_ENTRIES, until - after)
+            found = [stored.entry for stored in islice(log.entries(after), most)]
+            some = found[: fitting(found)]
+            yield piece(ENTRIES, after + 1, after + len(some), data=pack_entries(some))
+            after += len(some)
+    at = 0, 0
+    while rows := log.rows(_TOUCHES, *at, until, TOUCHES_PAGE):
+        at = rows[-1][:2]
+        yield piece(TOUCHES, *((node, n, more) for _, n, node, more in rows))
+
+
+def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry) -> int:
+    """
+    Put a lent log in the place of the one that is there, inside a transaction.
+
+    Args:
+        connection: Of the new member's database.
+        pieces: As they came.
+        first: The genesis, with which the lent log has to begin.
+
+    Returns:
+        The number of its last entry.
+
+    Raises:
+        ValueError: It is in disorder.
+    """
+    forget(connection)
+    execute, last, covered = connection.execute, 0, -1
+    keys: dict[bytes, int] = {}
+    for kind, *fields in pieces:
+        if covered >= 0:
+            raise ValueError("something follows the snapshot")
+        if kind == ENTRIES:
+            begin, end, data = fields
+            if begin != last + 1 or not begin <= end < begin + BUNDLE_ENTRIES:
+                raise ValueError(f"entries {begin} to {end} follow entry {last}")
+            if begin == 1 and unpack_entries(data, end)[0] != first:
+                raise ValueError("it begins with another entry than this mesh")
+            row = (begin, b"", 0, end, bundle_checksum(begin, data), b"", b"", data)
+            execute(_INSERT, row)
+            last = end
+        elif kind == TOUCHES:
+            touched = fields[:-1]
+            rows = [(keys.setdefault(node, len(keys) + 1), n, more) for node, n, more in touched]
+            connection.executemany("INSERT INTO touch VALUES (?, ?, ?)", rows)
+        elif kind in _AS_THEY_COME:
+            execute(_AS_THEY_COME[kind], fields)
+        elif kind == SNAPSHOT:
+            covered, data = fields
+            put_snapshot(connection, covered, data)
+        else:
+            raise ValueError(f"a piece of kind {kind}")
+    if not 0 < covered <= last:
+        raise ValueError(f"a snapshot of {covered} entries, of {last}")
+    connection.executemany("INSERT INTO worknode (id, k) VALUES (?, ?)", keys.items())
+    return last
+
+
+def take_state(
+    connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry
+) -> int:
+    """
+    `take_in` of what `lend_state` gives: the log has gaps then.
+
+    Raises:
+        ValueError: It is in disorder.
+    """
+    forget(connection)
+    last, covered = 0, -1
+    for kind, *fields, data in pieces:
+        if covered >= 0:
+            raise ValueError("something follows the snapshot")
+        if kind == SNAPSHOT:
+            (covered,) = fields
+            put_snapshot(connection, covered, data)
+        elif kind == PAGE:
+            connection.execute(_AS_THEY_COME[PAGE], (*fields, data))
+        elif kind == SOME:
+            entries = unpack_entries(data, len(fields))
+            if not last and (fields[0], entries[0]) != (1, first):
+                raise ValueError("it begins with another entry than this mesh")
+            for n, entry in zip(fields, entries, strict=True):
+                if not last < n:
+                    raise ValueError(f"entry {n} follows entry {last}")
+                connection.execute(_INSERT, entry_row(n, entry))
+                last = n
+        else:
+            raise ValueError(f"a piece of kind {kind}")
+    held = "SELECT count(*) FROM log WHERE n > ?"
+    ((tail,),) = connection.execute(held, (covered,)).fetchall()
+    if not 0 < covered <= last or tail != last - covered:
+        raise ValueError(f"a snapshot of {covered} entries, of {last}, and {tail} after it")
+    return last
+
+
+def forget(connection: sqlite3.Connection) -> None:
+    """Empty the log and what was made of it."""
+    for table in ("log", "touch", "worknode", "proof", "snapshot", "page"):
+        connection.execute(f"DELETE FROM {table}")  # noqa: S608 - names of ours

@@ -1,0 +1,175 @@
+"""
+The catalogue: a line for each Worknode, ready to be listed, with its words, ready to be searched.
+
+It follows the store, so that a question costs what has changed since the last one. A text is found
+wherever it stands in a word, whatever the language, and best where people look first: in titles.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from capability.ops import NS_COMMENT, NS_PLAIN
+from capability.values import TAG_PAIRS, Value
+from crdt.classes import define, field, frozen
+from mesh.worknode.cells import LOG, REGISTER, SET, DotCell
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.names import safe_name, short_id, title_of
+from mesh.worknode.reading import Readable, Sight, look
+from mesh.worknode.store import Store
+from mesh.worknode.task_state import ENDED
+from mesh.worknode.text import Json, id_text, to_json
+from mesh.worknode.view import Views, kind_of, status_of
+
+#: Words of one question that are looked for one by one.
+WORDS_MAX: Final = 32
+#: Fields that a list shows by themselves.
+_ELSEWHERE: Final = frozenset({"title", "status"})
+
+
+@frozen
+class Line:
+    """What a list shows of a Worknode."""
+
+    kind: str
+    title: str
+    status: Json
+    priority: Json
+    #: Stamp of the last change.
+    changed: int
+
+
+@define(eq=False)
+class Catalogue:
+    """The lines of one store."""
+
+    store: Store
+    _lines: dict[bytes, Line] = field(factory=dict, repr=False)
+    #: `searchable`: the title, on a line of its own, and all else that was written.
+    _texts: dict[bytes, str] = field(factory=dict, repr=False)
+    _changed: set[bytes] = field(init=False, repr=False)
+    #: How often all lines were forgotten, and as of which time all were there again.
+    _clears: int = 0
+    _whole: int = -1
+
+    def __attrs_post_init__(self) -> None:
+        self._changed = self.store.follow()
+
+    def line(self, replica: Readable, node: bytes, kinds: KindRegistry) -> Line:
+        """The line of *node* as it is now. Cost: a third of a view's, and nothing the next time."""
+        self._look_at_kinds()
+        known = self._lines.get(node)
+        has_waiting = replica.pending.touches(node)
+        if known is None or has_waiting or node in self._changed:
+            sight = look(replica, node)
+            known = _line(replica, node, sight, kinds)
+            self._texts[node] = searchable("\n".join((known.title, *texts(sight))))
+            self._changed.discard(node)
+            # What waits may be dropped without a change of the store.
+            if has_waiting:
+                self._lines.pop(node, None)
+            else:
+                self._lines[node] = known
+        return known
+
+    def _look_at_kinds(self) -> None:
+        """Kinds are defined at the root, and say which status is the first."""
+        if self.store.root in self._changed:
+            self._lines.clear()
+            self._changed.discard(self.store.root)
+            self._clears += 1
+
+    def refresh(self, replica: Readable) -> Iterator[None]:
+        """Read what is missing or has changed, one by one. Cost: O(these) once all was read."""
+        self._look_at_kinds()
+        kinds, clears = KindRegistry.from_store(self.store), self._clears
+        if self._whole == clears:
+            due = set(self._changed)
+        else:
+            missing = self.store.worknodes.keys() - self._lines.keys()
+            due = missing | (self._changed & self._lines.keys())
+        for node in (*due, *replica.pending.nodes()):
+            self.line(replica, node, kinds)
+            yield
+        self._whole = clears
+
+    def search(self, text: str) -> list[bytes]:
+        """
+        Those that have *text*, best first; behind them those that have each of its words.
+
+        To be asked after a `refresh`. Whether they stand in the tree is not looked at.
+        """
+        wanted = searchable(text)
+        words = sorted(wanted.split(), key=len, reverse=True)[:WORDS_MAX] or [wanted]
+        found = [node for node, text in self._texts.items() if words[0] in text]
+        for word in words[1:]:
+            found = [node for node in found if word in self._texts[node]]
+        ranked = []
+        for node in found:
+            line, text = self._lines.get(node), self._texts[node]
+            name = text.partition("\n")[0]
+            rank = _place(wanted, name) if wanted in name else 4 if wanted in text else 5
+            is_ended, changed = (line.status in ENDED, line.changed) if line else (False, 0)
+            ranked.append((rank, is_ended, -changed, node))
+        return [node for _, _, _, node in sorted(ranked)]
+
+
+def brief(views: Views, node: bytes, line: Line) -> dict[str, Json]:
+    """What people are shown of *node* in a list, of the keys of a view."""
+    short = short_id(views.replica, node)
+    return {
+        "id": id_text(node),
+        "short": short,
+        "kind": line.kind,
+        "title": line.title,
+        "status": line.status,
+        "priority": line.priority,
+        "path": views.place(node, safe_name(line.title) or short).path,
+    }
+
+
+def _place(wanted: str, name: str) -> int:
+    """How near to the whole title *wanted* is, which is in it."""
+    if wanted == name:
+        return 0
+    if name.startswith(wanted):
+        return 1
+    return 2 if f" {wanted}" in name else 3
+
+
+def _line(replica: Readable, node: bytes, sight: Sight, kinds: KindRegistry) -> Line:
+    name = kind_of(replica.store, node)
+    kind = kinds.get(name)
+    record = replica.store.worknodes.get(node)
+    priority = kind.field("priority")
+    return Line(
+        kind=name,
+        title=title_of(replica, node, sight),
+        status=status_of(sight, kind),
+        priority=None if priority is None else to_json(sight.register(*priority.cell[:2])),
+        changed=record.updated[0] if record is not None else 0,
+    )
+
+
+def texts(sight: Sight) -> Iterator[str]:
+    """All that people and agents have written of a Worknode, but for its title."""
+    for ns, name, type_code in sight.cell_keys():
+        if ns not in {NS_PLAIN, NS_COMMENT} or name in _ELSEWHERE or name.startswith("_"):
+            continue
+        values: list[Value] = []
+        if type_code == REGISTER:
+            values = [sight.register(ns, name)]
+        elif type_code == SET:
+            values = sight.members(ns, name, type_code)
+        elif type_code == LOG and isinstance(cell := sight.cells.get((ns, name, LOG)), DotCell):
+            values = [said for _, value in cell.dots.values() for said in _said(value)]
+        yield from (value for value in values if isinstance(value, str))
+
+
+def _said(record: Value) -> Iterator[Value]:
+    if isinstance(record, tuple) and record[0] == TAG_PAIRS:
+        yield from (pair[1] for pair in record[1:] if isinstance(pair, tuple) and pair[0] == "text")
+    else:
+        yield record

@@ -1,0 +1,94 @@
+"""Whoever calls without a name is somebody all the same, and what he held is given back."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from cli.client.session import find_session
+from mesh.core import sessions
+from mesh.observe.processes import lives, look
+from tests.cli.machine import ROOT, Machine
+
+#: An agent: claims the best task by a command line of its own, then works for long.
+AGENT = """
+import subprocess, sys, time
+mesh = [sys.executable, "-m", "cli", "--home", sys.argv[1]]
+line = " ".join(mesh) + " ready --claim"
+subprocess.run(["sh", "-c", line + " && true"], check=True)
+print("working", flush=True)
+time.sleep(60)
+"""
+
+
+@contextmanager
+def agent(machine: Machine) -> Iterator[subprocess.Popen[str]]:
+    environment = {k: v for k, v in os.environ.items() if not k.endswith("SESSION_ID")}
+    command = [sys.executable, "-c", AGENT, str(machine.home)]
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, text=True, env=environment | {"PYTHONPATH": str(ROOT)}
+    ) as process:
+        try:
+            assert process.stdout is not None
+            while "working" not in process.stdout.readline():
+                pass
+            yield process
+        finally:
+            process.kill()
+
+
+def test_two_agents_are_two_and_what_one_held_is_offered_when_it_dies(running: Machine) -> None:
+    running.ok("create", "one")
+    running.ok("create", "other")
+    with agent(running) as first, agent(running):
+        held = running.ok("agents")
+        assert len({one["agent"] for one in held}) == 2
+        assert running.ok("ready") == []
+        first.kill()
+        first.wait()
+        until = time.monotonic() + 10
+        while not (ready := running.ok("ready")) and time.monotonic() < until:
+            time.sleep(0.1)
+        (free,) = ready
+        assert free["title"] in {"one", "other"}
+
+
+def test_without_a_node_the_next_command_finds_out(founded: Machine) -> None:
+    founded.ok("create", "one")
+    with agent(founded):
+        assert founded.ok("ready") == []
+    assert [one["title"] for one in founded.ok("ready")] == ["one"]
+
+
+def test_a_session_of_an_agent_has_its_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CLAUDE_CODE_SESSION_ID", "1f0c9a2e-77")
+    name, process = find_session()
+    assert name == "@claude-code=1f0c9a2e-77"
+    assert sessions.label(name) == "claude-code 1f0c9a2e"
+    known = sessions.read_process(process)
+    assert known is not None and lives(known)
+
+
+def test_a_process_is_told_from_a_later_one_of_its_number() -> None:
+    found = look(os.getpid())
+    assert found is not None and lives(found.process)
+    assert not lives(found.process._replace(began="0"))
+    assert look(2**22 + 1) is None
+
+
+@pytest.mark.parametrize(
+    ("name", "shown"),
+    [
+        ("fixer", "fixer"),
+        ("@bash:4711:99", "bash 4711"),
+        ("@code x/y=abcdefghij", "code x/y abcdefgh"),
+    ],
+)
+def test_names_are_shown_as_people_read_them(name: str, shown: str) -> None:
+    assert sessions.label(name) == shown

@@ -1,0 +1,137 @@
+"""The client against nodes that answer otherwise than a healthy one."""
+
+from __future__ import annotations
+
+import json
+import socket
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cli.client import socket as client
+from mesh.core.errors import Unknown
+from mesh.operations.version import LINES_TYPE, VERSION, VERSION_HEADER
+
+Serve = Callable[..., Path]
+
+
+#: What a node that speaks HTTP alone says to a line of JSON.
+BAD_REQUEST = b"HTTP/1.1 400 \r\nConnection: close\r\n\r\n"
+
+
+@pytest.fixture
+def serve(tmp_path: Path) -> Serve:
+    """A socket that reads one request, sends these bytes and hangs up, or first refuses a line."""
+
+    def start(answer: bytes, *, after_s: float = 0.0, is_old: bool = False) -> Path:
+        path = tmp_path / "s"
+        listener = socket.socket(socket.AF_UNIX)
+        listener.bind(str(path))
+        listener.listen(1)
+
+        def run() -> None:
+            with listener:
+                for said in (BAD_REQUEST, answer) if is_old else (answer,):
+                    with listener.accept()[0] as connection:
+                        asked = connection.recv(65_536)
+                        assert asked.startswith(b"{") == (said is not answer or not is_old)
+                        time.sleep(after_s)
+                        connection.sendall(said)
+
+        threading.Thread(target=run, daemon=True).start()
+        return path
+
+    return start
+
+
+def line(document: Any) -> bytes:
+    return json.dumps(document).encode() + b"\n"
+
+
+def by_http(
+    document: Any, *, version: str = VERSION, status: str = "200 OK", more: str = ""
+) -> bytes:
+    body = json.dumps(document).encode()
+    head = f"HTTP/1.1 {status}\r\n{VERSION_HEADER}: {version}\r\n{more}"
+    return f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+def nobody_warns(text: str) -> None:
+    raise AssertionError(text)
+
+
+def test_data_comes_back_behind_what_is_told(serve: Serve) -> None:
+    told: list[Any] = []
+    path = serve(line({"told": 1}) + line({"told": 2}) + line({"data": [3], "version": VERSION}))
+    assert client.call(path, "sync", {}, told=told.append, warn=nobody_warns) == [3]
+    assert told == [1, 2]
+
+
+def test_a_node_that_speaks_http_alone_is_asked_by_it(serve: Serve) -> None:
+    said: list[str] = []
+    path = serve(by_http({"schema_version": 1, "data": 1}, version="0.0.9"), is_old=True)
+    assert client.call(path, "status", {}, warn=said.append) == 1
+    assert "0.0.9" in said[0] and VERSION in said[0] and "mesh down" in said[0]
+
+
+ERROR = {"code": "no_such", "message": "m", "hint": "h", "retryable": False}
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_an_error_keeps_its_code_and_gets_its_exit_code(serve: Serve, is_old: bool) -> None:
+    answer = line({"error": ERROR, "status": 404, "version": VERSION})
+    if is_old:
+        answer = by_http({"schema_version": 1, "error": ERROR}, status="404 Not Found")
+    with pytest.raises(client.Answered) as caught:
+        client.call(serve(answer, is_old=is_old), "show", {}, warn=nobody_warns)
+    assert (caught.value.code, caught.value.exit_code) == ("no_such", 3)
+
+
+@pytest.mark.parametrize(
+    ("broken", "is_old"),
+    [
+        (b"", False),
+        (b"nonsense\n", False),
+        (line({"data": 1})[:-3], False),
+        (line({"told": 1}), False),
+        (b"", True),
+        (b"nonsense\r\n\r\n", True),
+        (by_http({"schema_version": 1, "data": 1})[:-3], True),
+        (by_http({"told": 1}, more=f"Content-Type: {LINES_TYPE}\r\n"), True),
+    ],
+)
+def test_an_answer_that_breaks_off_is_unknown_and_never_a_failure(
+    serve: Serve, broken: bytes, is_old: bool
+) -> None:
+    with pytest.raises(Unknown) as caught:
+        path = serve(broken, is_old=is_old)
+        client.call(path, "create", {}, warn=lambda _: None, told=lambda _: None)
+    assert caught.value.exit_code == 7 and "may or may not" in caught.value.message
+
+
+def test_no_answer_in_time_is_unknown(tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "s"))
+        listener.listen(1)
+        with pytest.raises(Unknown):
+            client.call(tmp_path / "s", "create", {}, timeout_s=0.2, warn=nobody_warns)
+
+
+def test_a_long_patience_does_not_wrap_round(serve: Serve) -> None:
+    """In milliseconds 2**32 are 0 to the kernel: a quiet `mesh watch` ended after 18 days."""
+    path = serve(line({"data": "late", "version": VERSION}), after_s=0.5)
+    found = client.call(path, "watch", {}, timeout_s=2**32 / 1_000 + 0.1, warn=nobody_warns)
+    assert found == "late"
+
+
+def test_nobody_on_the_socket_is_told_apart(tmp_path: Path) -> None:
+    with pytest.raises(client.NotRunning):
+        client.call(tmp_path / "none", "create", {}, warn=nobody_warns)
+    with socket.socket(socket.AF_UNIX) as dead:
+        dead.bind(str(tmp_path / "dead"))
+    with pytest.raises(client.NotRunning):
+        client.call(tmp_path / "dead", "create", {}, warn=nobody_warns)

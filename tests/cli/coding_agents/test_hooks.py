@@ -1,0 +1,230 @@
+"""Coding agents are told of the mesh by files that they read, and by hooks that never fail."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from cli.coding_agents.agent_files import EVENTS
+from cli.coding_agents.hook import ANSWER_S
+from mesh.operations.specs.memory import TOOLS
+from tests.cli.machine import ROOT, Machine
+from tests.mesh.features.documented import read
+
+OTHERS = {
+    "model": "opus",
+    "hooks": {"Stop": [{"hooks": [{"type": "command", "command": "say done"}]}]},
+}
+#: As people and formatters write it, with what is short on one line.
+BY_HAND = """{
+  "permissions": { "allow": ["Bash(ls:*)", "Read"] },
+  "hooks": { "Stop": [{ "hooks": [{ "type": "command", "command": "say done" }] }] }
+}
+"""
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    (tmp_path / "project" / ".git").mkdir(parents=True)
+    (tmp_path / "project" / "src").mkdir()
+    return tmp_path / "project"
+
+
+def files(folder: Path) -> dict[str, str]:
+    return {str(p.relative_to(folder)): p.read_text() for p in folder.rglob("*") if p.is_file()}
+
+
+@pytest.mark.parametrize("agent", TOOLS)
+def test_all_else_in_the_files_stays(founded: Machine, project: Path, agent: str) -> None:
+    texts = {
+        "AGENTS.md": "# Rules\n\nBe kind.",
+        ".claude/settings.json": BY_HAND,
+        ".codex/hooks.json": json.dumps(OTHERS, indent=2) + "\n",
+        ".gemini/settings.json": json.dumps({"theme": "ä"}, ensure_ascii=False, indent="\t"),
+        ".cursor/hooks.json": json.dumps({"version": 1, "hooks": {"stop": [{"command": "x"}]}}),
+    }
+    for name, text in texts.items():
+        (project / name).parent.mkdir(exist_ok=True)
+        (project / name).write_text(text)
+    before = files(project)
+    assert not json.loads(founded.run("--json", "setup", agent, "--check", cwd=project).stdout)[
+        "data"
+    ]["is_set_up"]
+    assert files(project) == before
+    founded.ok("setup", agent, cwd=project / "src")
+    after = files(project)
+    assert after["AGENTS.md"].startswith(before["AGENTS.md"])
+    assert founded.ok("setup", agent, "--check", cwd=project)["is_set_up"]
+    assert founded.ok("setup", agent, cwd=project)["changed"] == []
+    for event in EVENTS[agent]:
+        assert agent == "opencode" or any(
+            f"hook {event} --for {agent}" in text for text in after.values()
+        )
+    assert len(founded.ok("setup", agent, "--mcp", cwd=project)["changed"]) == 1
+    assert founded.ok("setup", agent, "--mcp", "--check", cwd=project)["is_set_up"]
+    founded.ok("setup", agent, "--remove", cwd=project)
+    last = files(project)
+    assert last.keys() == before.keys()
+    assert last["AGENTS.md"].rstrip("\n") == before["AGENTS.md"]
+    for name in texts.keys() - {"AGENTS.md"}:
+        assert last[name] == before[name]
+
+
+@pytest.mark.parametrize("agent", [tool for tool in TOOLS if tool != "opencode"])
+def test_who_has_no_mesh_is_not_bothered(founded: Machine, project: Path, agent: str) -> None:
+    """The settings go with the project to everybody."""
+    founded.ok("setup", agent, cwd=project)
+    text = "".join(t for name, t in files(project).items() if name.endswith(".json"))
+    calls = re.findall(r'"command": ("mesh .*?[^\\]")', text)
+    assert len(calls) == len(EVENTS[agent])
+    for event, call in zip(EVENTS[agent], map(json.loads, calls), strict=True):
+        run = subprocess.run(
+            ["/bin/sh", "-c", call],
+            env={"PATH": "/nowhere"},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        read(agent, event, run.stdout)
+
+
+def test_settings_that_cannot_be_read_are_left_alone(founded: Machine, project: Path) -> None:
+    (project / ".claude").mkdir()
+    for text in ("{ // mine\n}", '{"hooks": []}', '{"hooks": {"Stop": 3}}', "[]"):
+        (project / ".claude" / "settings.json").write_text(text)
+        assert founded.run("setup", "claude", cwd=project).returncode == 5
+        assert files(project) == {".claude/settings.json": text}
+
+
+@pytest.mark.parametrize("stdin", ["", "{", "[]", "null", '{"session_id": 3}', "\0" * 99])
+def test_a_hook_never_fails(tmp_path: Path, founded: Machine, stdin: str) -> None:
+    for machine in (Machine(tmp_path / "nowhere"), founded):
+        for event in ("PreToolUse", "nonsense"):
+            run = machine.run("hook", event, "--for", "claude", stdin=stdin)
+            assert (run.returncode, run.stdout, run.stderr) == (0, "", "")
+    run = founded.run("hook", "preToolUse", "--for", "cursor", stdin=stdin)
+    assert json.loads(run.stdout) == {"permission": "allow"}
+
+
+def test_a_mistyped_hook_refuses_nothing(founded: Machine) -> None:
+    for words in (["hook"], ["hook", "Stop"], ["hook", "Stop", "--for", "nobody"]):
+        assert founded.run(*words).returncode == 1, "2 would refuse what the agent is about to do"
+    assert founded.run("create").returncode == 2
+
+
+def test_an_agent_that_does_not_hang_up_is_not_waited_for(running: Machine) -> None:
+    reader, writer = os.pipe()
+    os.write(writer, b'{"session_id": "1f0c"}')
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    words = ["hook", "SessionStart", "--for", "claude"]
+    run = subprocess.run(
+        [sys.executable, "-m", "cli", "--home", str(running.home), *words],
+        stdin=reader,
+        capture_output=True,
+        text=True,
+        env=environment,
+        timeout=30,
+        check=True,
+    )
+    os.close(reader)
+    os.close(writer)
+    assert "You are claude-code 1f0c at" in run.stdout
+
+
+def test_a_node_that_does_not_answer_is_waited_for_once(running: Machine) -> None:
+    def wait_s() -> float:
+        began = time.monotonic()
+        run = running.run("hook", "PreToolUse", "--for", "claude", stdin='{"session_id": "1f0c"}')
+        assert (run.returncode, run.stdout, run.stderr) == (0, "", "")
+        return time.monotonic() - began
+
+    assert running.pid is not None
+    os.kill(running.pid, signal.SIGSTOP)
+    try:
+        assert wait_s() >= ANSWER_S
+        assert min(wait_s() for _ in range(3)) < ANSWER_S
+    finally:
+        os.kill(running.pid, signal.SIGCONT)
+    said = running.run("hook", "SessionStart", "--for", "claude", stdin="{}").stdout
+    assert "You are" in said, "at the start it is asked all the same"
+
+
+def test_without_a_node_the_agent_learns_that(founded: Machine) -> None:
+    run = founded.run("hook", "SessionStart", "--for", "claude", stdin="{}")
+    assert (
+        "`mesh up` starts it" in json.loads(run.stdout)["hookSpecificOutput"]["additionalContext"]
+    )
+
+
+def test_doctor_says_which_hooks_are_heard(running: Machine, project: Path) -> None:
+    def finding() -> dict[str, object]:
+        found = json.loads(running.run("--json", "doctor").stdout)["data"]
+        (hooks,) = (one for one in found if one["check"] == "hooks")
+        return dict(hooks)
+
+    running.ok("setup", "claude", cwd=project)
+    assert finding()["ok"] and "not heard yet" in str(finding()["found"])
+    session = json.dumps({"session_id": "1f0c"})
+    said = running.run("hook", "SessionStart", "--for", "claude", stdin=session).stdout
+    assert "You are claude-code 1f0c at" in said
+    running.run("hook", "Stop", "--for", "claude", stdin=session)
+    assert "SessionStart" in str(finding()["found"]) and "Stop never" not in str(finding()["found"])
+    long_ago_s = time.time() - 12 * 86_400
+    os.utime(running.home / "hooks" / "claude" / "SessionStart", (long_ago_s, long_ago_s))
+    assert not finding()["ok"] and "SessionStart 12 days ago" in str(finding()["found"])
+
+
+#: What OpenCode does with a plugin, of both its versions.
+HOST = """
+const { default: plugin } = await import(process.argv[2])
+const hooks = {}, prompts = []
+const on = (kind) => ({ hook: async (name, call) => { hooks[`${kind}.${name}`] = call } })
+const prompt = async (given) => prompts.push(given)
+const session = { ...on("session"), prompt }
+await plugin.setup({ location: { directory: "." }, session, tool: on("tool") })
+const event = { sessionID: "s1", system: [], tool: "shell", background: [] }
+await hooks["session.context"](event)
+await hooks["session.context"](event)
+await hooks["tool.execute.before"](event)
+await hooks["session.experimental.idle"](event)
+const old = await plugin.server({ client: { session: { prompt } }, directory: "." })
+const output = { system: [] }
+await old["experimental.chat.system.transform"]({ sessionID: "s2" }, output)
+await old["tool.execute.before"]({ sessionID: "s2" })
+await old.event({ event: { type: "session.idle", properties: { sessionID: "s2" } } })
+console.log(JSON.stringify({ system: event.system, old: output.system, prompts }))
+"""
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="there is no node to run a plugin")
+def test_the_plugin_for_opencode_speaks_with_both_versions(
+    running: Machine, project: Path, tmp_path: Path
+) -> None:
+    running.ok("setup", "opencode", cwd=project)
+    plugin = project / ".opencode" / "plugins" / "mesh.js"
+    answer = json.dumps({"text": "told", "halts": False})
+    mesh = tmp_path / "bin" / "mesh"
+    mesh.parent.mkdir()
+    mesh.write_text(f"#!/bin/sh\ncase $* in *'hook use'*) ;; *) echo '{answer}';; esac\n")
+    mesh.chmod(0o755)
+    (tmp_path / "host.mjs").write_text(HOST)
+    run = subprocess.run(
+        ["node", str(tmp_path / "host.mjs"), str(plugin)],
+        capture_output=True,
+        text=True,
+        env={**os.environ, "PATH": f"{mesh.parent}:{os.environ['PATH']}"},
+        check=False,
+    )
+    found = json.loads(run.stdout)
+    assert found["system"] == [{"type": "text", "text": "told"}] * 2
+    assert found["old"] == ["told"]
+    assert [one.get("text") for one in found["prompts"]] == ["told", None]

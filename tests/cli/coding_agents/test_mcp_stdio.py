@@ -1,0 +1,70 @@
+"""`mesh mcp` carries an agent's messages to the node, and is there also while that is not."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from typing import Any
+
+import pytest
+import trio
+
+from mesh.api.mcp.protocol import TOOLS
+from tests.cli.machine import ROOT, Machine
+
+
+def lines(*messages: dict[str, Any]) -> str:
+    return "".join(json.dumps({"jsonrpc": "2.0", **message}) + "\n" for message in messages)
+
+
+def test_without_a_node_the_server_stays(founded: Machine) -> None:
+    run = founded.run(
+        "mcp",
+        stdin=lines(
+            {"id": 1, "method": "initialize", "params": {}},
+            {"method": "notifications/initialized"},
+            {"id": 2, "method": "tools/call", "params": {"name": "prime"}},
+        )
+        + "nonsense\n",
+    )
+    assert (run.returncode, run.stderr) == (0, "")
+    first, second, third = map(json.loads, run.stdout.splitlines())
+    assert first["result"]["serverInfo"]
+    assert second["result"]["isError"]
+    assert "`mesh up`" in second["result"]["content"][0]["text"]
+    assert third["error"]["code"] == -32600
+
+
+@pytest.mark.parametrize("mode", ["legacy", "auto"])
+def test_the_official_client_calls_every_tool(running: Machine, mode: str) -> None:
+    client = pytest.importorskip("mcp.client.client")
+    stdio = pytest.importorskip("mcp.client.stdio")
+    running.ok("create", "Draw the logo")
+    server = stdio.StdioServerParameters(
+        command=sys.executable,
+        args=["-m", "cli", "--home", str(running.home), "mcp"],
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+    )
+
+    async def work() -> None:
+        async with client.Client(stdio.stdio_client(server), mode=mode) as session:
+            listed = (await session.list_tools()).tools
+            assert [tool.name for tool in listed] == list(TOOLS)
+
+            async def call(tool: str, **given: Any) -> str:
+                found = await session.call_tool(tool, given)
+                assert not found.is_error, found
+                return str(found.content[0].text)
+
+            task = (await call("ready", claim=True)).split()[0]
+            await call("update", id=task, progress=10)
+            # Found, taken, reported and finished by three calls.
+            assert "[completed]" in await call("finish", id=task, outcome="done")
+            assert "Draw the logo" in await call("prime")
+            await call("create", title="next")
+            await call("show", id=task)
+            await call("remember", text="x")
+            await call("search", text="x")
+
+    trio.run(work)

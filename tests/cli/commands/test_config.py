@@ -1,0 +1,118 @@
+"""One file says how a node starts; the environment and what is typed come before it."""
+
+from __future__ import annotations
+
+import json
+import time
+from pathlib import Path
+
+import pytest
+
+from cli.daemon import settings
+from tests.cli.machine import APART, Machine
+
+
+def test_what_up_is_told_and_what_config_sets_is_one(founded: Machine) -> None:
+    founded.ok("up", *APART)
+    founded.ok("down")
+    file = founded.home / "config.toml"
+    assert 'listen = ["127.0.0.1:0"]' in file.read_text()
+    file.write_text("# for the office\n" + file.read_text())
+    founded.ok("config", "set", "listen", "127.0.0.2:0", "127.0.0.3:0")
+    assert file.read_text().startswith("# for the office\n")
+    founded.ok("up")
+    assert [one.rpartition(":")[0] for one in founded.ok("status")["listen"]] == [
+        "127.0.0.2",
+        "127.0.0.3",
+    ]
+    founded.ok("down")
+    assert founded.ok("config", "get", "mdns") == {"name": "mdns", "value": False, "from": "file"}
+    assert founded.ok("config", "set", "mdns")["from"] == "default"
+    assert "mdns" not in file.read_text()
+
+
+def test_the_environment_comes_before_the_file_and_is_not_kept(founded: Machine) -> None:
+    founded.ok("up", *APART, MESH_REGION="eu", MESH_ADVERTISE="a.example:1,b.example:2")
+    assert founded.ok("status")["advertised"] == ["a.example:1", "b.example:2"]
+    founded.ok("down")
+    by = {one["name"]: one["from"] for one in founded.ok("config", "get", MESH_REGION="eu")}
+    assert (by["region"], by["listen"], by["advertise"]) == ("environment", "file", "default")
+    assert "MESH_BEAT_S" in founded.fails(2, "up", MESH_BEAT_S="often")["message"]
+
+
+def test_the_development_profile_keeps_a_node_to_this_machine(founded: Machine) -> None:
+    assert founded.ok("config", "set", "profile", "Development")["value"] == "development"
+    founded.ok("up")
+    status = founded.ok("status")
+    assert status["mdns"] == "off" and [at[:10] for at in status["listen"]] == ["127.0.0.1:"]
+    assert founded.ok("config", "get", "mdns")["from"] == "profile"
+    founded.ok("config", "set", "mdns", "yes")
+    assert founded.ok("config", "get", "mdns") == {"name": "mdns", "value": True, "from": "file"}
+    assert "production" in founded.fails(2, "config", "set", "profile", "live")["message"]
+
+
+def test_the_production_profile_asks_for_back_ups(founded: Machine, tmp_path: Path) -> None:
+    assert founded.ok("config", "get", "alerts", MESH_PROFILE="production")["value"] == ["console"]
+    assert "127.0.0.1:9464" in founded.run("config", "set", "profile", "production").stdout
+    for words in (["config", "check"], ["doctor"]):
+        run = founded.run(*words)
+        assert run.returncode == 1 and "mesh config set backup_folder" in run.stdout
+    founded.ok("config", "set", "backup_folder", str(tmp_path))
+    assert founded.ok("config", "check") == []
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_the_file_is_read_as_windows_saves_it(tmp_path: Path, encoding: str) -> None:
+    file = tmp_path / settings.FILE
+    file.write_text('# Büro\r\nregion = "eu"\r\n', encoding=encoding)
+    settings.write(tmp_path, settings.load(tmp_path) | {"mdns": False})
+    assert file.read_text(encoding="utf-8") == '# Büro\nregion = "eu"\nmdns = false\n'
+
+
+def test_what_is_wrong_is_named_with_the_nearest_name(founded: Machine) -> None:
+    assert "did you mean listen?" in founded.fails(2, "config", "set", "lisen", "x")["hint"]
+    assert "'x' is not HOST:PORT" in founded.fails(2, "config", "set", "listen", "x")["message"]
+    assert founded.ok("config", "check") == []
+    (founded.home / "config.toml").write_text('peer = ["a:1"]\nbeat_s = "soon"\n')
+    assert "did you mean peers?" in founded.fails(2, "up")["hint"]
+    run = founded.run("config", "check")
+    assert run.returncode == 1 and run.stdout.count("BAD") == 2
+    (founded.home / "config.toml").write_text("listen = [")
+    assert "--reset" in founded.fails(2, "up")["hint"]
+    founded.ok("up", "--reset", *APART)
+
+
+def test_what_an_earlier_version_kept_holds(founded: Machine) -> None:
+    former = founded.home / "up.json"
+    former.write_text('{"listen": [["127.0.0.1", 0]], "mdns": false, "advertise": []}')
+    founded.ok("up")
+    status = founded.ok("status")
+    assert (status["mdns"], status["advertised"]) == ("off", [])
+    founded.ok("down")
+    assert not former.exists()
+    assert founded.ok("config", "get", "advertise")["value"] == []
+
+
+def test_a_back_up_is_made_when_none_is_an_hour_old(founded: Machine, tmp_path: Path) -> None:
+    folder = tmp_path / "backups"
+    founded.fails(2, "config", "set", "backup_folder", str(folder))
+    folder.mkdir()
+    founded.ok("config", "set", "backup_folder", str(folder))
+    for _ in range(2):
+        founded.ok("up", *APART)
+        until = time.monotonic() + 20
+        while not list(folder.glob("*.backup")) and time.monotonic() < until:
+            time.sleep(0.05)
+        founded.ok("down")
+    (file,) = folder.glob("*.backup")
+    findings = {
+        one["check"]: one for one in json.loads(founded.run("--json", "doctor").stdout)["data"]
+    }
+    assert findings["backups"]["ok"]
+    other = Machine(tmp_path / "other")
+    assert other.ok("restore", str(file))["entries"] == 1
+    assert other.ok("config", "get", "backup_folder")["value"] == str(folder)
+    # A disk that is away is a finding, and no reason not to start.
+    folder.rename(tmp_path / "away")
+    assert "is no folder" in founded.run("config", "check").stdout
+    founded.ok("up")

@@ -1,0 +1,86 @@
+"""A table that was exported, edited in a spreadsheet and imported again."""
+
+from __future__ import annotations
+
+import csv
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cli.app import App
+from cli.commands.csv_reimport import bring_back, lines_of, refuse_own
+from mesh.core.errors import Conflict, UsageError
+from mesh.features.imports.lists import read_list
+from tests.mesh.node.test_node import founded
+
+
+def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) -> bytes:
+    """The table as an old spreadsheet saves it, with other cells in the rows of these titles."""
+    rows = list(csv.DictReader(StringIO(text)))
+    out = StringIO()
+    writer = csv.DictWriter(out, rows[0], delimiter=";")
+    writer.writeheader()
+    writer.writerows([*({**row, **changes.get(row["title"], {})} for row in rows), *new])
+    return out.getvalue().encode("cp1252")
+
+
+def test_only_what_was_edited_is_written_where_it_belongs(tmp_path: Path) -> None:
+    app, where = App(), {"dry_run": False, "under": None}
+    app.set_home(founded(tmp_path / "a"))
+
+    def table() -> Any:
+        return app.call("export", {"format": "csv"})["text"]
+
+    one = app.call("create", {"title": "Größe"})
+    app.call("create", {"title": "Zwei"})
+    data = edited(
+        table(),
+        {"Größe": {"title": "Maß", "priority": "high"}, "Zwei": {"status": "Done"}},
+        {"title": "Drei", "path": "/acme/Zwei", "labels": "b, a"},
+    )
+    app.call("update", {"node": one["id"], "set": [["priority", "0"]]})
+    found = bring_back(app, data, where)
+    assert found is not None and found.keys() >= {"root", "superseded", "absent", "skipped"}
+    assert [found[name] for name in ("created", "updated", "unchanged")] == [1, 2, 1]
+    assert ["priority was changed here" in one["reason"] for one in found["warnings"]] == [True]
+    now = {row["path"]: row for row in csv.DictReader(StringIO(table()))}
+    assert now["/acme/Maß"]["priority"] == "0" and now["/acme/Zwei"]["status"] == "completed"
+    assert now["/acme/Drei"]["labels"] == "a, b", "beside the task whose path it has"
+    again = bring_back(app, data, where)
+    assert again is not None and (again["created"], again["updated"]) == (0, 0)
+
+
+def test_other_tables_are_lists(tmp_path: Path) -> None:
+    app = App()
+    app.set_home(founded(tmp_path / "a"))
+    for text in ("title,status\na,open\n", "id,kind,path,updated,title\n1,task,/b/a,x,a\n"):
+        assert bring_back(app, text.encode(), {"dry_run": False, "under": None}) is None
+
+
+def test_an_export_goes_into_another_mesh_whole(tmp_path: Path) -> None:
+    app = App()
+    app.set_home(founded(tmp_path / "a"))
+    book = app.call("create", {"title": "Book", "kind": "project"})["id"]
+    one = app.call("create", {"title": "=1", "under": book, "due": "2026-12-24T18:00Z"})["id"]
+    given = {"title": "Two", "under": book, "after": [one], "set": [["status", "doing"]]}
+    app.call("create", given)
+    app.call("create", {"title": "ada", "kind": "agent"})
+    lines = app.call("export", {"format": "jsonl"})["text"].encode()
+    table = lines_of(app.call("export", {"format": "csv"})["text"].encode())
+    for data in (lines, table):
+        items = read_list(data, "all.jsonl")
+        assert [(item.title, item.kind) for item in items] == [
+            ("Book", "project"),
+            ("=1", "task"),
+            ("Two", "task"),
+        ]
+        assert [item.parent for item in items] == ["", book, book]
+        assert items[1].fields["due"] == 1_798_135_200_000
+        assert items[2].fields["status"] == "pending", "nobody there holds it"
+    assert read_list(lines, "all.jsonl")[2].links == [("blocks", one)]
+    with pytest.raises(UsageError, match="line 2 is not as it was exported"):
+        read_list(lines.splitlines()[0] + b'\n{"id": 1', "all.jsonl")
+    with pytest.raises(Conflict, match="in this mesh already"):
+        refuse_own(app, read_list(lines, "all.jsonl"))

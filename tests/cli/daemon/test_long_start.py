@@ -1,0 +1,67 @@
+"""A start that reads the whole log, as after an upgrade, says how far it has come."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+from pathlib import Path
+
+import pytest
+
+from cli.app import App
+from cli.daemon import spawn
+from cli.daemon.main import Options
+from cli.daemon.prefork import launch
+from mesh.core.progress import REPORT_EVERY
+from mesh.core.records import PutSnapshot
+from mesh.storage import SqliteStore
+from tests.bench.aged import aged
+
+PASSES = ["reading the log (1/3)", "checking rights (2/3)", "building the state (3/3)"]
+
+
+@pytest.fixture(scope="module")
+def unsaved(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    home = aged(tmp_path_factory.mktemp("unsaved") / "one", REPORT_EVERY)
+    with SqliteStore(home / "mesh.db") as store:
+        store.commit([PutSnapshot(0, b"")])
+    return home
+
+
+def test_the_command_and_the_service_manager_are_told_and_the_next_start_is_quick(
+    unsaved: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = shutil.copytree(unsaved, tmp_path / "one")
+
+    def start_and_kill() -> list[str]:
+        shown: list[str] = []
+        launched = launch(str(home))
+        monkeypatch.setattr(spawn, "launch", lambda _: launched)
+        with launched.process as node:
+            try:
+                assert spawn.start(Options(str(home), mdns=False), shown.append)["pid"] == node.pid
+            finally:
+                node.kill()
+        return shown
+
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(str(tmp_path / "notify"))
+        manager.settimeout(30)
+        monkeypatch.setenv("NOTIFY_SOCKET", manager.getsockname())
+        shown = start_and_kill()
+        told = [manager.recv(4096).decode().removeprefix("STATUS=") for _ in range(4)]
+    assert [text.partition(": 4,096 of ")[0] for text in told[:3]] == PASSES
+    assert told[3].startswith("saving the state")
+    # Of lines that come at once the command shows the last.
+    assert shown and set(shown) <= set(told)
+    assert start_and_kill() == []
+
+
+def test_a_command_without_a_node_shows_it_too(
+    unsaved: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app, shown = App(), list[str]()
+    app.set_home(shutil.copytree(unsaved, tmp_path / "one"))
+    monkeypatch.setattr(App, "progress", lambda _, text: shown.append(text))
+    assert app.call("status")["node_id"]
+    assert [text.partition(":")[0] for text in shown] == PASSES

@@ -1,0 +1,21 @@
+"""The node's process is launched before the command knows whether it will be needed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from cli.daemon.prefork import launch
+from tests.cli.machine import APART, Machine, _is_of
+
+
+def test_it_ends_with_a_command_that_is_killed_and_has_touched_nothing(tmp_path: Path) -> None:
+    process, line = launch(str(tmp_path))
+    line.close()
+    assert process.wait(60) == 0
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_command_that_fails_leaves_no_process(tmp_path: Path) -> None:
+    home = tmp_path / "nobody"
+    Machine(home).fails(3, "up", *APART)
+    assert not any(_is_of(int(path.name), home) for path in Path("/proc").glob("[0-9]*"))

@@ -1,0 +1,136 @@
+"""What people read, where it is made of more than one value."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cli.group import BY_HAND
+from cli.output import cluster, render, renderer_of, status, worknodes
+from cli.parsing.fast_path import RUNS
+from mesh.operations.specs import OPERATIONS
+from mesh.worknode.kinds import SHIPPED
+from mesh.worknode.text import parse_duration
+
+
+def test_every_command_of_the_table_has_its_words() -> None:
+    by_hand = {name for section in BY_HAND.values() for name in section}
+    for operation in OPERATIONS.values():
+        if operation.is_command and operation.name not in {*by_hand, *RUNS}:
+            assert callable(renderer_of(operation))
+
+
+def test_nobody_known_is_said() -> None:
+    assert cluster.peers([]) == "no peers known"
+
+
+def test_a_list_shows_the_work_and_counts_the_rest() -> None:
+    task, agent = ({**WORKNODE, "kind": kind, "title": kind} for kind in ("task", "agent"))
+    shown = worknodes.list_([agent, task, agent])
+    assert shown.count("agent") == 2 and "2 of kind agent: mesh list --kind agent" in shown
+    assert worknodes.list_([agent, agent]) == worknodes.search([agent, agent])
+
+
+def test_what_others_do_not_see_yet_is_said() -> None:
+    made = {"short": "abcd", "title": "x", "existed": False}
+    assert "\n" not in worknodes.create({**made, "updated": {"at": "2026-01-01T00:00:00.000Z"}})
+    assert "mesh doctor" in worknodes.create({**made, "updated": {"at": "2999-01-01T00:00:00Z"}})
+
+
+@given(st.integers(0, 10**9))
+def test_a_span_of_time_reads_as_it_is_typed(seconds: int) -> None:
+    assert parse_duration(worknodes.span(seconds)) == seconds
+
+
+def test_the_estimate_of_a_worknode_has_a_unit() -> None:
+    fields = (field for kind in SHIPPED.values() for field in kind.fields)
+    assert {field.name for field in fields if field.value == "duration"} == worknodes.SPANS
+    shown = worknodes.show({**WORKNODE, "fields": {"estimate": 5_400}})
+    assert "estimate  1h 30m" in shown
+
+
+FORGED = "a name\nWRONG  all is lost"
+PEER = {
+    "node_id": "ab" * 32,
+    "name": FORGED,
+    "address": "192.0.2.1:1",
+    "state": "connected",
+    "in_sync": True,
+    "rtt_ms": 1.0,
+    "last_heard_s": 0.1,
+    "last_error": FORGED,
+    "skew_ms": 0,
+}
+WORKNODE = {
+    "id": "a" * 26,
+    "kind": FORGED,
+    "title": FORGED,
+    "path": f"/{FORGED}/{FORGED}",
+    "status": FORGED,
+    "priority": None,
+    "created": {"at": "now", "by": FORGED},
+    "updated": {"at": "now", "by": FORGED},
+    "children": 0,
+    "depth": 0,
+    "fields": {FORGED: [FORGED], "description": FORGED, "notes": [{"text": FORGED * 9}]},
+}
+WRITE = {"at": "now", "by": FORGED, "did": "set", "field": FORGED, "value": FORGED}
+STATUS = {
+    "node_id": "cd" * 32,
+    "name": FORGED,
+    "running": True,
+    "listen": [],
+    "mesh_name": FORGED,
+    "mesh_id": "ef" * 32,
+    "worknodes": 1,
+    "entries": 1,
+    "state_hash": "0" * 64,
+    "frontier_hash": "1" * 64,
+    "peers": [PEER],
+    "clock": {"skew_ms": 0, "ahead_ms": 0},
+    "dials": [],
+    "member": True,
+}
+
+
+@pytest.mark.parametrize(
+    ("shown", "found"),
+    [
+        (cluster.peers, [PEER]),
+        (worknodes.show, WORKNODE),
+        (worknodes.list_, [WORKNODE]),
+        (worknodes.tree, [WORKNODE]),
+        (worknodes.history, [{**WRITE, "counts": True, "reason": FORGED}]),
+        (worknodes.watch, {"at": "now", "type": FORGED, "title": FORGED, "by": FORGED}),
+        (lambda found: render.done("moved", found), WORKNODE),
+        (status.status, STATUS),
+    ],
+    ids=["peers", "worknode", "worknodes", "tree", "history", "event", "done", "status"],
+)
+def test_what_anybody_is_called_cannot_pass_for_a_line_of_ours(
+    shown: Callable[[Any], str], found: Any
+) -> None:
+    assert not [line for line in shown(found).split("\n") if line.startswith("WRONG")]
+    assert "WRONG" in shown(found)
+
+
+def test_where_it_is_narrow_history_still_shows_what_was_written(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    rows = [
+        {**WRITE, "by": "Anna's laptop (12657814)", "field": "title", "value": "Write the plan"},
+        {**WRITE, "by": "Anna's laptop (12657814)", "field": "notes", "value": {"text": "hm"}},
+    ]
+    every = [
+        {"counts": True, "reason": None, **row, "at": "2026-12-18T17:34:42.509Z"} for row in rows
+    ]
+    monkeypatch.setenv("COLUMNS", "60")
+    assert worknodes.history(every).splitlines() == [
+        "2026-12-18T17:34:42.509Z  Anna's laptop (12657814)",
+        "  set  title  Write the plan",
+        "  set  notes  hm",
+    ]

@@ -1,0 +1,285 @@
+"""The status is one screen: what there is, what waits, what is wrong and what to do about it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cli.output import diagnostics
+from cli.output import status as screen
+from mesh.replica.repair.recovery import PARTED
+from mesh.replica.write.session_grants import ENDED
+
+STATUS: dict[str, Any] = {
+    "name": "one",
+    "node_id": "ab" * 32,
+    "mesh_id": "cd" * 32,
+    "mesh_name": "acme",
+    "running": True,
+    "listen": ["127.0.0.1:7340"],
+    "worknodes": 1,
+    "entries": 2,
+    "state_hash": "ef" * 32,
+    "frontier_hash": "01" * 32,
+    "clock": {"skew_ms": None},
+    "peers": [],
+    "dials": [],
+    "mdns": "ok",
+}
+
+
+@pytest.fixture(autouse=True)
+def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("LINES", "24")
+
+
+def peer(name: str, **more: Any) -> dict[str, Any]:
+    found = {
+        "node_id": name.encode().hex().ljust(64, "0"),
+        "name": name,
+        "address": "192.0.2.2:7340",
+        "state": "connected",
+        "in_sync": True,
+        "rtt_ms": 0.4,
+        "last_heard_s": 0.1,
+        "last_error": "",
+        "skew_ms": 0,
+    }
+    return found | more
+
+
+def words(text: str) -> str:
+    return " ".join(text.split())
+
+
+def of_clocks(*skews_ms: int) -> dict[str, Any]:
+    peers = [peer(f"peer{i}", skew_ms=skew) for i, skew in enumerate(skews_ms)]
+    return STATUS | {"peers": peers, "clock": {"skew_ms": sorted(skews_ms)[len(skews_ms) // 2]}}
+
+
+def test_an_address_where_nobody_was_met_is_told_once() -> None:
+    dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": "Connection refused"}
+    text = screen.status(STATUS | {"dials": [dial]})
+    assert text.count("192.0.2.7:7340") == 1
+    assert "WRONG  192.0.2.7:7340: Connection refused" in text
+    fresh = screen.status(STATUS | {"dials": [dial | {"last_error": "", "state": "dialing"}]})
+    assert "tries 192.0.2.7:7340  dialing" in fresh
+    assert "wrong  nothing" in fresh
+
+
+def test_a_way_to_the_first_member_is_no_trouble_once_one_is_met() -> None:
+    """A ticket names all networks of its machine, and most lead nowhere from elsewhere."""
+    dial = {"address": "172.18.0.1:7340", "state": "waiting", "last_error": "No route to host"}
+    for asked, met, is_wrong in ((False, True, False), (False, False, True), (True, True, True)):
+        peers = [peer("ann")] if met else []
+        text = screen.status(STATUS | {"dials": [dial | {"asked": asked}], "peers": peers})
+        assert ("WRONG  172.18.0.1:7340" in text) is is_wrong
+
+
+def test_status_says_who_is_not_a_whole_member_yet() -> None:
+    assert "provisional" in screen.status(STATUS | {"member": True, "provisional": True})
+    text = screen.status(STATUS | {"member": False, "provisional": None})
+    assert "WRONG  no member has let this node in yet" in text
+    whole = screen.status(STATUS | {"member": True, "provisional": False})
+    assert "member" not in whole and "provisional" not in whole
+
+
+def test_members_that_see_no_claims_are_named_in_one_line() -> None:
+    shown = screen.status(STATUS | {"outdated": [peer("bob")]})
+    assert "older  to see claims and revocations, upgrade bob (626f6200)" in shown
+    crowd = screen.status(STATUS | {"outdated": [peer(f"bob{n}") for n in range(20)]})
+    assert len(crowd.splitlines()) == len(shown.splitlines())
+    assert "older" not in screen.status(STATUS | {"outdated": []})
+    assert "older" not in screen.status(STATUS), "what an older node answers"
+
+
+def test_what_is_wrong_comes_with_a_remedy_and_nothing_is_said_to_be_nothing() -> None:
+    assert screen.status(STATUS).endswith("wrong  nothing")
+    fork = {"node_id": "ab" * 32, "name": "eve", "lane": 1, "seq": 7, "void": 3}
+    text = screen.status(STATUS | {"forks": [fork], "writing": "the disk is full", "parked": 2})
+    assert "waits  2 entries stamped in the future" in text
+    assert "WRONG  writing: the disk is full\n       → free space" in text
+    told = "two machines have written as eve (abababab), one of them a copy of the other's home"
+    assert f"{told}, or a thief: 3 entries do not count" in words(text)
+    assert "nothing" not in text
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"revoked": "anna (abababab) took back the right to write here, 2026-12-24T18:00Z: stolen"},
+        {"forks": [{"node_id": "ab" * 32, "name": "one", "lane": 1, "seq": 7, "void": 3}]},
+    ],
+)
+def test_what_to_do_about_an_own_key_that_cannot_go_on_is_never_cut_short(
+    more: dict[str, Any],
+) -> None:
+    text = words(screen.status(STATUS | more))
+    assert text.endswith("then: mesh down, mesh doctor --repair --ticket TICKET, mesh up")
+
+
+def test_who_wants_to_join_is_named_with_what_lets_it_in() -> None:
+    asking = [{"name": f"carl's laptop {n}", "address": "192.0.2.7:4711"} for n in range(2)]
+    text = words(screen.status(STATUS | {"requests": asking}))
+    assert "asks carl's laptop 0 at 192.0.2.7:4711 wants to join, and 1 more" in text
+    assert """mesh approve 'carl'"'"'s laptop 0'""" in text
+
+
+def test_who_was_put_out_is_named_with_what_can_be_done() -> None:
+    out = {"node_id": "ab" * 32, "name": "carl", "by": "cd" * 32, "by_name": "anna"}
+    out |= {"at": "2026-12-24T18:00:00.000Z", "reason": "stolen laptop"}
+    text = words(screen.status(STATUS | {"revocations": [out] * 5}))
+    told = "out carl (abababab), revoked by anna (cdcdcdcd) 2026-12-24T18:00: stolen laptop"
+    assert text.count(told) == 2
+    assert "counts nowhere" in text and "mesh adopt NAME" in text and "mesh invite" in text
+    founder = out | {"node_id": "ef" * 32, "by_name": "the recovery code", "was_founder": True}
+    text = words(screen.status(STATUS | {"revocations": [founder]}))
+    assert "counts nowhere" in text and "mesh adopt" not in text and "mesh invite" in text
+    text = words(screen.status(STATUS | {"revocations": [founder, out]}))
+    assert "mesh adopt abababab;" in text
+
+
+def test_another_s_fork_is_wrong_while_that_key_is_connected() -> None:
+    eve = peer("eve")
+    fork = {"node_id": eve["node_id"], "name": "eve", "lane": 1, "seq": 7, "void": 3}
+    text = words(screen.status(STATUS | {"peers": [eve], "forks": [fork]}))
+    assert text.endswith("stop both, then `mesh doctor` on each says how it gets a key of its own")
+    # Its home has a new key by now, or says itself what is wrong when it is back.
+    old = STATUS | {"peers": [eve | {"state": "waiting"}, peer("new")], "forks": [fork]}
+    assert screen.status(old).endswith("wrong  nothing")
+    every = [*diagnostics.of_node(old), *diagnostics.of_network(old)]
+    assert all(found.ok for found in every)
+    assert any("entries do not count; that key is not connected" in f.found for f in every)
+
+
+def test_a_node_that_is_not_running_is_told_how_to_start() -> None:
+    text = screen.status(STATUS | {"running": False, "listen": []})
+    assert "WRONG  the node is not running\n       → start it: mesh up" in text
+    assert "no peers known" not in text, "nobody was asked"
+
+
+@pytest.mark.parametrize(("columns", "lines"), [(80, 24), (40, 24), (200, 60)])
+def test_it_is_one_screen_whatever_is_wrong(
+    monkeypatch: pytest.MonkeyPatch, columns: int, lines: int
+) -> None:
+    monkeypatch.setenv("COLUMNS", str(columns))
+    monkeypatch.setenv("LINES", str(lines))
+    fork = {"node_id": "ab" * 32, "name": "eve", "lane": 1, "seq": 7, "void": 3}
+    peers = [peer(f"machine-number-{i:03}-with-a-long-name") for i in range(80)]
+    peers += [peer(f"away{i}", state="waiting", last_error="refused " * 9) for i in range(9)]
+    status = STATUS | {"peers": peers, "forks": [fork] * 40, "writing": "no " * 60}
+    shown = screen.status(status).split("\n")
+    assert len(shown) < lines
+    assert max(map(len, shown)) <= columns
+    assert any(line.lstrip().startswith("away0") for line in shown), "those in trouble come first"
+    assert any("more, " in line and "of them in sync" in line for line in shown)
+    assert "more: mesh doctor" in shown[-1]
+
+
+@pytest.mark.parametrize(
+    ("skews_ms", "accused"),
+    [
+        ((90_000,), "this clock or that of peer0"),
+        ((-90_000,), "this clock or that of peer0"),
+        ((90_000, 90_000), "this clock is behind"),
+        ((-90_000, -90_000, 0), "this clock is ahead"),
+        ((0, 90_000), "this clock or that of peer1"),
+        ((0, 0, 90_000), "the clock of peer2 (70656572) differs from all others"),
+        ((-90_000, 90_000), "this clock or that of peer1 (70656572), peer0"),
+    ],
+)
+def test_a_clock_is_accused_only_by_a_majority(skews_ms: tuple[int, ...], accused: str) -> None:
+    status = of_clocks(*skews_ms)
+    found = diagnostics.clock(status)
+    assert found is not None and not found.ok
+    assert accused in found.found and found.remedy
+    assert "WRONG" in screen.status(status)
+
+
+def test_clocks_that_agree_are_a_figure_and_no_clock_is_none() -> None:
+    assert "clock  +40 ms against its peers" in screen.status(of_clocks(40))
+    assert diagnostics.clock(STATUS) is None
+    assert "clock" not in screen.status(STATUS)
+
+
+def test_what_a_peer_says_of_itself_is_not_taken_for_this_node_s() -> None:
+    old = "this home is older than what its peers hold of it"
+    there = STATUS | {
+        "peers": [
+            peer("old", state="waiting", last_error=f"closed by the peer: {old}", refused=True),
+            peer("gone", state="waiting", last_error="refused"),
+        ]
+    }
+    text = words(screen.status(there))
+    assert f'1 of 2 peers away: old (6f6c6400) says: "{old}" → look there: mesh doctor' in text
+    assert text.count("WRONG") == 1
+    here = STATUS | {"blocked": old, "peers": [peer("other", state="waiting", last_error=old)]}
+    assert screen.status(here).count("WRONG") == 1
+    assert [found.check for found in diagnostics.of_network(here)] == []
+
+
+@pytest.mark.parametrize("reason", ["No route to host", "closed by the peer: the node stops", ""])
+def test_a_closed_laptop_is_away_and_not_wrong(reason: str) -> None:
+    status = STATUS | {"peers": [peer("ann"), peer("bob", state="waiting", last_error=reason)]}
+    text = words(screen.status(status))
+    assert "away 1 of 2 peers: bob (626f6200)" in text and text.endswith("wrong nothing")
+    (found,) = (found for found in diagnostics.of_network(status) if found.check == "peer")
+    assert found.ok and "bob" in found.found and "mesh forget" in found.found
+
+
+def test_a_copy_of_this_home_is_wrong_whoever_else_is_met() -> None:
+    told = "a copy of this home runs there"
+    dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": told, "asked": False}
+    text = words(screen.status(STATUS | {"peers": [peer("ann")], "dials": [dial]}))
+    assert f"WRONG 192.0.2.7:7340: {told} → stop one of the two" in text
+
+
+def test_a_repair_that_waits_for_who_never_returns_has_a_way_out() -> None:
+    waits = f"{diagnostics.RECOVERING}: before it writes again it waits for gone"
+    text = words(screen.status(STATUS | {"blocked": waits}))
+    assert "if they never return: mesh down, mesh doctor --repair --accept-absent" in text
+    assert text.endswith("(--alone if none is left), mesh up")
+
+
+def test_every_finding_that_is_not_well_has_a_remedy() -> None:
+    fork = {"node_id": "ab" * 32, "name": "", "lane": 0, "seq": 1, "void": 1}
+    status = of_clocks(90_000, 90_000) | {
+        "blocked": "restored",
+        "writing": "full",
+        "member": False,
+        "parked": 1,
+        "forks": [fork],
+        "mdns": "no socket",
+        "dials": [{"address": "a:1", "state": "waiting", "last_error": "refused"}],
+    }
+    old = peer("old", state="waiting", skew_ms=None, last_error="too old", refused=True)
+    status["peers"].append(old)
+    every = [*diagnostics.of_node(status), *diagnostics.of_network(status)]
+    assert {found.check for found in every if not found.ok} == {
+        "log",
+        "disk",
+        "member",
+        "parked",
+        "forks",
+        "clock",
+        "peer",
+        "address",
+        "mdns",
+    }
+    assert all(found.remedy for found in every if not found.ok)
+
+
+@pytest.mark.parametrize("sentence", [PARTED, ENDED])
+def test_a_log_that_cannot_go_on_needs_a_new_key(sentence: str) -> None:
+    (log,) = (f for f in diagnostics.of_node(STATUS | {"blocked": sentence}) if f.check == "log")
+    assert (log.ok, log.found, log.remedy) == (False, sentence, diagnostics.REKEY)
+
+
+def test_what_waits_for_a_birth_is_wrong_only_where_a_log_has_forked() -> None:
+    fork = {"node_id": "ab" * 32, "name": "", "lane": 1, "seq": 1, "void": 1}
+    waits = STATUS | {"undecided": 2}
+    assert all(found.ok for found in diagnostics.of_node(waits))
+    (found,) = (f for f in diagnostics.of_node(waits | {"forks": [fork]}) if f.check == "births")
+    assert not found.ok and found.found.startswith("2 operations wait for a Worknode")

@@ -1,0 +1,106 @@
+"""What is read without click is read as click reads it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cli.app import App
+from cli.parsing import fast_path
+from cli.parsing.from_spec import command_of
+from mesh.core.errors import UsageError
+from mesh.operations.spec import Argument, Operation
+from mesh.operations.specs import OPERATIONS
+
+ROWS = [row for row in OPERATIONS.values() if row.is_command and not row.is_by_hand]
+VALUES = ["a", "a=b", "=b", "1", "07", "-1", "--json", "", "x y", "node.created", "é", "99999"]
+
+
+def by_click(row: Operation, words: list[str]) -> tuple[dict[str, Any], str, bool]:
+    found = []
+    app = App()
+
+    def run(_: App, __: Operation, given: dict[str, Any]) -> int:
+        found.append(given)
+        return 0
+
+    command_of(row, run).main(words, standalone_mode=False, obj=app)
+    return found[0], app.session, app.is_json
+
+
+@st.composite
+def lines(draw: st.DrawFn) -> tuple[Operation, list[str]]:
+    row = draw(st.sampled_from(ROWS))
+    options = [option for argument in row.arguments for option in argument.options]
+    words: list[str] = []
+    for _ in range(draw(st.integers(0, 5))):
+        value = draw(st.sampled_from(VALUES))
+        option = draw(st.sampled_from([*options, "--session", "--json", "--", "--nonsense"]))
+        forms = [[value], [option], [option, value], [f"{option}={value}"], [f"{option}{value}"]]
+        words += draw(st.sampled_from(forms))
+    return row, words
+
+
+@given(lines())
+def test_both_read_the_same(line: tuple[Operation, list[str]]) -> None:
+    row, words = line
+    app = App()
+    try:
+        found = fast_path.parse(app, [*row.words, *words])
+    except UsageError:
+        with pytest.raises(UsageError, match="is not"):
+            by_click(row, words)
+        return
+    if found is not None:
+        assert found[0] is row
+        assert (found[1], app.session, "--json" in words) == by_click(row, words)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["list", "--limit", "5"],
+        ["--json", "--session", "ada", "create", "A title", "-p", "1", "--set", "a=b", "--set=c=d"],
+        ["show", "a", "b", "--json"],
+        ["search", "x", "--under=/acme"],
+        ["status"],
+    ],
+)
+def test_what_agents_type_is_read_without_click(words: list[str]) -> None:
+    assert fast_path.parse(App(), words) is not None
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        [],
+        ["--help"],
+        ["list", "-h"],
+        ["status", "--watch"],
+        ["down"],
+        ["nonsense"],
+        ["show"],
+        ["list", "x"],
+    ],
+)
+def test_all_else_is_for_click(words: list[str]) -> None:
+    assert fast_path.parse(App(), words) is None
+
+
+def test_an_argument_is_typed_under_its_options() -> None:
+    assert Argument("claim_next").options == ["--claim-next"]
+    assert Argument("priority", option="-p/--priority").options == ["-p", "--priority"]
+
+
+def test_a_field_behind_a_task_is_set_as_people_write_it() -> None:
+    found = fast_path.parse(App(), ["update", "a1b2", "status=done", "/x=y", "--set", "priority=1"])
+    assert found is not None
+    assert found[1] == {"node": ["a1b2", "/x=y"], "set": [["priority", "1"], ["status", "done"]]}
+
+
+def test_words_that_are_looked_for_need_no_quotes() -> None:
+    found = fast_path.parse(App(), ["search", "call", "the bank", "--limit", "3"])
+    assert found is not None and found[1] == {"text": "call the bank", "limit": 3}

@@ -1,0 +1,240 @@
+"""What comes in by TCP: tokens, names, foreign pages, and a stop that nobody holds up."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+import trio
+
+from mesh.api.calls import STREAMS_AT_ONCE_MAX
+from mesh.api.http import listener as entrance
+from mesh.api.socket.server import bind_socket, serve
+from mesh.node.node import Node, open_node
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.transport import tcp
+from tests.mesh.node.test_node import LOOPBACK, founded
+
+
+class Answer(NamedTuple):
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+    @property
+    def data(self) -> Any:
+        return json.loads(self.body)["data"]
+
+
+class Site(NamedTuple):
+    node: Node
+    port: int
+    token: str
+
+    async def ask(self, method: str, path: str, body: Any = None, **headers: str) -> Answer:
+        return await trio.to_thread.run_sync(self._ask, method, path, body, headers)
+
+    def _ask(self, method: str, path: str, body: Any, headers: dict[str, str]) -> Answer:
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
+        sent = {"Authorization": f"Bearer {self.token}", **headers}
+        try:
+            data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
+            connection.request(
+                method, path, data, {k.replace("_", "-"): v for k, v in sent.items()}
+            )
+            with connection.getresponse() as response:
+                found = {key.lower(): value for key, value in response.getheaders()}
+                return Answer(response.status, found, response.read())
+        finally:
+            connection.close()
+
+    async def do(self, name: str, /, **given: Any) -> Any:
+        return await perform(Context(self.node, is_running=True), OPERATIONS[name], given)
+
+
+@asynccontextmanager
+async def site(path: Path, **token: Any) -> AsyncIterator[Site]:
+    """A node that lets in programs, and a token for one."""
+    stop = trio.Event()
+    async with open_node(founded(path / "home"), listen=(), mdns=False, is_offline=True) as node:
+        web = await tcp.bind(LOOPBACK)
+        port = tcp.bound_addresses(web)[0][1]
+        with bind_socket(node.home) as listener:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(serve, node, listener, stop, web)
+                made = await perform(
+                    Context(node, is_running=True), OPERATIONS["token_create"], token
+                )
+                yield Site(node, port, made["token"])
+                stop.set()
+
+
+async def test_a_token_lets_in_and_its_session_is_the_caller(tmp_path: Path) -> None:
+    async with site(tmp_path, name="builder") as at:
+        made = (await at.ask("POST", "/v1/op/create", {"title": "x", "session": "boss"})).data
+        held = (await at.ask("POST", "/v1/op/claim", {"node": made["id"]})).data
+        assert held["claim"]["session"] == "builder"
+        answer = await at.ask("POST", "/v1/op/status")
+        assert "default-src 'self'" in answer.headers["content-security-policy"]
+        assert answer.headers["cache-control"] == "no-store"
+        secret = at.token.encode()
+        assert secret not in (tmp_path / "home" / "tokens.json").read_bytes()
+        assert (tmp_path / "home" / "tokens.json").stat().st_mode & 0o77 == 0
+
+
+async def test_who_is_not_let_in_is_told_why(tmp_path: Path) -> None:
+    async with site(tmp_path, name="x", may=["read"]) as at:
+        here = f"127.0.0.1:{at.port}"
+        for status, headers in (
+            (200, {}),
+            (200, {"Origin": f"http://{here}"}),
+            (200, {"Host": f"127.0.0.1:{at.port}"}),
+            (401, {"Authorization": ""}),
+            (401, {"Authorization": "Bearer mesh_nonsense"}),
+            (403, {"Host": "evil.example"}),
+            (403, {"Host": "127.0.0.1:1"}),
+            (403, {"Origin": "http://evil.example"}),
+            (403, {"Origin": "null"}),
+        ):
+            answer = await at.ask("POST", "/v1/op/status", {}, **headers)
+            assert answer.status == status, headers
+            if status != 200:
+                error = json.loads(answer.body)["error"]
+                assert error["code"] == "denied" and error["hint"]
+        for name in ("create", "redrive", "down", "token_list", "invite"):
+            assert (await at.ask("POST", f"/v1/op/{name}", {"title": "x"})).status == 403
+        assert (await at.ask("POST", "/v1/op/ready", {"claim": True})).status == 403
+        assert (await at.ask("POST", "/v1/op/ready", {})).status == 200
+        await at.do("token_revoke", name="x")
+        assert (await at.ask("POST", "/v1/op/status")).status == 401
+
+
+async def test_a_token_ends(tmp_path: Path) -> None:
+    async with site(tmp_path, ttl="1s") as at:
+        assert (await at.ask("POST", "/v1/op/status")).status == 200
+        await trio.sleep(1.1)
+        assert (await at.ask("POST", "/v1/op/status")).status == 401
+
+
+def read_events(port: int, token: str, path: str, count: int, **headers: str) -> list[list[str]]:
+    """The first events of a stream, each as its lines."""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
+    connection.request("GET", path, headers={"Authorization": f"Bearer {token}", **headers})
+    response = connection.getresponse()
+    assert response.status == 200, response.read()
+    found: list[list[str]] = [[]]
+    while len(found) <= count:
+        line = response.readline().decode().rstrip("\n")
+        if line:
+            found[-1].append(line)
+        elif found[-1] and any(one.startswith("data:") for one in found[-1]):
+            found.append([])
+        else:
+            found[-1] = []
+    connection.close()
+    return found[:-1]
+
+
+async def test_events_are_told_and_resumed(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+        project = await at.do("create", title="project", kind="project")
+        part = await at.do("create", title="part\r\ndata: x", under=project["id"])
+        await at.do("create", title="elsewhere")
+
+        async def read(path: str, count: int, **headers: str) -> list[list[str]]:
+            return await trio.to_thread.run_sync(
+                lambda: read_events(at.port, at.token, path, count, **headers)
+            )
+
+        under = f"/v1/events?after=0&under={project['id']}&type=node.created"
+        first, second = await read(under, 2)
+        told = json.loads(second[-1].removeprefix("data: "))
+        assert told["node"] == part["id"] and told["title"] == part["title"]
+        assert second[1] == "event: node.created" and len(second) == 3
+        again = await read(under, 1, **{"Last-Event-ID": first[0].removeprefix("id: ")})
+        assert again == [second]
+        # Numbers that this home has not given: the reader has missed what it cannot know.
+        ((_, kind, _),) = await read("/v1/events?after=999999", 1)
+        assert kind == "event: reset"
+        assert (await at.ask("GET", "/v1/events?under=nonsense")).status == 404
+        assert (await at.ask("GET", "/v1/events?after=x")).status == 400
+
+
+async def test_a_hundred_readers_that_sleep_harm_nobody(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+
+        def open_all() -> list[tuple[socket.socket, bytes]]:
+            """Readers that take the first lines, and nothing after them."""
+            found = []
+            for _ in range(100):
+                one = socket.create_connection(("127.0.0.1", at.port), timeout=20)
+                one.sendall(
+                    f"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1:{at.port}\r\n"
+                    f"Authorization: Bearer {at.token}\r\n\r\n".encode()
+                )
+                found.append((one, one.recv(1_000)))
+            return found
+
+        readers = await trio.to_thread.run_sync(open_all)
+        heads = [head.split(b"\r\n")[0] for _, head in readers]
+        assert heads.count(b"HTTP/1.1 200 ") == STREAMS_AT_ONCE_MAX
+        assert heads.count(b"HTTP/1.1 503 ") == 100 - STREAMS_AT_ONCE_MAX
+        assert all(b"retry-after" in head for _, head in readers if b" 503 " in head)
+        for n in range(40):
+            await at.do("create", title=f"{n}" * 300)
+        assert (await at.ask("POST", "/v1/op/status")).status == 200
+        began = trio.current_time()
+    # Nor do they hold up a stop.
+    assert trio.current_time() - began < 8
+    for one, _ in readers:
+        one.close()
+
+
+async def test_connections_beyond_the_bound_are_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(entrance, "CONNECTIONS_MAX", 2)
+    async with site(tmp_path) as at:
+
+        def count() -> int:
+            """How many of three connections stay."""
+            kept = [socket.create_connection(("127.0.0.1", at.port), timeout=20) for _ in range(3)]
+            assert kept[2].recv(1) == b""
+            for one in kept:
+                one.close()
+            return len(kept) - 1
+
+        assert await trio.to_thread.run_sync(count) == 2
+
+
+async def test_a_huge_body_is_refused_and_the_node_goes_on(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+
+        def flood() -> bytes:
+            with socket.create_connection(("127.0.0.1", at.port), timeout=20) as one:
+                size = 100 * 1024 * 1024
+                one.sendall(
+                    f"POST /v1/op/create HTTP/1.1\r\nHost: 127.0.0.1:{at.port}\r\n"
+                    f"Authorization: Bearer {at.token}\r\nContent-Length: {size}\r\n\r\n".encode()
+                )
+                sent = 0
+                try:
+                    while sent < size:
+                        sent += one.send(b"x" * 65_536)
+                except OSError:
+                    pass
+                try:
+                    return one.recv(100)
+                except OSError:
+                    return b""
+
+        answer = await trio.to_thread.run_sync(flood)
+        assert answer.startswith(b"HTTP/1.1 400") or not answer
+        assert (await at.ask("POST", "/v1/op/status")).status == 200

@@ -1,0 +1,60 @@
+"""The document of all operations, as public tools read it."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from mesh.operations.specs import OPERATIONS
+from tests.mesh.api.http.test_listener import site
+
+#: Uses a client that a public generator has made; a process of its own, for its own packages.
+PROGRAM = """
+import sys
+from worknode_mesh_client import AuthenticatedClient
+from worknode_mesh_client.api.work import ready
+from worknode_mesh_client.api.worknodes import create, show
+from worknode_mesh_client.models import CreateBody, ReadyBody, ShowBody
+
+with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
+    made = create.sync(client=client, body=CreateBody(title="Made by a client", priority="1"))
+    assert made.data["priority"] == 1
+    found = ready.sync(client=client, body=ReadyBody(limit=5))
+    assert [one["id"] for one in found.data] == [made.data["id"]]
+    missing = show.sync(client=client, body=ShowBody(node="nothing"))
+    assert missing.error.code == "not_found" and missing.error.hint
+"""
+
+
+async def test_a_client_that_is_made_of_it_works(tmp_path: Path) -> None:
+    public = pytest.importorskip("openapi_spec_validator")
+    async with site(tmp_path) as at:
+        document = await at.ask("GET", "/v1/openapi.json", Authorization="")
+        assert not list(public.OpenAPIV31SpecValidator(json.loads(document.body)).iter_errors())
+        paths = json.loads(document.body)["paths"]
+        assert {f"/v1/op/{name}" for name in OPERATIONS} | {"/v1/events"} == set(paths)
+
+        file, settings = tmp_path / "openapi.json", tmp_path / "settings.json"
+        file.write_bytes(document.body)
+        settings.write_text('{"post_hooks": []}')
+
+        async def run(*words: str) -> None:
+            environment = {**os.environ, "PYTHONPATH": str(tmp_path / "made")}
+            done = await trio.run_process(
+                [sys.executable, *words],
+                env=environment,
+                check=False,
+                capture_stdout=True,
+                stderr=subprocess.STDOUT,
+            )
+            assert done.returncode == 0, done.stdout.decode()
+
+        made = ("--output-path", str(tmp_path / "made"), "--config", str(settings))
+        await run("-m", "openapi_python_client", "generate", "--path", str(file), *made)
+        await run("-c", PROGRAM, f"http://127.0.0.1:{at.port}", at.token)

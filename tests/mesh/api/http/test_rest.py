@@ -1,0 +1,124 @@
+"""Programs that were written for other trackers, and agents that come with a protocol."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.api.mcp.protocol import TOOLS
+from tests.mesh.api.http.test_listener import Site, site
+
+
+async def ask(at: Site, method: str, path: str, body: Any = None, status: int = 200) -> Any:
+    """The bare answer."""
+    answer = await at.ask(method, f"/api{path}", body)
+    assert answer.status == status, answer.body
+    return json.loads(answer.body)
+
+
+async def test_tasks_live_by_their_paths(tmp_path: Path) -> None:
+    async with site(tmp_path, name="builder") as at:
+        made = await ask(
+            at, "POST", "/tasks", {"name": "Build", "priority": 1, "assigned_to": ["ada"]}, 201
+        )
+        assert (made["name"], made["title"], made["priority"]) == ("Build", "Build", 1)
+        here = f"/tasks/{made['id']}"
+        other = await ask(at, "POST", "/tasks", {"name": "Test", "parent_id": made["id"]}, 201)
+        assert other["parent_id"] == made["id"]
+        await ask(at, "POST", "/tasks", {"description": "nameless"}, 400)
+
+        assert [one["name"] for one in await ask(at, "GET", "/tasks")] == ["Build", "Test"]
+        assert [one["name"] for one in await ask(at, "GET", "/tasks?assigned_to=ada")] == ["Build"]
+        assert len(await ask(at, "GET", "/tasks?limit=1")) == 1
+        await ask(at, "GET", "/tasks?limit=x", status=400)
+
+        # Whoever sends back what came changes only what is new in it.
+        changed = await ask(at, "PUT", here, {**made, "name": "Build it", "description": "soon"})
+        assert (changed["name"], changed["description"]) == ("Build it", "soon")
+        assert changed["assigned_to"] == ["ada"]
+        done = await ask(at, "PUT", f"/tasks/{other['id']}", {"status": "COMPLETE"})
+        assert done["status"] == "completed"
+        assert len(await ask(at, "GET", "/tasks?status=COMPLETE")) == 1
+
+        await at.do("claim", node=made["id"], session="builder")
+        assert [one["id"] for one in await ask(at, "GET", "/agents/builder/tasks")] == [made["id"]]
+        assert len(await ask(at, "POST", "/agents/ada/query", {"priority": 1})) == 1
+        assert await ask(at, "POST", "/agents/ada/query", {"priority": 3}) == []
+        whole = await ask(at, "POST", f"{here}/complete", {"result": {"passed": 3}})
+        assert whole["result"]["text"] == '{"passed": 3}'
+
+        progress = await ask(at, "GET", "/analytics/progress")
+        assert (progress["total"], progress["completed"], progress["percent"]) == (2, 2, 100.0)
+        assert (await ask(at, "DELETE", here))["archived"]
+        assert await ask(at, "GET", "/tasks") == []
+        await ask(at, "GET", "/tasks/nothing", status=404)
+
+
+async def test_the_same_key_makes_one_task(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+        sent = {"Idempotency-Key": "order-17"}
+        one = json.loads((await at.ask("POST", "/api/tasks", {"name": "x"}, **sent)).body)
+        other = (await at.ask("POST", "/v1/op/create", {"title": "x"}, **sent)).data
+        assert one["id"] == other["id"] and other["existed"]
+
+
+async def test_events_are_told_and_found_since_a_time(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+        first = await ask(at, "POST", "/tasks", {"name": "first"}, 201)
+        event = (await ask(at, "GET", "/events"))[-1]
+        assert event["node"] == first["id"]
+        sent = {"type": "review.done", "data": {"passed": 12}, "source_id": first["id"]}
+        told = await ask(at, "POST", "/events", sent, 201)
+        assert json.loads(told["fields"]["body"]) == {"passed": 12}
+        assert told["fields"]["related"] == [first["id"]]
+        for since in (event["cursor"], event["hlc"]):
+            found = await ask(at, "GET", f"/events?since={since}")
+            assert "review.done" in [one["title"] for one in found]
+            assert first["id"] not in [one["node"] for one in found]
+
+
+async def test_deals_add_up_by_stage(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+        for amount in ("12.50", "7.50"):
+            fields = [["amount", amount], ["currency", "EUR"], ["status", "proposal"]]
+            await at.do("create", title="x", kind="deal", set=fields)
+        found = await ask(at, "GET", "/analytics/pipeline")
+        assert found == {"proposal": {"count": 2, "value": {"EUR": "20.0"}}}
+
+
+@pytest.mark.parametrize("mode", ["legacy", "auto"])
+async def test_the_official_client_of_the_protocol_calls_tools(tmp_path: Path, mode: str) -> None:
+    # Nothing else here needs them, and they take longer to load than all the rest.
+    import httpx2
+    from mcp.client.client import Client
+    from mcp.client.streamable_http import streamable_http_client
+
+    async with site(tmp_path, name="fixer") as at:
+        await at.do("create", title="Draw the logo")
+        headers = {"Authorization": f"Bearer {at.token}"}
+        async with httpx2.AsyncClient(headers=headers) as carrier:
+            door = streamable_http_client(f"http://127.0.0.1:{at.port}/mcp", http_client=carrier)
+            async with Client(door, mode=mode) as client:
+                assert [tool.name for tool in (await client.list_tools()).tools] == list(TOOLS)
+                found = await client.call_tool("ready", {"claim": True})
+                assert "Draw the logo" in found.content[0].text
+        (working,) = await at.do("agents")
+        assert working["session"] == "fixer"
+
+
+async def test_headers_that_say_something_else_are_refused(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+        message = {"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {}}
+        for status, headers in (
+            (200, {"MCP-Protocol-Version": "2026-07-28", "Mcp-Method": "tools/list"}),
+            (400, {"MCP-Protocol-Version": "2026-07-28", "Mcp-Method": "tools/call"}),
+            (400, {"MCP-Protocol-Version": "1999-01-01"}),
+            (401, {"Authorization": ""}),
+        ):
+            assert (await at.ask("POST", "/mcp", message, **headers)).status == status, headers
+        del message["id"]
+        assert (await at.ask("POST", "/mcp", message)).status == 202
+        assert (await at.ask("GET", "/mcp")).status == 404

@@ -1,0 +1,63 @@
+"""How the page's files come, and how a browser gets its token."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from mesh.api.http import token_handlers
+from mesh.api.http.ui import FILES
+from tests.mesh.api.http.test_listener import Site, site
+
+
+async def enter(at: Site) -> str:
+    """The token that a page gets for its code."""
+    with_code = {"Authorization": f"Bearer {await code_of(at)}"}
+    return str((await at.ask("POST", "/v1/page", **with_code)).data["token"])
+
+
+async def code_of(at: Site) -> str:
+    """What `mesh ui` puts behind the address."""
+    url = (await at.ask("POST", "/v1/op/ui")).data["url"]
+    return str(url.partition("#")[2])
+
+
+async def test_a_code_is_good_once_and_for_nothing_else(tmp_path: Path) -> None:
+    async with site(tmp_path, may=["ui"]) as at:
+        with_code = {"Authorization": f"Bearer {await code_of(at)}"}
+        assert (await at.ask("POST", "/v1/op/list", **with_code)).status == 403
+        token = (await at.ask("POST", "/v1/page", **with_code)).data["token"]
+        assert (await at.ask("POST", "/v1/page", **with_code)).status == 401
+        with_token = {"Authorization": f"Bearer {token}"}
+        assert (await at.ask("POST", "/v1/page", **with_token)).status == 403
+        assert (await at.ask("POST", "/v1/op/board", **with_token)).status == 200
+        assert (await at.ask("POST", "/v1/op/invite", **with_token)).status == 403
+
+
+async def test_the_oldest_browser_makes_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(token_handlers, "PAGES_MAX", 2)
+    async with site(tmp_path, may=["ui"]) as at:
+        tokens = [await enter(at) for _ in range(3)]
+        found = [
+            (await at.ask("POST", "/v1/op/board", Authorization=f"Bearer {token}")).status
+            for token in tokens
+        ]
+        assert found == [401, 200, 200]
+
+
+async def test_all_files_come_from_here_and_ask_for_nothing_elsewhere(tmp_path: Path) -> None:
+    async with site(tmp_path) as at:
+        home = await at.ask("GET", "/", Authorization="")
+        assert home.status == 200 and home.headers["content-type"].startswith("text/html")
+        assert (await at.ask("GET", "/page/nonsense.js", Authorization="")).status == 404
+        for path in FILES.iterdir():
+            answer = await at.ask("GET", f"/page/{path.name}", Authorization="")
+            assert answer.body == path.read_bytes()
+            text = answer.body.decode().replace("http://www.w3.org/2000/svg", "")
+            assert not re.search(r"(?:https?:)?//\w+\.\w", text), path.name
+            # What the policy of the page would refuse.
+            assert not re.search(r"<script>|\son\w+=|\sstyle=|innerHTML|eval\(", text), path.name

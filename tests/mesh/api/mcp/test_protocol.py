@@ -1,0 +1,141 @@
+"""The mesh as tools: both generations of the protocol, and answers from which a model can go on."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.api.mcp.protocol import HANDSHAKES, MODERN, TOOLS, read
+from mesh.features.coding_agents.briefing import tokens
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+#: What all tools together may cost an agent.
+TOOLS_TOKENS_MAX = 4_000
+
+
+def request(method: str, revision: str = "", **params: Any) -> dict[str, Any]:
+    meta = {"_meta": {"io.modelcontextprotocol/protocolVersion": revision}} if revision else {}
+    return {"jsonrpc": "2.0", "id": 7, "method": method, "params": {**params, **meta}}
+
+
+def result(message: object) -> dict[str, Any]:
+    found = read(message)
+    assert isinstance(found, dict) and found["id"] == 7
+    answer: dict[str, Any] = found["result"]
+    return answer
+
+
+@pytest.mark.parametrize("version", [*HANDSHAKES, "1999-01-01", None])
+def test_older_clients_shake_hands(version: str | None) -> None:
+    found = result(request("initialize", protocolVersion=version))
+    assert found["protocolVersion"] == (version if version in HANDSHAKES else HANDSHAKES[-1])
+    assert found["serverInfo"]["name"] == "worknode-mesh"
+    assert result(request("ping")) == {}, "they refuse an answer with more in it"
+    assert set(result(request("tools/list"))) == {"tools"}
+
+
+def test_newer_clients_name_their_revision_each_time() -> None:
+    assert result(request("server/discover"))["supportedVersions"] == list(MODERN)
+    listed = result(request("tools/list", MODERN[0]))
+    assert listed["resultType"] == "complete" and listed["ttlMs"] > 0 and listed["cacheScope"]
+    refused = read(request("tools/list", "2030-01-01"))
+    assert isinstance(refused, dict)
+    assert refused["error"]["code"] == -32022
+    assert refused["error"]["data"] == {"supported": list(MODERN), "requested": "2030-01-01"}
+
+
+def test_eight_tools_cost_little() -> None:
+    listed = result(request("tools/list"))["tools"]
+    assert [tool["name"] for tool in listed] == list(TOOLS)
+    assert len(listed) == 8
+    assert tokens(json.dumps(listed)) <= TOOLS_TOKENS_MAX
+
+
+@pytest.mark.parametrize(
+    ("message", "code"),
+    [
+        (None, -32600),
+        ([], -32600),
+        ({"id": 1}, -32600),
+        ({"id": 1, "method": "resources/list"}, -32601),
+        ({"id": 1, "method": "tools/call", "params": 3}, -32602),
+        ({"id": 1, "method": "tools/call", "params": {"name": "prime", "arguments": []}}, None),
+        ({"id": 1, "method": "tools/call", "params": {"name": "prime", "arguments": [1]}}, -32602),
+        ({"method": "notifications/cancelled"}, None),
+        ({"id": 1, "result": {}}, None),
+    ],
+)
+def test_what_is_no_request_is_told_so(message: object, code: int | None) -> None:
+    found = read(message)
+    assert (found["error"]["code"] if isinstance(found, dict) else None) == code
+
+
+async def call(mesh: Desk, tool: str, session: str = "a", **arguments: Any) -> str:
+    """What the model reads; an error begins with `!`."""
+    message = json.dumps(request("tools/call", name=tool, arguments=arguments))
+    reply = (await mesh.do("mcp", session, message=message))["reply"]["result"]
+    (content,) = reply["content"]
+    assert "structuredContent" not in reply
+    return ("!" if reply["isError"] else "") + str(content["text"])
+
+
+async def test_find_take_report_and_finish_take_four_calls(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.new("Draw the logo", set=[["description", "in blue"]])
+        short = (await call(mesh, "ready")).split()[0]
+        assert "description: in blue" in await call(mesh, "ready", claim=True)
+        await call(mesh, "update", id=short, progress=50, note="half")
+        said = await call(mesh, "finish", id=short, outcome="done", text="logo.svg", next=True)
+        assert said == f"Done: {short} Draw the logo [completed]\nNext: Nothing is ready."
+
+
+async def test_an_error_names_the_next_step(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        await mesh.do("claim", "ada", node=task)
+        said = await call(mesh, "ready", id=task)
+        assert said.startswith(f"!{task[:8]} is held by ada at ")
+        assert said.endswith("; `ready` finds other work")
+        assert "it takes id, " in await call(mesh, "update", nonsense=1)
+        assert await call(mesh, "finish") == "!id is missing; finish needs it"
+        assert (await call(mesh, "show", id="zzzz")).startswith("!no Worknode 'zzzz'")
+        assert (await call(mesh, "create", title=["x"])).startswith("!title is ['x']")
+
+
+async def test_long_lists_come_in_pages(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        ids = [await mesh.new(f"t{n}") for n in range(5)]
+        first = await call(mesh, "ready", limit=2)
+        assert first.splitlines()[-1] == f"There is more: after={ids[1][:8]}"
+        rest = await call(mesh, "ready", limit=9, after=ids[1][:8])
+        assert [line.split()[1] for line in rest.splitlines()] == ["t2", "t3", "t4"]
+
+
+async def test_what_is_remembered_is_found(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await call(mesh, "remember", text="Which colour?", choice="blue", why="calm")
+        await call(mesh, "remember", text="error[E7]: no ink /a.c:7", fix="buy ink")
+        await call(mesh, "remember", text="The printer is loud")
+        assert "choice: blue | rationale: calm" in await call(mesh, "search", text="colours")
+        assert "fix: buy ink" in await call(mesh, "search", text="make\nerror[E7]: no ink /x:1")
+        text = await call(mesh, "prime")
+        assert '"Which colour?" "blue"' in text and "Commands" not in text
+
+
+async def test_every_tool_does_its_job(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        one = (await call(mesh, "create", title="one", priority=0)).split()[1]
+        other = (await call(mesh, "create", title="other", after=[one], description="d")).split()[1]
+        assert "waits for" in await call(mesh, "show", id=other)
+        assert await call(mesh, "show", id=other, detail="short") == f"{other} other [pending]"
+        await call(mesh, "update", id=other, fields={"priority": 3}, note="n")
+        shown = await call(mesh, "show", id=other)
+        assert "P3" in shown and ": n" in shown
+        for outcome, status in (("released", "pending"), ("postponed", "pending")):
+            await call(mesh, "ready", id=one)
+            said = await call(mesh, "finish", id=one, outcome=outcome, text="later")
+            assert f"[{status}]" in said
+        assert await call(mesh, "ready") == "Nothing is ready."

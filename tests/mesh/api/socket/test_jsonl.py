@@ -1,0 +1,170 @@
+"""Requests of one line: the same operations, bounds and answers as by HTTP."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from mesh.api import calls
+from mesh.api.socket.server import bind_socket, serve
+from mesh.node.node import open_node
+from mesh.node.setup import init_mesh
+from mesh.operations import dispatch
+from mesh.operations.context import Context
+from mesh.operations.spec import Argument, Operation
+from mesh.operations.version import VERSION
+
+
+class Caller:
+    """One connection."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self.stream = stream
+        self._read = b""
+
+    async def ask(self, request: Any, *, is_whole: bool = True) -> Any:
+        data = request if isinstance(request, bytes) else json.dumps(request).encode()
+        # Who refuses early does not read to the end; the answer is there all the same.
+        with suppress(trio.BrokenResourceError):
+            await self.stream.send_all(data + b"\n" * is_whole)
+        return await self.answer()
+
+    async def answer(self) -> Any:
+        """The next line; None if the node has hung up."""
+        with trio.fail_after(20):
+            while b"\n" not in self._read:
+                if not (data := await self.stream.receive_some()):
+                    return None
+                self._read += data
+        line, _, self._read = self._read.partition(b"\n")
+        return json.loads(line)
+
+
+@asynccontextmanager
+async def served(home: Path) -> AsyncIterator[Any]:
+    init_mesh(home, "acme", 1_700_000_000_000)
+    stop = trio.Event()
+    async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
+        with bind_socket(node.home) as listener:
+            async with trio.open_nursery() as nursery, AsyncExitStack() as callers:
+                nursery.start_soon(serve, node, listener, stop)
+
+                async def connect() -> Caller:
+                    stream = await trio.open_unix_socket(node.home.socket_path)
+                    return Caller(await callers.enter_async_context(stream))
+
+                yield connect
+                stop.set()
+
+
+@pytest.fixture
+def table(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
+    added = dict(dispatch.OPERATIONS)
+    monkeypatch.setattr(calls, "OPERATIONS", added)
+    return added
+
+
+async def test_one_connection_takes_one_request_after_the_other(tmp_path: Path) -> None:
+    async with served(tmp_path / "home") as connect:
+        caller = await connect()
+        made = await caller.ask({"op": "create", "arguments": {"title": "x"}})
+        assert (made["schema_version"], made["version"]) == (1, VERSION)
+        # Both in one packet, with an empty line between; the second in two.
+        ask = json.dumps({"op": "show", "arguments": {"node": made["data"]["id"]}}).encode()
+        shown = await caller.ask(ask + b"\n\n" + ask[:9], is_whole=False)
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        assert shown["data"]["title"] == (await caller.ask(ask[9:]))["data"]["title"] == "x"
+
+
+async def test_a_short_answer_is_what_a_worknode_is_called(tmp_path: Path) -> None:
+    async with served(tmp_path / "home") as connect:
+        caller = await connect()
+        arguments = {"title": "x", "answer": "short"}
+        made = (await caller.ask({"op": "create", "arguments": arguments}))["data"]
+    assert set(made) == {"id", "short", "kind", "title", "status", "existed"}
+
+
+async def test_mistakes_have_their_status_and_the_next_request_is_heard(tmp_path: Path) -> None:
+    async with served(tmp_path / "home") as connect:
+        caller = await connect()
+        for status, request in (
+            (404, {"op": "nonsense"}),
+            (404, {"arguments": {}}),
+            (400, {"op": "create"}),
+            (400, {"op": "create", "arguments": [1]}),
+            (400, b'{"op": '),
+            (404, {"op": "show", "arguments": {"node": "nonsense"}}),
+            (412, {"op": "archive", "arguments": {"node": "/"}}),
+        ):
+            answer = await caller.ask(request)
+            assert answer["status"] == status, answer
+            assert set(answer["error"]) == {"code", "message", "hint", "retryable"}
+        assert (await caller.ask({"op": "status"}))["data"]["running"] is True
+
+
+async def test_a_long_line_is_for_those_operations_that_need_it(tmp_path: Path) -> None:
+    async with served(tmp_path / "home") as connect:
+        text = "x" * 1_200_000
+        for first, hint in (("op", "base64"), ("arguments", "restart")):
+            request = {"op": "import_beads", "arguments": {"content": text + "!"}}
+            caller = await connect()
+            answer = await caller.ask({first: request[first], **request})
+            assert hint in json.dumps(answer["error"]), answer["error"]
+        caller = await connect()
+        answer = await caller.ask({"op": "create", "arguments": {"title": text * 9}})
+        assert "more than" in answer["error"]["message"]
+
+
+async def test_what_is_told_comes_before_the_answer(
+    tmp_path: Path, table: dict[str, Operation]
+) -> None:
+    async def counting(context: Context, given: dict[str, Any]) -> Any:
+        for number in range(given["to"]):
+            await context.tell(number)
+        return "done"
+
+    table["counting"] = Operation("counting", counting, (Argument("to", "int"),))
+    async with served(tmp_path / "home") as connect:
+        caller = await connect()
+        request = {"op": "counting", "arguments": {"to": 200}, "tell": True}
+        for _ in range(2):
+            told = [await caller.ask(request), *[await caller.answer() for _ in range(199)]]
+            assert told == [{"told": number} for number in range(200)]
+            assert (await caller.answer())["data"] == "done"
+
+
+async def test_who_hangs_up_ends_a_stream_and_a_stop_ends_all(
+    tmp_path: Path, table: dict[str, Operation]
+) -> None:
+    ended = trio.Event()
+
+    async def endless(context: Context, _: dict[str, Any]) -> Any:
+        try:
+            await context.tell("begun")
+            await trio.sleep_forever()
+        finally:
+            ended.set()
+
+    table["endless"] = Operation("endless", endless, is_stream=True)
+    request = {"op": "endless", "tell": True}
+    async with served(tmp_path / "home") as connect:
+        caller = await connect()
+        assert await caller.ask(request) == {"told": "begun"}
+        await caller.stream.aclose()
+        with trio.fail_after(60):
+            await ended.wait()
+        idle, busy = await connect(), await connect()
+        await busy.ask(request)
+        await idle.ask({"op": "status"})
+        begun_s = trio.current_time()
+        assert (await idle.ask({"op": "down"}))["data"]["was_running"] is True
+        assert await idle.answer() is None and await busy.answer() is None
+        # Neither is on its way to an end, so none is waited for.
+        assert trio.current_time() - begun_s < calls.GRACE_S

@@ -1,0 +1,29 @@
+"""A mistake in what a node does by itself ends neither the node nor the rest of it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from mesh.api.background import AGAIN_S, lasting
+from tests.mesh.features.tasks.test_lifecycle import desk
+
+
+async def test_it_is_told_and_begun_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ran: list[float] = []
+
+    async def run() -> None:
+        ran.append(trio.current_time())
+        await trio.lowlevel.checkpoint()
+        if len(ran) == 1:
+            raise ZeroDivisionError("by itself")
+
+    async with desk(tmp_path) as mesh:
+        monkeypatch.setattr("mesh.api.background.AGAIN_S", 0.01)
+        with trio.fail_after(AGAIN_S):
+            await lasting(mesh.context.node, "a test", run)
+        await mesh.new("the node goes on")
+    assert len(ran) == 2
+    assert "beside.failed" in (tmp_path / "a" / "node.log").read_text()

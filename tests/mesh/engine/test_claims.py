@@ -1,0 +1,220 @@
+"""Who is told that a claim is over stops, and its node gives the claim back, once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+from attrs import evolve
+
+from capability.ops import NS_WORK, OP_RELEASE
+from mesh.core.effects import Persist
+from mesh.core.inputs import LOCAL
+from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
+from mesh.worknode.reading import register
+from mesh.worknode.task_state import HOLDS, TAKEN_OVER, Course, Step
+from tests.mesh.swarm import check
+from tests.mesh.swarm.host import Host
+from tests.mesh.swarm.scenes import pair
+from tests.mesh.swarm.world import World
+
+LEASE_MS = 45_000
+
+
+def course(host: Host, node: bytes) -> Course:
+    return host.engine.replica.store.course(node)
+
+
+def claims(host: Host, node: bytes) -> dict[str, str]:
+    """What the claims of two hosts have come to."""
+    found = course(host, node)
+    return {
+        "own" if author == host.signer.public else "other": found.fates[claim.at]
+        for (author, _), claim in found.claims.items()
+    }
+
+
+def releases(host: Host, node: bytes) -> list[Step]:
+    record = host.engine.replica.store.worknodes.get(node)
+    assert record is not None
+    return [step for step in record.steps if step.code == OP_RELEASE]
+
+
+def set_status(node: bytes, status: str) -> SetRegister:
+    return SetRegister(node, NS_WORK, "status", status)
+
+
+def apart() -> tuple[World, Host, Host, bytes]:
+    world, ann, bob, node = pair()
+    world.partition(["ann"], ["bob"])
+    world.run(1_000)
+    return world, ann, bob, node
+
+
+def test_of_two_who_claim_apart_one_holds_and_the_other_gives_back() -> None:
+    world, ann, bob, node = apart()
+    assert ann.write(ClaimTask(node, LEASE_MS), session="reviewer").error is None
+    assert bob.write(ClaimTask(node, LEASE_MS)).error is None
+    world.heal()
+    check.converges(world)
+    (release,) = releases(ann, node)
+    holder = course(ann, node).holder
+    assert holder is not None
+    lost = next(claim for claim in course(ann, node).claims.values() if claim is not holder)
+    assert release.cites == (lost.at,)
+    assert release.session == lost.session, "who has made it gives it back"
+    assert sorted(claims(bob, node).values()) == [HOLDS, "lost"]
+    world.run(30_000)
+    check.reloads_equal(world)
+    world.run(30_000)
+    assert len(releases(bob, node)) == 1, "once, whatever else happens"
+
+
+@pytest.mark.parametrize("status", ["cancelled", "pending", "completed"])
+def test_who_is_told_by_hand_gives_back_at_once(status: str) -> None:
+    world, ann, bob, node = pair()
+    ann.write(ClaimTask(node, LEASE_MS), session="agent")
+    check.converges(world)
+    bob.write(set_status(node, status))
+    check.converges(world)
+    assert len(releases(ann, node)) == 1
+    assert course(ann, node).status == status
+    ann.write(set_status(node, "in_progress"))
+    assert len(releases(ann, node)) == 1
+
+
+def test_also_if_it_was_told_on_its_own_machine_and_off_line() -> None:
+    world, ann, _, node = apart()
+    ann.write(ClaimTask(node, LEASE_MS), session="agent")
+    ann.write(set_status(node, "cancelled"))
+    assert len(releases(ann, node)) == 1
+    world.run(20_000)
+    assert len(releases(ann, node)) == 1
+
+
+@pytest.mark.parametrize(
+    "end", [ReleaseTask, lambda node: FinishTask(node, ok=True), lambda n: FinishTask(n, ok=False)]
+)
+def test_what_has_ended_by_itself_is_not_given_back(end: Callable[[bytes], Write]) -> None:
+    world, ann, bob, node = pair()
+    ann.write(ClaimTask(node, LEASE_MS))
+    ann.write(end(node))
+    before = releases(ann, node)
+    check.converges(world)
+    bob.write(set_status(node, "cancelled"))
+    check.converges(world)
+    assert releases(ann, node) == before
+
+
+def test_who_was_told_to_stop_never_holds_again() -> None:
+    """An earlier release that comes later would give the task back to who was taken over."""
+    world, ann, bob, node = pair()
+    ann.write(ClaimTask(node, LEASE_MS))
+    check.converges(world)
+    holder = course(bob, node).holder
+    assert holder is not None
+    bob.write(ClaimTask(node, LEASE_MS, over=holder.at))
+    check.converges(world)
+    assert claims(ann, node) == {"own": TAKEN_OVER, "other": HOLDS}
+    assert len(releases(ann, node)) == 1
+    assert not ann.engine.replica.held.claims.open
+    assert bob.engine.replica.held.claims.open == {node}
+
+
+def test_open_claims_are_found_again_at_a_start() -> None:
+    world, ann, bob, node = pair()
+    ann.write(ClaimTask(node, LEASE_MS), session="agent")
+    check.converges(world)
+    ann.die()
+    bob.write(set_status(node, "cancelled"))
+    world.run(5_000)
+    ann.start()
+    assert ann.engine.replica.held.claims.open == {node}
+    check.converges(world)
+    assert len(releases(bob, node)) == 1
+
+
+@pytest.mark.parametrize("least", [1, 10**6], ids=["from its snapshot", "from the log"])
+def test_a_course_is_the_same_after_a_start(least: int) -> None:
+    world, ann, bob, node = apart()
+    ann.write(ClaimTask(node, LEASE_MS), session="agent")
+    bob.write(ClaimTask(node, LEASE_MS))
+    bob.write(FinishTask(node, ok=True, account="merged"))
+    world.heal()
+    check.converges(world)
+    before = course(ann, node)
+    for effect in ann.engine.replica.snapshot(least=least):
+        assert isinstance(effect, Persist)
+        ann.store.commit(effect.records)
+    ann.die()
+    ann.start()
+    after = course(ann, node)
+    assert after is not before
+    # The last step had no id yet when it was taken.
+    assert evolve(after, order=before.order, last=before.last) == before
+    assert before.status == "completed"
+
+
+def test_a_home_writes_nothing_before_its_log_has_gone_on() -> None:
+    """A copy that was put back would fork its log."""
+    _, ann, _, node = apart()
+    ann.write(ClaimTask(node, LEASE_MS))
+    ann.die()
+    ann.start()
+    held = ann.engine.replica.held
+    held.claims.over.add(node)
+    before = held.table.last
+    ann.batch([])
+    assert held.table.last == before
+
+
+@pytest.mark.parametrize("number", range(12))
+def test_whatever_happens_only_who_holds_has_an_open_claim(number: int) -> None:
+    random = Random(number)
+    world, ann, bob, node = pair(number)
+    for _ in range(25):
+        host = random.choice((ann, bob))
+        act = random.randrange(8)
+        holder = course(host, node).holder
+        if act < 3:
+            over = None if holder is None else holder.at
+            host.write(ClaimTask(node, LEASE_MS, over), session=random.choice(("", "a")))
+        elif act == 3:
+            host.write(FinishTask(node, ok=random.random() < 0.5))
+        elif act == 4:
+            host.write(set_status(node, random.choice(("pending", "in_progress", "cancelled"))))
+        elif act == 5:
+            world.partition(["ann"], ["bob"])
+        elif act == 6:
+            world.heal()
+        else:
+            host.die()
+            host.start()
+        world.run(random.choice((0, 100, 10_000)))
+    world.heal()
+    check.converges(world)
+    world.run(5_000)
+    check.converges(world)
+    holder = course(ann, node).holder
+    working = [(host, host.engine.replica.held.claims.of(node)) for host in (ann, bob)]
+    found = [(host.signer.public, c.attempt) for host, own in working for c in own]
+    order = ann.engine.replica.store.order
+    assert found == ([] if holder is None else [(order(holder.at >> 16)[0], holder.attempt)])
+
+
+def test_a_status_set_by_hand_shows_at_once_also_if_it_may_wait() -> None:
+    _, ann, _, node = pair()
+    ann.write(ClaimTask(node, LEASE_MS))
+    ann.write(ReleaseTask(node))
+    ann.write(set_status(node, "blocked"), level=LOCAL)
+    assert register(ann.engine.replica, node, NS_WORK, "status") == "blocked"
+
+
+def test_a_mark_shows_also_on_a_task_that_was_given_up() -> None:
+    _, ann, _, node = pair()
+    for _ in range(5):
+        ann.write(ClaimTask(node, LEASE_MS), FinishTask(node, ok=False))
+    assert register(ann.engine.replica, node, NS_WORK, "status") == "failed"
+    ann.write(set_status(node, "blocked"))
+    assert register(ann.engine.replica, node, NS_WORK, "status") == "blocked"

@@ -1,0 +1,139 @@
+"""A founder's key is lost or stolen, and a member takes over: apart, forked, and after restarts."""
+
+from __future__ import annotations
+
+import pytest
+
+from capability.links import Act
+from capability.recovery import recovery_code, recovery_key, recovery_of
+from mesh.core.errors import Denied
+from mesh.core.inputs import Revoke, TakeIn
+from mesh.core.writes import Create
+from mesh.replica.authority.revoke import membership_of
+from mesh.replica.authority.rotate import signed, takeover_of
+from tests.mesh.swarm import check
+from tests.mesh.swarm.host import Host
+from tests.mesh.swarm.world import World
+
+PAPER = recovery_key(recovery_code(bytes(range(16))))
+
+
+def mesh_of_three(seed: int = 3) -> tuple[World, Host, Host, Host]:
+    """Ann, who founded it, Bob and Cec; all of them linked."""
+    world = World(seed=seed, recovery=recovery_of(PAPER.public))
+    for name in ("bob", "cec"):
+        world.join(name, by="ann")
+    world.meet("cec", "bob")
+    check.converges(world)
+    return (world, *world.hosts.values())  # type: ignore[return-value]
+
+
+def create(host: Host, key: bytes) -> bytes:
+    reply = host.write(Create(host.engine.replica.store.root, "task", key))
+    assert reply.error is None, reply.error
+    (node,) = reply.value.created
+    assert isinstance(node, bytes)
+    return node
+
+
+def take_over(host: Host, *, since_ms: int | None = None) -> object:
+    replica = host.engine.replica
+    plan = takeover_of(replica.held, PAPER.public, replica.author, since_ms)
+    entries = signed(replica, PAPER, plan, since_ms=since_ms, reason="", now=host.now)
+    return host.ask(TakeIn(host.next_request(), entries)).error
+
+
+def shows(host: Host, node: bytes) -> bool:
+    return host.engine.replica.store.exists(node)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_what_a_stolen_founders_key_wrote_later_counts_nowhere(seed: int) -> None:
+    world, ann, bob, cec = mesh_of_three(seed)
+    before = create(ann, b"before")
+    check.converges(world)
+    world.partition(["bob", "cec"], ["ann"])
+    world.run(1_000)
+    late = create(ann, b"late")
+    assert take_over(bob) is None
+    by_cec = create(cec, b"by who was let in by ann")
+    world.heal()
+    world.run(check.CONVERGE_MS)
+    assert check.situation(bob) == check.situation(cec)
+    for host in (bob, cec):
+        assert [shows(host, node) for node in (before, late, by_cec)] == [True, False, True]
+        assert ann.signer.public not in host.engine.replica.held.ledger.members()
+    assert not shows(ann, late) and "recovery code" in str(ann.status()["revoked"])
+    reply = ann.write(Create(ann.engine.replica.store.root, "task", b"once more"))
+    assert isinstance(reply.error, Denied)
+    for host in (ann, bob, cec):
+        known = check.situation(host)
+        host.die()
+        host.start()
+        assert check.situation(host) == known
+
+
+def test_whom_the_thief_had_let_in_since_a_moment_is_out_with_the_key() -> None:
+    world, ann, bob, cec = mesh_of_three()
+    world.run(5_000)
+    since_ms = ann.now.wall_ms
+    world.run(5_000)
+    eve = world.join("eve", by="ann")
+    world.meet("eve", "bob")
+    check.converges(world)
+    node = create(eve, b"by eve")
+    check.converges(world)
+    replica = bob.engine.replica
+    plan = takeover_of(replica.held, PAPER.public, replica.author, since_ms)
+    assert eve.signer.public in plan.out and set(replica.held.touching(node)) <= set(plan.lost)
+    assert take_over(bob, since_ms=since_ms) is None
+    world.run(check.CONVERGE_MS)
+    assert check.situation(bob) == check.situation(cec)
+    both = sorted((bob.signer.public, cec.signer.public))
+    for host in (bob, cec):
+        assert not shows(host, node)
+        assert list(host.engine.replica.held.ledger.members()) == both
+
+
+def test_who_took_over_leads_and_gives_way_to_the_next() -> None:
+    world, _, bob, cec = mesh_of_three()
+    assert take_over(bob) is None
+    world.run(1_000)
+    dan = world.join("dan", by="bob")
+    world.meet("dan", "cec")
+    world.run(check.CONVERGE_MS)
+    by_dan = create(dan, b"by dan")
+    world.run(check.CONVERGE_MS)
+    assert take_over(cec) is None
+    world.run(check.CONVERGE_MS)
+    ledger = cec.engine.replica.held.ledger
+    # Bob was let in by Ann as well, and stays.
+    assert {bob.signer.public, cec.signer.public} <= set(ledger.members())
+    assert check.situation(bob) == check.situation(cec) and shows(cec, by_dan)
+    grants = membership_of(cec.engine.replica.held, bob.signer.public)
+    made = cec.engine.replica.held.ledger.links.made_by(grants[0])
+    assert cec.ask(Revoke(cec.next_request(), (made[0].id,))).error is None
+
+
+@pytest.mark.parametrize("apart_ms", [0, 5])
+def test_two_who_take_over_without_knowing_of_each_other_do_not_lead(apart_ms: int) -> None:
+    world, ann, bob, cec = mesh_of_three()
+    world.partition(["ann", "bob"], ["cec"])
+    world.skew_ms["cec"] = apart_ms
+    world.run(1_000)
+    assert take_over(bob) is None and take_over(cec) is None
+    world.run(1_000)
+    assert ann.status()["revoked"]
+    world.heal()
+    world.run(2 * check.CONVERGE_MS)
+    assert check.situation(bob) == check.situation(cec)
+    for host in (bob, cec):
+        ledger = host.engine.replica.held.ledger
+        assert (PAPER.public, 0) in host.engine.replica.forked()
+        assert not any(act.counts for act in ledger.links.made_by(b"") if act.grant and _by(act))
+        # Within one millisecond both say the same of Ann, so that this much stands.
+        assert ledger.leads(ann.signer.public) is bool(apart_ms)
+
+
+def _by(act: Act) -> bool:
+    return act.header.author == PAPER.public

@@ -1,0 +1,155 @@
+"""Taking rights back among engines: apart, with wrong clocks, and what the one put out is told."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesh.core.errors import Denied
+from mesh.core.inputs import Revoke
+from mesh.core.writes import Create, SetRegister
+from mesh.gossip.messages import GoodbyeCode
+from mesh.replica.authority.revoke import membership_of, plan_of
+from tests.mesh.swarm import check
+from tests.mesh.swarm.homes import invite, joining
+from tests.mesh.swarm.host import Host
+from tests.mesh.swarm.world import World
+
+DAY_MS = 86_400_000
+
+
+def mesh_of_three(seed: int = 3) -> tuple[World, Host, Host, Host]:
+    """Ann, who founded it, Bob and Cec; all of them linked."""
+    world = World(seed=seed)
+    for name in ("bob", "cec"):
+        world.join(name, by="ann")
+    world.meet("cec", "bob")
+    check.converges(world)
+    return (world, *world.hosts.values())  # type: ignore[return-value]
+
+
+def create(host: Host, key: bytes) -> bytes:
+    reply = host.write(Create(host.engine.replica.store.root, "task", key))
+    assert reply.error is None, reply.error
+    (node,) = reply.value.created
+    assert isinstance(node, bytes)
+    return node
+
+
+def revoke(by: Host, whom: Host, *, since_ms: int | None = None, reason: str = "") -> object:
+    grants = membership_of(by.engine.replica.held, whom.signer.public)
+    return by.ask(Revoke(by.next_request(), tuple(grants), since_ms, reason)).error
+
+
+def shows(host: Host, node: bytes) -> bool:
+    return host.engine.replica.store.exists(node)
+
+
+def is_linked(host: Host, to: Host) -> bool:
+    known: Any = host.status()["peers"]
+    peers = {peer["node_id"]: peer["state"] for peer in known}
+    return peers.get(to.signer.public.hex()) == "connected"
+
+
+@pytest.mark.parametrize("skew_ms", [0, -DAY_MS, 30_000])
+@pytest.mark.parametrize("seed", range(4))
+def test_what_was_written_before_counts_and_what_came_later_counts_nowhere(
+    seed: int, skew_ms: int
+) -> None:
+    world, ann, bob, cec = mesh_of_three(seed)
+    before = create(cec, b"before")
+    check.converges(world)
+    world.partition(["ann", "bob"], ["cec"])
+    world.skew_ms["cec"] = skew_ms
+    world.run(1_000)
+    late = [create(cec, str(n).encode()) for n in range(3)]
+    cec.write(SetRegister(before, 0, "title", "changed after all"))
+    assert revoke(ann, cec, reason="stolen laptop") is None
+    world.run(1_000)
+    world.heal()
+    # Nobody talks to Cec any more, so that only the two can agree.
+    world.run(check.CONVERGE_MS)
+    assert check.situation(ann) == check.situation(bob)
+    for host in (ann, bob, cec):
+        assert shows(host, before)
+        assert [shows(host, node) for node in late] == [False] * 3
+        assert not host.engine.replica.store.cell(before, (0, "title", 3))
+    assert not is_linked(ann, cec) and not is_linked(bob, cec)
+
+
+def test_who_was_put_out_is_told_by_whom_and_why() -> None:
+    world, ann, bob, cec = mesh_of_three()
+    assert revoke(ann, cec, reason="stolen laptop") is None
+    world.run(1_000)
+    assert not is_linked(ann, cec) and not is_linked(bob, cec)
+    said: Any = cec.status()["goodbyes"]
+    assert {each["code"] for each in said} == {GoodbyeCode.NOT_A_MEMBER}
+    status = cec.status()
+    assert status["member"] is False
+    assert "took back" in str(status["revoked"]) and "stolen laptop" in str(status["revoked"])
+    reply = cec.write(Create(cec.engine.replica.store.root, "task", b"late"))
+    assert isinstance(reply.error, Denied) and "stolen laptop" in reply.error.message
+    (told,) = ann.status()["revocations"]  # type: ignore[misc]
+    assert (told["node_id"], told["reason"]) == (cec.signer.public.hex(), "stolen laptop")
+    assert ann.status()["revoked"] == bob.status()["revoked"] == ""
+
+
+def test_whom_the_revoked_one_had_let_in_is_out_too_and_its_work_stays() -> None:
+    world, ann, bob, cec = mesh_of_three()
+    dan = world.join("dan", by="cec")
+    world.meet("dan", "ann")
+    check.converges(world)
+    node = create(dan, b"by dan")
+    check.converges(world)
+    assert revoke(ann, cec) is None
+    world.run(check.CONVERGE_MS)
+    members = ann.engine.replica.held.ledger.members()
+    assert members == tuple(sorted((ann.signer.public, bob.signer.public)))
+    assert shows(ann, node) and shows(bob, node)
+    assert dan.status()["revoked"]
+
+
+def test_nobody_revokes_an_equal_or_whoever_stands_above() -> None:
+    _, ann, bob, cec = mesh_of_three()
+    assert isinstance(revoke(bob, cec), Denied)
+    assert membership_of(bob.engine.replica.held, ann.signer.public) == []
+
+
+def test_work_since_a_moment_is_shown_before_and_rolled_back_with_events() -> None:
+    world, ann, bob, cec = mesh_of_three()
+    good = create(cec, b"good")
+    world.run(5_000)
+    since_ms = ann.now.wall_ms
+    world.run(5_000)
+    bad = create(cec, b"bad")
+    check.converges(world)
+    (grant,) = membership_of(ann.engine.replica.held, cec.signer.public)
+    plan = plan_of(ann.engine.replica.held, grant, since_ms)
+    entry = ann.engine.replica.held.touching(bad)
+    assert list(plan.lost) == entry
+    heard = len(bob.events)
+    assert revoke(ann, cec, since_ms=since_ms) is None
+    world.run(1_000)
+    for host in (ann, bob, cec):
+        assert (shows(host, good), shows(host, bad)) == (True, False)
+    assert bad in {event.node for event in bob.events[heard:]}
+    assert check.situation(ann) == check.situation(bob)
+    for host in (ann, bob, cec):
+        before = check.situation(host)
+        host.die()
+        host.start()
+        assert check.situation(host) == before
+
+
+def test_a_ticket_that_was_taken_back_admits_nobody() -> None:
+    world = World(seed=1)
+    ann = world.hosts["ann"]
+    ticket = invite(ann, word="bob")
+    assert ann.ask(Revoke(ann.next_request(), (ticket.grant,))).error is None
+    bob = world.add("bob", joining(ticket, "bob", ann.now.wall_ms))
+    world.meet("bob", "ann")
+    world.run(5_000)
+    assert not is_linked(ann, bob)
+    said: Any = bob.status()["goodbyes"]
+    assert said and all("took back" in each["text"] for each in said)

@@ -1,0 +1,218 @@
+"""An audit says by what right, and its file shows it to a program that knows nothing of a mesh."""
+
+from __future__ import annotations
+
+import importlib.util
+import json
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from capability import permissions
+from capability.bodies import MEMBER, Grant, Scope
+from capability.data_body import build_data, encode_data
+from capability.entry import KIND_DATA, KIND_GRANT, LANE_AUTHORITY, LANE_DATA, make_entry
+from capability.ids import root_worknode
+from capability.keys import SeedSigner
+from capability.limits import NEVER_MS
+from capability.verdict import Verdict
+from mesh.core.errors import Conflict, NotFound, UsageError
+from tests.mesh.features.members import Members, mesh_of
+from tests.mesh.replica.checks import deliver, observer
+from tests.mesh.replica.histories import history
+
+PROGRAM = Path(__file__).resolve().parents[4] / "tools" / "verify_audit.py"
+spec = importlib.util.spec_from_file_location("verify_audit", PROGRAM)
+assert spec is not None and spec.loader is not None
+verifier = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(verifier)
+
+
+async def eventful(mesh: Members) -> tuple[str, str]:
+    """Carl writes within his scope and is put out as of before his last work; some comes back."""
+    plan, other = await mesh.anna.new("plan"), await mesh.anna.new("other")
+    carl = await mesh.join("carl")
+    await carl.do("update", node=plan, set=[["notes", "honest"]])
+    await carl.node.seal()
+    await carl.do("update", node=other, set=[["notes", "defaced"]])
+    await mesh.agree(mesh.anna, carl)
+    await mesh.anna.do("revoke", who="carl", since="1h", reason="stolen", yes=True)
+    await mesh.anna.do("adopt", who="carl", on=plan, yes=True)
+    return plan, other
+
+
+async def test_who_did_what_by_which_chain_and_what_was_refused(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        plan, other = await eventful(mesh)
+        latest = await mesh.anna.do("audit", limit=3)
+        assert (latest["what"], len(latest["entries"])) == ("mesh", 3)
+        assert latest["entries"] == sorted(latest["entries"], key=lambda entry: entry["at"])
+        found = await mesh.anna.do("audit", what="carl")
+        assert (found["what"], found["name"][:4]) == ("node", "carl")
+        rows = {row["did"][0]["value"]: row for row in found["entries"]}
+        assert (rows["honest"]["counts"], rows["honest"]["reason"]) == (True, "adopted")
+        assert not rows["defaced"]["counts"] and rows["defaced"]["reason"].endswith(": stolen")
+        chain = found["chains"][rows["honest"]["grant"]]
+        assert [(link["by_name"], link["kind"]) for link in chain] == [
+            ("anna", "ticket"),
+            ("", "member"),
+        ]
+        assert chain[-1]["to_name"] == "carl" and "write" in chain[-1]["allows"]
+        assert "stolen" in chain[0]["revoked"][0]
+        (one,) = (await mesh.anna.do("audit", what=rows["honest"]["entry"][:12]))["entries"]
+        assert one["did"][0]["worknode"]["id"] == plan
+        touched = await mesh.anna.do("audit", what=other)
+        assert [row["by"][:4] for row in touched["entries"]] == ["anna", "carl"]
+        with pytest.raises(NotFound):
+            await mesh.anna.do("audit", what="nobody")
+
+
+async def test_an_agent_is_told_from_the_others_of_its_node(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        await mesh.anna.new("first")
+        await mesh.anna.do("ready", "coder", claim=True)
+        await mesh.anna.new("by the node")
+        found = await mesh.anna.do("audit", what="coder")
+        assert found["what"] == "agent"
+        assert {row["session_name"] for row in found["entries"]} == {"coder"}
+        assert {each["did"] for row in found["entries"] for each in row["did"]} >= {"claim"}
+
+
+async def test_an_operation_that_was_refused_says_why(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        plan = await mesh.anna.new("plan")
+        carl = await mesh.join("carl", role="observer")
+        # By other software than this, which would not have let him.
+        replica = carl.node.replica
+        (leaf, _), *_ = replica.held.ledger.grants_to(replica.author)
+        op = next(
+            op
+            for entry in map(replica.held.read, replica.held.touching(bytes.fromhex(_hex(plan))))
+            for op in _ops(entry)
+        )
+        entry = make_entry(
+            SeedSigner(carl.node.home.seed()),
+            mesh_id=replica.mesh_id,
+            lane=LANE_DATA,
+            seq=1,
+            prev=replica.mesh_id,
+            hlc=mesh.anna.node.now().wall_ms << 16,
+            kind=KIND_DATA,
+            leaf=leaf,
+            body=encode_data(build_data([op])),
+        )
+        anna = mesh.anna.node.replica
+        _, effects, offence = anna.receive([entry.encode()], mesh.anna.node.now())
+        assert effects and not offence
+        (row,) = (await mesh.anna.do("audit", what=entry.id.hex()))["entries"]
+        assert row["counts"] and not row["did"][0]["counts"]
+        assert "not granted" in row["did"][0]["reason"] or "WRITE" in row["did"][0]["reason"]
+
+
+def _hex(node: str) -> str:
+    from mesh.worknode.text import id_bytes
+
+    return id_bytes(node).hex()
+
+
+def _ops(entry: Any) -> list[Any]:
+    from capability.data_body import parse_op
+    from capability.notary import data_of
+
+    data = data_of(entry)
+    return [] if data is None else [parse_op(data, at) for at in range(len(data.ops))]
+
+
+async def test_the_file_shows_it_to_who_believes_nobody(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        await eventful(mesh)
+        target = tmp_path / "carl.json"
+        found = await mesh.anna.do("audit", what="carl", export=str(target))
+        assert found["file"] == str(target)
+        with pytest.raises(Conflict, match="exists"):
+            await mesh.anna.do("audit", what="carl", export=str(target))
+        with pytest.raises(UsageError, match="whole path"):
+            await mesh.anna.do("audit", what="carl", export="carl.json")
+        text = target.read_text()
+        assert verifier.verify(json.loads(text)) == []
+        assert any(not each["counts"] for each in json.loads(text)["entries"])
+        for name, change in LIES.items():
+            lie = json.loads(text)
+            change(lie)
+            assert said(lie), name
+
+
+def said(found: dict[str, Any]) -> list[str]:
+    """What the program finds wrong, however it finds it."""
+    try:
+        return list(verifier.verify(found))
+    except (verifier.Refused, KeyError, ValueError) as error:
+        return [str(error)]
+
+
+def _all_count(found: dict[str, Any]) -> None:
+    for each in found["entries"]:
+        each |= {"counts": True, "operations": [True] * len(each["operations"])}
+
+
+def _flip(found: dict[str, Any]) -> None:
+    entry = bytearray.fromhex(found["entries"][0]["entry"])
+    entry[-3] ^= 1
+    found["entries"][0]["entry"] = entry.hex()
+
+
+def _no_grants(found: dict[str, Any]) -> None:
+    found["authority"] = found["authority"][:1]
+
+
+def _forged(found: dict[str, Any]) -> None:
+    """Somebody lets himself in, and writes by that."""
+    mesh, eve = bytes.fromhex(found["mesh"]), SeedSigner(bytes(32))
+    root = (Scope(0, (), root_worknode(mesh)),)
+    grant = Grant(eve.public, MEMBER, root, permissions.ALL, 8, 0, NEVER_MS, (), "eve")
+    at: dict[str, Any] = {"mesh_id": mesh, "seq": 1, "prev": mesh, "hlc": 1 << 60}
+    let_in = make_entry(
+        eve, lane=LANE_AUTHORITY, kind=KIND_GRANT, leaf=b"", body=grant.encode(), **at
+    )
+    body = encode_data(build_data([]))
+    written = make_entry(eve, lane=LANE_DATA, kind=KIND_DATA, leaf=let_in.id, body=body, **at)
+    found["authority"].append(let_in.encode().hex())
+    found["entries"].append(
+        {"entry": written.encode().hex(), "counts": True, "reason": None, "operations": []}
+    )
+
+
+LIES: dict[str, Callable[[dict[str, Any]], None]] = {
+    "what was revoked counts": _all_count,
+    "a body was changed": _flip,
+    "grants are left out": _no_grants,
+    "a right that nobody gave": _forged,
+}
+
+
+@pytest.mark.parametrize("number", range(12))
+def test_the_program_comes_to_the_verdicts_of_the_ledger(number: int) -> None:
+    told = history(number)
+    node = observer(told.mesh)
+    deliver(node, told.entries, told.proofs, Random(number))
+    replica, table = node.replica, node.replica.table
+    held = [replica.held.read(n) for n in range(1, table.last + 1)]
+    proofs = [replica.port.fork_proof(*key) or () for key in replica.forked()]
+    headers = [entry.signed_header for entry in held if entry.header.lane]
+    found = {
+        "mesh": replica.mesh_id.hex(),
+        "authority": [entry.encode().hex() for entry in held if not entry.header.lane],
+        "headers": [[h.header_bytes.hex(), h.signature.hex()] for h in headers],
+        "proofs": [[[h.header_bytes.hex(), h.signature.hex()] for h in proof] for proof in proofs],
+        "births": [],
+    }
+    mesh = verifier.Mesh(found)
+    for n, entry in enumerate(held, 1):
+        read = mesh.entries[entry.id]
+        counts = mesh.why_not(read) is None or (read.lane and mesh.adopter(read) is not None)
+        # Of a forked log it takes any pin for the one that stands.
+        if (read.author, read.lane) not in mesh.forks:
+            assert bool(counts) == (table.verdicts[n] == Verdict.COUNTS), mesh.why_not(read)

@@ -1,0 +1,128 @@
+"""Roles as templates, and grants to members: what each lets its holder do, and what not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from capability import permissions
+from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.worknode.roles import SHIPPED, Role
+from tests.mesh.features.members import Member, mesh_of
+
+HOUR_MS = 3_600_000
+
+
+async def may(member: Member, operation: str, /, **given: object) -> bool:
+    try:
+        await member.do(operation, **given)
+    except Denied:
+        return False
+    return True
+
+
+async def test_a_role_lets_in_with_what_it_allows(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        task = await mesh.anna.new("task")
+        seen = {}
+        for role in ("observer", "validator", "worker", "coordinator"):
+            one = await mesh.join(role, role=role)
+            assert "task" in await one.titles()
+            seen[role] = [
+                await may(one, "update", node=task, add=[["comments", "hm"]]),
+                await may(one, "update", node=task, add=[["labels", role]]),
+                await may(one, "claim", node=task, person=True)
+                and bool(await one.do("release", node=task)),
+                await may(one, "invite"),
+                await may(one, "role", name="worker", allow="read"),
+            ]
+            await mesh.agree(mesh.anna, one)
+        assert seen == {
+            "observer": [False] * 5,
+            "validator": [True, False, False, False, False],
+            "worker": [True, True, True, False, False],
+            "coordinator": [True, True, True, True, False],
+        }
+
+
+async def test_a_grant_for_one_task_is_to_read_and_write_it_for_an_hour(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        task, other = await mesh.anna.new("task"), await mesh.anna.new("other")
+        carl = await mesh.join("carl", role="observer")
+        assert not await may(carl, "update", node=task, set=[["title", "mine"]])
+        made = await mesh.anna.do("grant", who="carl", on=task)
+        assert (made["allows"], made["role"]) == (["read", "write"], None)
+        body = mesh.anna.node.replica.held.ledger.grant(bytes.fromhex(made["grant"]))
+        assert body is not None
+        left_ms = body.exp_ms - mesh.anna.node.now().wall_ms
+        assert HOUR_MS - 60_000 < left_ms <= HOUR_MS
+        assert not body.perms & permissions.DELEGATE
+        await mesh.agree(mesh.anna, carl)
+        assert await may(carl, "update", node=task, set=[["title", "mine"]])
+        assert not await may(carl, "update", node=other, set=[["title", "mine"]])
+        assert not await may(carl, "grant", who="carl", on=task)
+        await mesh.agree(mesh.anna, carl)
+        assert await mesh.anna.titles() == {"mine", "other"}
+
+
+async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        bob = await mesh.join("bob")
+        await mesh.anna.do("role", name="Reviewer", allow="read, comment", about="reads plans")
+        await mesh.anna.do("role", name="worker", allow="read,write")
+        await mesh.agree(mesh.anna, bob)
+        found = {each["name"]: each for each in await bob.do("roles")}
+        assert found["reviewer"] == {
+            "name": "reviewer",
+            "help": "reads plans",
+            "allows": ["read", "comment"],
+            "shipped": False,
+            "model": None,
+        }
+        assert found["worker"]["help"] == SHIPPED["worker"].help
+        assert (await mesh.anna.do("invite", role="reviewer"))["role"] == "reviewer"
+        await mesh.anna.do("role", name="reviewer", model="opus")
+        assert (await mesh.anna.do("role", name="reviewer"))["allows"] == ["read", "comment"]
+        assert found["validation"]["allows"] == [
+            "read",
+            "comment",
+            "create",
+            "claim",
+            "approve",
+            "own",
+        ]
+        with pytest.raises(UsageError, match="what may a ghost do"):
+            await mesh.anna.do("role", name="ghost", model="opus")
+        with pytest.raises(UsageError, match="lets nobody in"):
+            await mesh.anna.do("role", name="ghost", allow="write")
+        with pytest.raises(UsageError, match="no permission"):
+            await mesh.anna.do("role", name="ghost", allow="fly")
+        with pytest.raises(UsageError, match="no role 'workr'") as refused:
+            await mesh.anna.do("invite", role="workr")
+        assert "worker" in refused.value.hint
+        assert not await may(bob, "invite", role="steward"), "he would give more than he has"
+
+
+async def test_who_is_out_or_has_founded_the_mesh_is_granted_nothing(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        task = await mesh.anna.new("task")
+        await mesh.join("carl")
+        with pytest.raises(UsageError, match="which Worknode"):
+            await mesh.anna.do("grant", who="carl")
+        await mesh.anna.do("revoke", who="carl", yes=True)
+        with pytest.raises(Precondition, match="no member any more"):
+            await mesh.anna.do("grant", who="carl", on=task)
+        with pytest.raises(Precondition, match="founded"):
+            await mesh.anna.do("grant", who="anna", on=task)
+
+
+@pytest.mark.parametrize("value", [None, 7, (1,), (1, ("allows", 7)), (1, ("allows", "fly")), (0,)])
+def test_a_definition_that_cannot_be_read_changes_no_role(value: object) -> None:
+    assert Role.from_value("worker", value) is None  # type: ignore[arg-type]
+
+
+def test_what_is_written_of_a_role_is_read_again() -> None:
+    for role in SHIPPED.values():
+        found = Role.from_value(role.name, role.to_value())
+        assert found is not None and (found.perms, found.help) == (role.perms, role.help)

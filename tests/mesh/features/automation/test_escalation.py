@@ -1,0 +1,134 @@
+"""People are called one after the other, once each, until somebody sees to it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.core.errors import Precondition, UsageError
+from mesh.features.automation.runner import Runner
+from tests.mesh.features.automation.test_triggers import HOUR_S, Clock, clock, fail, look, titles
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+__all__ = ["clock"]
+
+
+async def called(mesh: Desk) -> list[str]:
+    """Who was called, in their order."""
+    return [who for one in (await mesh.do("escalation_show"))["open"] for who in one["called"]]
+
+
+async def test_each_station_is_called_once_and_a_person_at_last(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("escalation_set", whom=["all", "@Anna", "@board"], every="2h")
+        runner, task = Runner(mesh.context.node), await mesh.new("launch")
+        await mesh.do("escalate", node=task, reason="Which colour?")
+        for hours, whom in ((0, 1), (1, 1), (2, 2), (3, 2), (4, 3), (90, 3)):
+            clock.ahead_s = hours * HOUR_S + 60
+            await look(runner)
+            await look(Runner(mesh.context.node))
+            assert await called(mesh) == ["all", "@Anna", "@board"][:whom]
+        (told,) = (one for one in await mesh.do("inbox", "anna") if "@anna" in one["to"])
+        assert told["text"].startswith("Which colour?\nmesh show ")
+
+
+async def test_it_ends_with_its_cause_or_by_hand(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("escalation_set", whom=["all", "@anna"])
+        runner = Runner(mesh.context.node)
+        await mesh.do("trigger_add", template="stuck")
+        clock.ahead_s = 1
+        for title in ("redriven", "cancelled", "ended"):
+            await mesh.new(title, set=[["max_retries", "0"]])
+            await fail(mesh, title, 1)
+        await look(runner)
+        await look(runner)
+        alerts = {one["title"]: one["id"] for one in (await mesh.do("escalation_show"))["open"]}
+        assert set(alerts) == {
+            f"Failed for good: {title}" for title in ("redriven", "cancelled", "ended")
+        }
+        await mesh.do("redrive", node="redriven")
+        await mesh.do("update", node="cancelled", set=[["status", "cancelled"]])
+        await mesh.do("escalation_end", alert=alerts["Failed for good: ended"], note="it was me")
+        clock.ahead_s = 3 * HOUR_S
+        await look(runner)
+        await look(runner)
+        assert await called(mesh) == []
+        messages = await mesh.do("list", kind="message")
+        assert {one["fields"]["recipients"][0] for one in messages} == {"all"}
+
+
+async def test_the_nearest_path_counts_and_it_ends_with_a_person(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        place = await mesh.new("web", kind="project")
+        task = await mesh.new("x", under=place)
+        with pytest.raises(Precondition, match="nobody has said"):
+            await mesh.do("escalate", node=task)
+        with pytest.raises(UsageError, match="must be a person"):
+            await mesh.do("escalation_set", whom=["@anna", "all"])
+        await mesh.do("escalation_set", whom=["@anna"])
+        await mesh.do("escalation_set", whom=["@bob"], on=place)
+        shown = await mesh.do("escalation_show", node=task)
+        assert [one["whom"] for one in shown["path"]] == ["@bob"]
+        assert (await mesh.do("escalation_show"))["path"][0]["whom"] == "@anna"
+
+
+@pytest.mark.parametrize(
+    "name", ["review", "debugger", "deadlines", "stuck", "late", "audit", "report"]
+)
+async def test_each_template_can_be_had(tmp_path: Path, name: str) -> None:
+    async with desk(tmp_path) as mesh:
+        made: Any = await mesh.do("trigger_add", template=name)
+        assert len(made) == len(await mesh.do("trigger_list")) > 0
+
+
+async def test_what_is_given_besides_takes_the_place_of_a_templates(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        (made,) = await mesh.do("trigger_add", template="review", when="0 7 * * *", zone="UTC")
+        assert made["when"] == "0 7 * * *"
+        with pytest.raises(UsageError, match="makes 3 triggers"):
+            await mesh.do("trigger_add", template="stuck", when="2h")
+        with pytest.raises(UsageError, match="no template"):
+            await mesh.do("trigger_add", template="reviews")
+
+
+async def test_a_date_that_comes_near_is_told_then_escalated_then_work(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("escalation_set", whom=["@lead"])
+        await mesh.do("trigger_add", template="deadlines")
+        runner = Runner(mesh.context.node)
+        await mesh.new("launch", set=[["due", "48h"], ["assignees", "ada"]])
+        seen = []
+        for hours in (23, 25, 37, 43):
+            clock.ahead_s = hours * HOUR_S
+            await look(runner)
+            await look(runner)
+            seen.append([len(await titles(mesh, kind)) for kind in ("message", "alert", "task")])
+        assert seen == [[0, 0, 1], [1, 0, 1], [2, 1, 1], [2, 1, 2]]
+
+
+async def test_nobody_is_called_any_more_when_work_goes_on(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("escalation_set", whom=["all", "@anna"], every="9h")
+        await mesh.do("trigger_add", type="idle", when="4h", escalate=True, text="asleep?")
+        runner, task = Runner(mesh.context.node), await mesh.new("x")
+        for hours, whom in ((3, []), (5, ["all"]), (6, ["all"])):
+            clock.ahead_s = hours * HOUR_S
+            await look(runner)
+            await look(runner)
+            assert await called(mesh) == whom
+        (alert,) = (await mesh.do("escalation_show"))["open"]
+        # What is written now is stamped by the clock of the log, which the test does not set.
+        clock.ahead_s = 0
+        await mesh.do("progress", node=task, percent=10)
+        await mesh.context.node.seal()
+        clock.ahead_s = 90 * HOUR_S
+        await look(runner)
+        await look(runner)
+        assert alert["id"] not in {one["id"] for one in (await mesh.do("escalation_show"))["open"]}

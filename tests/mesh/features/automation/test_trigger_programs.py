@@ -1,0 +1,70 @@
+"""A trigger starts programs on the machine that has made it, and nowhere else."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from capability.ops import NS_SELF
+from mesh.core.errors import Denied, Precondition
+from mesh.core.writes import SetRegister
+from mesh.features.automation.runner import Runner
+from mesh.features.processes.service import keeper_of, supervise
+from mesh.worknode.text import from_json, id_bytes
+from tests.mesh.features.automation.test_triggers import Clock, clock, look
+from tests.mesh.features.members import Member, mesh_of, until
+
+__all__ = ["clock"]
+SHELL = "/bin/sh"
+
+
+async def keep(nursery: trio.Nursery, member: Member) -> None:
+    nursery.start_soon(supervise, member.node, lambda: [SHELL])
+    await trio.testing.wait_all_tasks_blocked()
+
+    def is_kept() -> bool:
+        try:
+            keeper_of(member.node)
+        except Precondition:
+            return False
+        return True
+
+    await until(is_kept)
+
+
+async def test_a_program_is_started_once_and_only_where_it_was_asked_for(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with mesh_of(tmp_path) as members, trio.open_nursery() as nursery:
+        anna, bob = members.anna, await members.join("bob")
+        for member in (anna, bob):
+            await keep(nursery, member)
+        with pytest.raises(Precondition, match="not on the list"):
+            await anna.do("trigger_add", type="cron", when="@hourly", spawn="/bin/rm x")
+        said = tmp_path / "said"
+        command = f"{SHELL} -c 'echo \"$0\" >> {said}' {{title}}"
+        added = await anna.do(
+            "trigger_add", type="event", when="priority = critical", spawn=command, time="1m"
+        )
+        clock.ahead_s = 1
+        await anna.new("a fire; rm -rf x", priority="0")
+        await members.agree(anna, bob)
+        for member in (bob, anna, bob, anna):
+            await look(Runner(member.node))
+        await until(said.exists)
+        (kept,) = keeper_of(anna.node).kept.values()
+        await kept.over.wait()
+        await look(Runner(anna.node))
+        assert said.read_text() == "a fire; rm -rf x\n", "its title is one word, and no command"
+        assert keeper_of(bob.node).kept == {}
+
+        # Others cannot say what is to be started there.
+        trigger = id_bytes(added["id"])
+        assert trigger is not None
+        evil = from_json({"command": [SHELL, "-c", "true"]})
+        with pytest.raises(Denied):
+            await bob.node.submit([SetRegister(trigger, NS_SELF, "program", evil)])
+        nursery.cancel_scope.cancel()

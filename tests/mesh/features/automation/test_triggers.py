@@ -1,0 +1,352 @@
+"""Triggers as people add them, on a node whose clock the test sets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from attrs import define
+
+from capability.ops import NS_PLAIN
+from mesh.core.errors import LocalError, MeshError, Precondition
+from mesh.core.inputs import Now
+from mesh.core.writes import SetRegister
+from mesh.features.automation import runner as controlling
+from mesh.features.automation.runner import Runner
+from mesh.node import node as nodes
+from mesh.node.clock import system_now
+from mesh.triggers import triggers
+from mesh.worknode.text import from_json, id_bytes
+from tests.mesh.features.members import until
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+HOUR_S = 3_600
+DAY_S = 24 * HOUR_S
+
+
+@define
+class Clock:
+    """How far it is ahead of the machine's."""
+
+    ahead_s: int = 0
+
+    def now(self) -> Now:
+        now = system_now()
+        return Now(now.mono_ms, now.wall_ms + 1_000 * self.ahead_s)
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
+    found = Clock()
+    monkeypatch.setattr(nodes, "system_now", found.now)
+    monkeypatch.setattr(triggers, "SETTLE_MS", 0)
+    return found
+
+
+async def titles(mesh: Desk, kind: str = "task") -> list[str]:
+    return sorted(one["title"] for one in await mesh.do("list", kind=kind))
+
+
+async def look(runner: Runner) -> None:
+    """Until nothing is left to look at."""
+    while await runner.step():
+        pass
+    await runner.node.settled()
+
+
+async def test_a_schedule_creates_a_task_at_its_time_and_makes_up_for_the_last(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with desk(tmp_path) as mesh:
+        place = await mesh.new("reviews", kind="project")
+        added = await mesh.do(
+            "trigger_add",
+            type="cron",
+            when="@hourly",
+            zone="UTC",
+            create="Review",
+            set=[["due", "2h"], ["labels", "a,b"]],
+            under=place,
+        )
+        assert added["next"].endswith(":00:00.000Z")
+        runner = Runner(mesh.context.node)
+        await look(runner)
+        assert await titles(mesh) == []
+        clock.ahead_s = HOUR_S
+        await look(runner)
+        await look(runner)
+        (task,) = await mesh.do("list", kind="task")
+        assert task["title"] == "Review"
+        assert task["fields"]["labels"] == ["a", "b"]
+        assert task["fields"]["trigger"] == added["id"]
+        assert task["parent"] == place
+        clock.ahead_s = 5 * HOUR_S
+        await look(Runner(mesh.context.node))
+        assert await titles(mesh) == ["Review"] * 2, "nobody was there for the others"
+
+
+async def test_a_trigger_that_rests_makes_up_for_nothing(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        added = await mesh.do("trigger_add", type="cron", when="@hourly", create="x")
+        runner = Runner(mesh.context.node)
+        assert (await mesh.do("trigger_pause", node=added["id"]))["next"] is None
+        clock.ahead_s = HOUR_S
+        await look(runner)
+        clock.ahead_s = 0
+        assert (await mesh.do("trigger_resume", node=added["id"]))["status"] == "enabled"
+        await look(runner)
+        assert await titles(mesh) == []
+        clock.ahead_s = HOUR_S
+        await mesh.do("trigger_remove", node=added["id"])
+        await look(runner)
+        assert await titles(mesh) == []
+        assert await mesh.do("trigger_list") == []
+        with pytest.raises(Precondition, match="removed"):
+            await mesh.do("trigger_resume", node=added["id"])
+
+
+async def fail(mesh: Desk, task: str, times: int) -> None:
+    for _ in range(times):
+        await mesh.do("claim", node=task)
+        await mesh.do("fail", node=task)
+
+
+async def test_an_event_fires_once_for_each_worknode_and_again_when_it_was_redriven(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with desk(tmp_path) as mesh:
+        old = await mesh.new("old")
+        await fail(mesh, old, 2)
+        clock.ahead_s = 1
+        await mesh.do("trigger_add", type="event", when="failures >= 2", create="Mend {title}")
+        runner, task = Runner(mesh.context.node), await mesh.new("flaky")
+        for times in (1, 1, 1):
+            await fail(mesh, task, times)
+            await look(runner)
+        assert await titles(mesh) == ["Mend flaky", "flaky", "old"]
+        await mesh.do("update", node=task, set=[["status", "pending"]])
+        await look(runner)
+        await fail(mesh, task, 2)
+        await look(runner)
+        await look(Runner(mesh.context.node))
+        assert await titles(mesh) == ["Mend flaky", "Mend flaky", "flaky", "old"]
+        await fail(mesh, next(one["id"] for one in await mesh.do("ready")), 2)
+        await look(runner)
+        assert len(await titles(mesh)) == 4, "it does not fire because of what it has made"
+
+
+async def test_an_event_may_have_to_last(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        asked: dict[str, Any] = {"type": "event", "when": "status = blocked", "for": "4h"}
+        await mesh.do("trigger_add", **asked, notify=["@Anna"], text="{title} is stuck")
+        runner = Runner(mesh.context.node)
+        for title in ("short", "long"):
+            task = await mesh.new(title)
+            await mesh.do("update", node=task, set=[["status", "blocked"]])
+        await look(runner)
+        await mesh.do("update", node="short", set=[["status", "pending"]])
+        clock.ahead_s = 4 * HOUR_S
+        await look(runner)
+        assert await titles(mesh, "message") == ["long is stuck"]
+        assert [one["text"] for one in await mesh.do("inbox", "anna")] == ["long is stuck"]
+        assert await mesh.do("inbox", "bob") == []
+
+
+async def test_who_is_assigned_hears_of_a_date_that_comes_near(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with desk(tmp_path) as mesh:
+        runner = Runner(mesh.context.node)
+        await mesh.do("trigger_add", type="deadline", when="24h", notify=["assignees"])
+        for title in ("late", "done", "other"):
+            fields = [["due", "2d"], ["assignees", "ada"]]
+            await mesh.new(title, set=fields if title != "other" else [["due", "9d"]])
+        await mesh.do("done", node="done")
+        await look(runner)
+        assert await titles(mesh, "message") == []
+        clock.ahead_s = DAY_S + 60
+        await look(runner)
+        (told,) = await mesh.do("inbox", "ada")
+        assert told["from"] == "trigger tell assignees"
+        await mesh.do("update", node="late", set=[["due", "2d"]])
+        clock.ahead_s = 3 * DAY_S
+        await look(runner)
+        assert len(await mesh.do("inbox", "ada")) == 1, "it has a new date"
+
+
+async def test_work_that_stands_still_is_told_once(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        runner = Runner(mesh.context.node)
+        await mesh.do("trigger_add", type="idle", when="4h", notify=["all"], text="asleep?")
+        clock.ahead_s = 5 * HOUR_S
+        await look(runner)
+        assert await titles(mesh, "message") == [], "there is nothing to do"
+        clock.ahead_s = 0
+        await mesh.new("x")
+        for hours, told in ((3, 0), (5, 1), (8, 1), (50, 1)):
+            clock.ahead_s = hours * HOUR_S
+            await look(runner)
+            assert len(await titles(mesh, "message")) == told
+
+
+async def test_two_triggers_do_not_go_on_for_ever(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        for name in "ab":
+            asked = {"type": "event", "when": "status = pending", "create": f"{name} of {{title}}"}
+            await mesh.do("trigger_add", **asked)
+        clock.ahead_s = 1
+        await mesh.new("x")
+        runner = Runner(mesh.context.node)
+        for _ in range(20):
+            await look(runner)
+        count = len(await titles(mesh))
+        await look(runner)
+        assert len(await titles(mesh)) == count < 50
+
+
+async def test_what_a_trigger_would_do_is_said_before(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.new("flaky", priority="0")
+        added = await mesh.do(
+            "trigger_add", type="event", when="priority = critical", create="Look at {title}"
+        )
+        (firing,) = (await mesh.do("trigger_test", node=added["id"]))["firings"]
+        assert firing["makes"] == ["Look at flaky"]
+        assert await titles(mesh) == ["flaky"]
+
+
+@pytest.mark.parametrize(
+    ("asked", "says"),
+    [
+        ({}, "when is it to fire"),
+        ({"type": "cron", "when": "9 o'clock", "create": "x"}, "is no schedule"),
+        ({"type": "cron", "when": "@daily", "zone": "Mars", "create": "x"}, "no time zone"),
+        ({"type": "cron", "when": "@daily"}, "what is it to do"),
+        ({"type": "cron", "when": "@daily", "set": [["priority", "1"]]}, "--set is for"),
+        ({"type": "cron", "when": "@daily", "create": "x", "set": [["due", "soonish"]]}, "due"),
+        ({"type": "cron", "when": "@daily", "create": "x", "where": "due"}, "looks at no"),
+        ({"type": "event", "when": "sttus = failed", "create": "x"}, "no field"),
+        ({"type": "event", "when": "wobble > 3", "create": "x"}, "no kind has a field"),
+        ({"type": "idle", "when": "long", "create": "x"}, "not a span"),
+        ({"type": "idle", "when": "4h", "notify": ["nobody"]}, "nobody is called"),
+    ],
+)
+async def test_mistakes_are_said_as_it_is_added(
+    tmp_path: Path, asked: dict[str, Any], says: str
+) -> None:
+    async with desk(tmp_path) as mesh:
+        with pytest.raises(MeshError, match=says) as error:
+            await mesh.do("trigger_add", **asked)
+        assert isinstance(error.value, LocalError) and error.value.hint
+        assert await mesh.do("trigger_list") == []
+
+
+async def test_what_takes_longer_than_estimated_is_told_once_for_each_attempt(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("trigger_add", type="deadline", when="15%", notify=["all"], text="{title}")
+        runner = Runner(mesh.context.node)
+        for title in ("long", "quick", "free"):
+            await mesh.new(title, set=[["estimate", "10h"]])
+        for title in ("long", "quick"):
+            await mesh.do("claim", node=title)
+        await mesh.do("done", node="quick")
+        for hours, told in ((11, []), (12, ["long"]), (13, ["long"])):
+            clock.ahead_s = hours * HOUR_S
+            await look(runner)
+            assert await titles(mesh, "message") == told
+
+
+async def test_a_trigger_hears_of_what_somebody_tells(tmp_path: Path, clock: Clock) -> None:
+    async with desk(tmp_path) as mesh:
+        condition = "kind = report and title = build.failed"
+        await mesh.do("trigger_add", type="event", when=condition, create="Look at {title}")
+        clock.ahead_s = 1
+        runner = Runner(mesh.context.node)
+        for told in ("build.failed", "build.done", "build.failed"):
+            await mesh.do("emit", type=told)
+        await look(runner)
+        assert await titles(mesh) == ["Look at build.failed"] * 2
+
+
+JUNK: list[dict[str, Any]] = [
+    {"type": "deadline", "schedule": "x%", "action": {"notify": {"to": 7}}},
+    {"type": "deadline", "schedule": "9" * 5_000 + "%"},
+    {"type": "cron", "schedule": "0 0 30 2 *"},
+    {"type": "cron", "schedule": "* * * * *", "zone": "../../etc/passwd"},
+    {"type": "cron", "schedule": "* * * * *", "action": {"create": {"fields": [1], "kind": {}}}},
+    {"type": "cron", "schedule": "* * * * *", "action": {"notify": {"to": {"a": [None]}}}},
+    {"type": "event", "condition": "((((", "action": {"create": {"title": "x"}}},
+    {"type": "event", "condition": "title ~ x", "action": {"create": {"title": ["{title}"]}}},
+    {"type": "idle", "span": "soon", "action": [1]},
+    {"type": 7, "schedule": [1], "span": -5, "zone": None, "action": "x"},
+]
+
+
+@pytest.mark.parametrize("fields", JUNK)
+async def test_what_a_member_writes_as_a_trigger_ends_no_node(
+    tmp_path: Path, clock: Clock, fields: dict[str, Any]
+) -> None:
+    async with desk(tmp_path) as mesh:
+        node = mesh.context.node
+        trigger = await mesh.new("junk", kind="trigger")
+        alert = await mesh.new("junk", kind="alert")
+        await mesh.do("trigger_add", type="cron", when="@hourly", create="good")
+        junk = id_bytes(trigger), id_bytes(alert), node.replica.store.root
+        assert junk[0] is not None and junk[1] is not None
+        writes = [
+            SetRegister(junk[0], NS_PLAIN, name, from_json(value)) for name, value in fields.items()
+        ]
+        path = from_json([{"to": 1}, "x", {"to": "a", "called": "a", "after_s": 10**18}])
+        writes.append(SetRegister(junk[1], NS_PLAIN, "_escalates", True))
+        writes.append(SetRegister(junk[2], NS_PLAIN, "escalation", path))
+        await node.submit(writes)
+        runner = Runner(node)
+        await mesh.new("x", set=[["due", "2h"], ["estimate", "1h"]])
+        await mesh.do("claim", node="x")
+        for hours in (0, 1, 1_000_000):
+            clock.ahead_s = hours * HOUR_S
+            await look(runner)
+        assert "good" in await titles(mesh)
+        assert await mesh.do("trigger_list")
+        await mesh.do("escalation_show")
+
+
+async def test_a_test_names_the_next_firings_and_what_a_pause_would_call_for(
+    tmp_path: Path, clock: Clock
+) -> None:
+    async with desk(tmp_path) as mesh:
+        added = await mesh.do(
+            "trigger_add", type="cron", when="0 9 * * *", zone="UTC", create="At {date} {time}"
+        )
+        firings = (await mesh.do("trigger_test", node=added["id"]))["firings"]
+        assert len(firings) == 5
+        assert all(one["makes"] == [f"At {one['at'][:10]} 09:00"] for one in firings)
+        idle = await mesh.do("trigger_add", type="idle", when="4h", notify=["all"], text="asleep?")
+        (firing,) = (await mesh.do("trigger_test", node=idle["id"]))["firings"]
+        assert firing["makes"] == ["asleep?"]
+        with pytest.raises(Precondition, match="is no trigger"):
+            await mesh.do("trigger_test", node=await mesh.new("x"))
+
+
+async def test_a_mistake_of_ours_does_not_end_a_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with desk(tmp_path) as mesh:
+        looks = []
+
+        def fail(*_: object) -> None:
+            looks.append(1)
+            raise ZeroDivisionError("a mistake")
+
+        monkeypatch.setattr(controlling, "controllers_of", fail)
+        monkeypatch.setattr(controlling, "LOOK_S", 0.0)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(controlling.control, mesh.context.node)
+            await until(lambda: len(looks) > 2)
+            nursery.cancel_scope.cancel()
+        assert mesh.context.node.home.log_path.read_text().count("a mistake") == 1

@@ -1,0 +1,27 @@
+"""When a running node saves its state."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from mesh.features.backup import snapshots
+from mesh.node.node import open_node
+from tests.mesh.node.test_node import create, founded
+
+
+@pytest.mark.parametrize(("pause", "saved"), [(0, 600), (10**9, 300)])
+async def test_the_state_is_saved_before_the_tail_is_long_but_not_all_the_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pause: int, saved: int
+) -> None:
+    monkeypatch.setattr(snapshots, "TAIL_ENTRIES_MAX", 300)
+    monkeypatch.setattr(snapshots, "PAUSE_TIMES", pause)
+    async with open_node(founded(tmp_path / "a"), listen=(), mdns=False) as node:
+        saver = snapshots.Saver(node)
+        for number in range(2, 601):
+            await create(node, str(number))
+            await saver.look()
+            if number < 600:
+                assert node.replica.snapshot_n == (0 if number < 300 else 300)
+        assert node.replica.snapshot_n == saved

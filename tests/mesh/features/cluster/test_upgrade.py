@@ -1,0 +1,46 @@
+"""What does not work between two versions."""
+
+from __future__ import annotations
+
+import pytest
+from attrs import evolve
+
+from mesh.engine.hello import FEATURES, PROTO_MAX
+from mesh.features.cluster.upgrade import differences
+from mesh.gossip.messages import Hello
+from mesh.replica.replica import RULES_VERSION
+
+SAME = Hello(
+    proto_min=PROTO_MAX,
+    proto_max=PROTO_MAX,
+    features=FEATURES,
+    software="worknode-mesh/0.1.0",
+    rules=RULES_VERSION,
+    auth_root=bytes(32),
+    data_root=bytes(32),
+    your_heads=(None, None),
+    addresses=(),
+    region="",
+    wall_ms=0,
+    join=None,
+)
+
+
+def test_equal_versions_work_together() -> None:
+    assert differences(SAME) == []
+
+
+@pytest.mark.parametrize(
+    ("other", "said"),
+    [
+        (evolve(SAME, features=FEATURES & ~1), "sees neither claims nor revocations"),
+        (evolve(SAME, features=FEATURES & ~2), "lends no log"),
+        (evolve(SAME, features=FEATURES | 1 << 40), "upgrade this one"),
+        (evolve(SAME, rules=RULES_VERSION - 1), "other rules, .*upgrade it"),
+        (evolve(SAME, rules=RULES_VERSION + 1), "other rules, .*upgrade this one"),
+        (evolve(SAME, proto_min=PROTO_MAX + 1, proto_max=PROTO_MAX + 1), "no link"),
+    ],
+)
+def test_each_difference_is_said(other: Hello, said: str) -> None:
+    with pytest.raises(AssertionError, match=said):
+        raise AssertionError("; ".join(differences(other)))

@@ -1,0 +1,148 @@
+"""What a node says to coding agents at the moments of their sessions, and in which form."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from mesh.features.coding_agents.hook_formats import MOMENTS, Said, moment_of, output
+from mesh.operations.specs.memory import TOOLS
+from tests.mesh.features.documented import CHARACTERS_MAX, DOCUMENTED, read, text_in
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+CASES: Final = [(tool, event) for tool, events in DOCUMENTED.items() for event in events]
+
+
+@pytest.mark.parametrize(("tool", "event"), CASES)
+@pytest.mark.parametrize("said", [Said(), Said('a "text"\n'), Said("halt", halts=True)])
+def test_each_agent_gets_what_it_documents(tool: str, event: str, said: Said) -> None:
+    found = read(tool, event, output(tool, event, said))
+    assert text_in(found) in {"", said.text}
+    if moment_of(event) == "use":
+        permission = found.get("hookSpecificOutput", found)
+        refusals = {permission.get(key) for key in ("permissionDecision", "decision", "permission")}
+        assert ("deny" in refusals) == said.halts
+
+
+def test_an_event_may_be_spelt_as_one_likes() -> None:
+    assert {moment_of(name) for name in ("SessionStart", "session-start", "sessionStart")} == {
+        "start"
+    }
+    assert all(moment_of(moment) == moment for moment in MOMENTS)
+    assert moment_of("../../etc") == ""
+
+
+async def say(mesh: Desk, event: str, session: str = "a", **given: Any) -> str:
+    found = await mesh.do("hook", session, event=event, tool="claude", **given)
+    return str(found["text"])
+
+
+async def test_who_has_lost_a_claim_is_halted_once(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("Fix the login")
+        await mesh.do("claim", node=task)
+        assert await say(mesh, "PreToolUse") == ""
+        await mesh.do("update", "boss", node=task, set=[["status", "cancelled"]])
+        assert await say(mesh, "Stop") == "", "it is kept for the next use of a tool"
+        assert await say(mesh, "PreToolUse") == (
+            f'The claim on {task[:8]} "Fix the login" is over: cancelled. '
+            "`mesh ready` lists what is free."
+        )
+        assert await say(mesh, "PreToolUse") == ""
+
+
+async def test_what_an_agent_did_itself_is_no_news(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        for verb in ("done", "release", "fail"):
+            task = await mesh.new(verb)
+            await mesh.do("claim", node=task)
+            await say(mesh, "PreToolUse")
+            await mesh.do(verb, node=task)
+            assert await say(mesh, "PreToolUse") == ""
+
+
+async def test_at_the_stop_it_is_reminded_once(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        assert await say(mesh, "Stop") == ""
+        task = await mesh.new("x")
+        await mesh.do("claim", node=task)
+        assert await say(mesh, "Stop", again=True) == ""
+        assert f"Still held by this session, so that nobody else takes it: {task[:8]}" in (
+            await say(mesh, "Stop")
+        )
+        assert await say(mesh, "Stop") == ""
+
+
+async def test_after_compaction_it_is_told_again(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        assert "You are a at" in await say(mesh, "SessionStart")
+        assert await say(mesh, "BeforeAgent") == ""
+        await say(mesh, "PreCompress")
+        assert "You are a at" in await say(mesh, "BeforeAgent")
+        assert await say(mesh, "BeforeAgent") == ""
+
+
+async def test_one_that_listens_as_it_uses_tools_is_told_again_there(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await say(mesh, "compact")
+        assert (await mesh.do("hook", event="BeforeTool", tool="gemini"))["text"] == ""
+        found = await mesh.do("hook", event="PreToolUse", tool="claude")
+        assert "You are a at" in found["text"] and not found["halts"]
+        assert await say(mesh, "PreToolUse") == ""
+
+
+async def test_of_many_tasks_some_are_named(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        tasks = [await mesh.new(f"{number} {'long ' * 90}") for number in range(30)]
+        for task in tasks:
+            await mesh.do("claim", node=task)
+        reminder = await say(mesh, "Stop")
+        assert ", and 22 more. " in reminder and len(reminder) < CHARACTERS_MAX
+        for task in tasks:
+            await mesh.do("update", "boss", node=task, set=[["status", "cancelled"]])
+        refusal = await say(mesh, "PreToolUse")
+        assert "So are 22 more. " in refusal and len(refusal) < CHARACTERS_MAX
+
+
+async def test_messages_come_once_and_refuse_nothing(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("tell", "boss", to="all", text='Stop "now"')
+        found = await mesh.do("hook", event="PreToolUse", tool="claude")
+        assert found["text"].endswith("says: \"Stop 'now'\". `mesh inbox` marks it as read.")
+        assert not found["halts"]
+        assert await say(mesh, "PreToolUse") == ""
+        assert "Stop" in (await mesh.do("hook", "b", event="stop", tool="cursor"))["text"]
+
+
+async def test_a_known_error_brings_its_fix(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("error_add", text="error[E1]: no way /a:1", fix='say "please"')
+        said = await say(mesh, "PostToolUseFailure", text="make\nerror[E1]: no way /b/c:77")
+        assert said.endswith("\"say 'please'\"")
+        assert await say(mesh, "PostToolUseFailure", text="error: other") == ""
+
+
+async def test_a_session_is_known_by_each_of_its_names(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        await mesh.do("claim", "@node:1:2", node=task)
+        said = await say(mesh, "Stop", "@gemini=77", others=["@node:1:2"])
+        assert task[:8] in said
+        await say(mesh, "SessionEnd", "@gemini=77", others=["@node:1:2"])
+        assert await mesh.ready() == ["x"], "what it held is offered to others"
+        await mesh.do("claim", "@node:1:2", node=task)
+        await say(mesh, "BeforeTool", "@gemini=77", others=["@node:1:2"])
+        await mesh.do("update", "boss", node=task, set=[["status", "cancelled"]])
+        said = await say(mesh, "BeforeTool", "@gemini=77", others=["@node:1:2"])
+        assert "is over: cancelled" in said, "also when it holds nothing any more"
+
+
+def test_every_agent_has_its_forms() -> None:
+    assert {*DOCUMENTED, "opencode"} == set(TOOLS)
+    assert json.loads(output("opencode", "use", Said("x", halts=True))) == {
+        "text": "x",
+        "halts": True,
+    }

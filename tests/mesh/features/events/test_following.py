@@ -1,0 +1,85 @@
+"""What followers of a part of the tree are told."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import trio
+from attrs import evolve
+
+from mesh.core.events import Event
+from mesh.features.events.watch import concerns
+from mesh.node.node import open_node
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.worknode.text import TRASH_NAME
+from tests.mesh.node.test_node import LOOPBACK, founded
+from tests.mesh.replica.hand import create, put
+from tests.mesh.replica.stage import Stage
+
+#: Long enough for the few events of a test, which are there already.
+LISTEN_S = 0.5
+
+
+async def do(context: Context, name: str, **given: Any) -> dict[str, Any]:
+    done: dict[str, Any] = await perform(context, OPERATIONS[name], given)
+    return done
+
+
+async def followed(context: Context, node: str, *, key: str = "title") -> list[tuple[str, Any]]:
+    """(type, title or another *key*) of all that followers of *node* are told from the start."""
+    told: list[tuple[str, Any]] = []
+
+    async def tell(event: dict[str, Any]) -> None:
+        told.append((event["type"], event[key]))
+
+    with trio.move_on_after(LISTEN_S):
+        await do(evolve(context, tell=tell), "watch", node=node, cursor=0)
+    return told
+
+
+def test_of_what_is_nowhere_any_more_everybody_hears() -> None:
+    """A fork may undo even that a Worknode was born, and with it where it stood."""
+    stage = Stage()
+    twin = stage.bob.twin()
+    born = create(stage.task, own=(stage.bob.author, 2))
+    stage.node.receive([stage.bob.data(born)])
+    stage.node.receive([twin.data(put(stage.task, "f", 2))])
+    store = stage.node.replica.store
+    assert not store.exists(born.node)
+    event = Event(1, 1, "node.updated", born.node, b"", b"", ())
+    assert concerns(store, event, stage.task)
+    assert concerns(store, event._replace(node=stage.task), stage.top)
+    assert not concerns(store, event._replace(node=stage.top), stage.task)
+
+
+async def test_events_say_what_changed_in_the_words_of_the_other_commands(tmp_path: Path) -> None:
+    async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
+        context = Context(node, is_running=True)
+        there = (await do(context, "create", title="there"))["id"]
+        task = (await do(context, "create", title="task"))["id"]
+        await do(context, "move", node=task, under=there)
+        await do(context, "archive", node=task)
+        told = await followed(context, task, key="data")
+        assert told[0] == ("node.created", "task")
+        assert told[-2:] == [("node.moved", there), ("node.archived", TRASH_NAME)]
+
+
+async def test_who_follows_a_place_hears_of_what_leaves_it(tmp_path: Path) -> None:
+    async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
+        context = Context(node, is_running=True)
+        here = (await do(context, "create", title="here", kind="project"))["id"]
+        there = (await do(context, "create", title="there", kind="project"))["id"]
+        old = (await do(context, "create", title="old", under=here))["id"]
+        gone = (await do(context, "create", title="gone", under=here))["id"]
+        await do(context, "archive", node=old)
+        await do(context, "move", node=gone, under=there)
+        left = [told for told in await followed(context, here) if told[1] != "here"]
+        assert {("node.archived", "old"), ("node.moved", "gone")} <= set(left)
+        assert ("node.moved", "gone") in await followed(context, there)
+        # Where it has gone later is told where it was last, and not where it was long ago.
+        await do(context, "update", node=gone, set=[["title", "away"]])
+        await do(context, "archive", node=gone)
+        assert ("node.archived", "away") in await followed(context, there)
+        assert ("node.archived", "away") not in await followed(context, here)

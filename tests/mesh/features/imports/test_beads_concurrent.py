@@ -1,0 +1,122 @@
+"""Exports that are imported on several machines while these are apart."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from capability.keys import SeedSigner
+from capability.ops import NS_PLAIN
+from mesh.core.writes import AddToSet, SetRegister
+from tests.mesh.features.tracker import (
+    a_node,
+    bring_in,
+    child,
+    fields,
+    issue,
+    lines,
+    link,
+    numbers,
+    place,
+)
+from tests.mesh.replica.world import Node, admit, new_mesh, node_of, seed
+
+LATER = "2025-03-01T00:00:00Z"
+
+
+def two() -> tuple[Node, Node]:
+    mesh = new_mesh("acme")
+    signers = [SeedSigner(seed(name)) for name in ("one", "other")]
+    grants = [admit(mesh, signer.public) for signer in signers]
+    first, second = (node_of(mesh, signer, grants) for signer in signers)
+    return first, second
+
+
+def meet(first: Node, second: Node) -> None:
+    theirs, ours = second.log(), first.log()
+    first.receive(theirs[3:])
+    second.receive(ours[3:])
+    assert first.replica.state_hash() == second.replica.state_hash()
+
+
+@pytest.mark.parametrize("newer_first", [True, False])
+@pytest.mark.parametrize("together", [True, False])
+@pytest.mark.parametrize("is_closed", [True, False])
+def test_the_newer_export_stands_whenever_it_was_imported(
+    *, newer_first: bool, together: bool, is_closed: bool
+) -> None:
+    first, second = two()
+    closed = {"status": "closed", "close_reason": "done", "closed_at": "2025-01-02T00:00:00Z"}
+    older = issue("a", title="Old", priority=2, **({} if is_closed else closed))
+    newer = issue("a", title="New", updated_at=LATER, priority=0, **(closed if is_closed else {}))
+    if together:
+        bring_in(first, lines(issue("a", updated_at="2025-01-01T00:00:00Z")))
+        second.receive(first.log()[3:])
+    bring_in(first, lines(newer if newer_first else older))
+    second.tick(30_000)
+    plan = bring_in(second, lines(older if newer_first else newer))
+    if together:
+        first.receive(second.log()[3:])
+    else:
+        meet(first, second)
+    found = fields(first, plan, "a")
+    assert (found["title"], found["priority"]) == ("New", 0)
+    assert found["status"] == ("completed" if is_closed else "pending")
+    assert ("close_reason" in found, "closed_at" in found) == (is_closed, is_closed)
+    assert numbers(bring_in(first, lines(older))) == (0, 0, 1)
+
+
+@pytest.mark.parametrize("is_child", [True, False])
+def test_the_next_import_takes_out_what_only_an_older_export_has_said(*, is_child: bool) -> None:
+    first, second = two()
+    others = issue("b"), issue("c")
+    newer = issue("a", labels=["new", "both"], updated_at=LATER)
+    newer |= {"dependencies": [link("a", "b")]} if is_child else {}
+    older = child("a", "c", labels=["old", "both"])
+    bring_in(first, lines(newer, *others))
+    second.tick(30_000)
+    plan = bring_in(second, lines(older, *others))
+    meet(first, second)
+    first.tick(60_000)
+    first.write(AddToSet(plan.node("a"), NS_PLAIN, "labels", "mine"))
+    assert numbers(bring_in(first, lines(newer, *others))) == (0, 1, 2)
+    assert fields(first, plan, "a")["labels"] == ["both", "mine", "new"]
+    above = "/Title of b" if is_child else ""
+    assert place(first, plan, "a") == f"/acme/beads import{above}/Title of a"
+    assert numbers(bring_in(first, lines(newer, *others))) == (0, 0, 3)
+
+
+def test_what_was_changed_here_after_the_source_stands_on_every_machine() -> None:
+    first, second = two()
+    plan = bring_in(first, lines(issue("a")))
+    second.receive(first.log()[3:])
+    second.write(SetRegister(plan.node("a"), NS_PLAIN, "title", "Mine"))
+    first.tick(30_000)
+    bring_in(first, lines(issue("a", title="Theirs", updated_at=LATER)))
+    first.receive(second.log()[3:])
+    assert fields(first, plan, "a")["title"] == "Mine"
+
+
+def comment(text: str, at: str, author: str = "ann") -> dict[str, Any]:
+    return {"author": author, "text": text, "created_at": at}
+
+
+def test_a_comment_with_the_same_words_and_author_is_the_same_one() -> None:
+    first, second = two()
+    one, other = comment("hm", "2025-01-02T00:00:00Z"), comment("hm", "2025-01-05T00:00:00Z")
+    plan = bring_in(first, lines(issue("a", comments=[one])))
+    bring_in(second, lines(issue("a", comments=[other, comment("hm", LATER, "ben")])))
+    meet(first, second)
+    said = [(each["author"], each["text"]) for each in fields(first, plan, "a")["comments"]]
+    assert sorted(said) == [("ann", "hm"), ("ben", "hm")]
+    assert numbers(bring_in(first, lines(issue("a", comments=[other])))) == (0, 0, 1)
+
+
+def test_what_has_left_the_file_is_named_and_stays() -> None:
+    node = a_node()
+    plan = bring_in(node, lines(issue("a"), issue("b"), child("c", "b")))
+    assert plan.report.absent == []
+    again = bring_in(node, lines(issue("a")))
+    assert again.report.to_json()["absent"] == ["b", "c"]
+    assert fields(node, plan, "b")["status"] == "pending"

@@ -1,0 +1,181 @@
+"""Claude Flow's stores: what each row becomes, twice, while somebody writes, or why not."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.core.errors import UsageError
+from mesh.features.imports.beads import ImportPlan, Source, plan_import
+from mesh.features.imports.claude_flow import Found, read_all
+from mesh.features.imports.items import Item, pack, unpack
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.view import worknode_view
+from tests.mesh.features.tracker import a_node, numbers
+from tests.mesh.replica.world import Node
+
+#: Real files and samples of each version, with the counts that they should import to.
+STORES = Path(__file__).parents[5] / "shared/data/claude-flow"
+COLUMNS = [
+    "swarms",
+    "tasks",
+    "pending",
+    "claimed",
+    "in_progress",
+    "completed",
+    "failed",
+    "cancelled",
+    "depends_on",
+    "results",
+    "agents",
+    "decisions",
+    "notes",
+    "comments",
+    "raw",
+]
+
+
+def bring_items(node: Node, items: Iterable[Item]) -> ImportPlan:
+    replica, issues = node.replica, unpack(pack(items))
+    source = Source(b"flow", "flow import")
+    plan = plan_import(replica, KindRegistry(), issues, under=replica.store.root, source=source)
+    for batch in plan.batches():
+        node.tick(1)
+        node.write(*batch)
+    return plan
+
+
+def counted(found: Found) -> dict[str, int]:
+    every = {**found.counts, **found.counts["statuses"]}
+    return {name: every[name] for name in COLUMNS if every.get(name)}
+
+
+def expected() -> dict[str, dict[str, int]]:
+    """The rows of the samples' table, by file."""
+    wanted: dict[str, dict[str, int]] = {}
+    for line in (STORES / "samples/README.md").read_text().splitlines():
+        name, *cells = (cell.strip() for cell in line.strip("| ").split("|"))
+        if len(cells) == len(COLUMNS) and cells[0] != "swarms" and "/" in name:
+            said = zip(COLUMNS, cells, strict=True)
+            wanted[f"samples/{name}"] = {column: int(cell) for column, cell in said if cell != "·"}
+    return wanted
+
+
+@pytest.mark.skipif(not STORES.is_dir(), reason=f"no sample stores of Claude Flow in {STORES}")
+def test_every_sample_imports_to_its_counts_and_twice_without_change() -> None:
+    wanted = expected() | {
+        "bench_hive.db": {"swarms": 3, "agents": 15},
+        "hive-f6c9d11f.db": {
+            "swarms": 15, "tasks": 13, "pending": 4, "in_progress": 1, "completed": 6, "failed": 2,
+            "results": 8, "agents": 73, "decisions": 11, "notes": 59, "raw": 1,
+        },
+        "swarm-memory-ca57b567.db": {"notes": 3, "comments": 64},
+        "swarm-memory-f62d1605.db": {"comments": 5},
+        "memory-store.json": {"notes": 18},
+    }  # fmt: skip
+    assert len(wanted) == 18 + 5
+    node = a_node()
+    for name, counts in wanted.items():
+        found = read_all(STORES / name)
+        assert (name, counted(found)) == (name, counts)
+        first = bring_items(node, found.items)
+        assert numbers(first) == (len(found.items), 0, 0), name
+        assert not list(bring_items(node, read_all(STORES / name).items).batches()), name
+    for name in ("encrypted.db", "header-only.db", "truncated-store.json"):
+        with pytest.raises(UsageError, match=r"encrypted|damaged or cut off|whole JSON"):
+            read_all(STORES / "samples/json/broken" / name)
+
+
+def hive(project: Path) -> sqlite3.Connection:
+    """A project's `hive.db` in use: what was written last is only in its `-wal`."""
+    (project / ".hive-mind").mkdir(parents=True)
+    database = sqlite3.connect(project / ".hive-mind/hive.db", isolation_level=None)
+    database.executescript("""
+        PRAGMA journal_mode = WAL;
+        CREATE TABLE swarms (id, name, objective, status, queen_type, created_at);
+        CREATE TABLE agents (id, swarm_id, name, type, role, status, capabilities, created_at);
+        CREATE TABLE tasks (id, swarm_id, agent_id, description, status, priority, result, extra);
+        CREATE TABLE session_logs (id, session_id, message);
+        CREATE TABLE odd (a, b);
+        PRAGMA wal_checkpoint(TRUNCATE);
+        INSERT INTO swarms VALUES ('s1', 'Light', 'Ship it', 'active', NULL, '2025-07-08 18:40:00');
+        INSERT INTO agents VALUES ('w1', 's1', 'Ada', 'coder', 'worker', 'idle', '["x"]', NULL);
+        INSERT INTO tasks VALUES
+            ('t1', 's1', 'w1', 'Draw' || char(10) || 'all of it', 'in_progress', 9, NULL, x'00ff'),
+            ('t2', 's1', 'lost', 'Paint', 'in_progress', 'low', NULL, 1.5),
+            ('t3', 's1', NULL, NULL, 'completed', NULL, 'fine', NULL);
+        INSERT INTO session_logs VALUES (1, 'gone', 'same words'), (2, 'gone', 'same words');
+        INSERT INTO odd VALUES (1, NULL), (1, 'two');
+    """)
+    return database
+
+
+def write_json(path: Path, said: Any) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(json.dumps(said))
+
+
+def test_a_project_in_use_comes_whole_and_stays_as_it_is(tmp_path: Path) -> None:
+    project = tmp_path / "home/lamp"
+    store = {"t9": {"taskId": "t9", "description": "New", "status": "pending", "assignedTo": []}}
+    write_json(project / ".claude-flow/tasks/store.json", {"tasks": store, "version": "3"})
+    write_json(project / ".claude-flow/tasks/t9.json", {"id": "t9", **store["t9"]})
+    (project / ".swarm").mkdir()
+    (project / ".swarm/memory.db").write_bytes(b"RFE1 and secrets")
+    node = a_node()
+    with closing(hive(project)) as database:
+        before = {file: file.read_bytes() for file in sorted(project.rglob("*")) if file.is_file()}
+        found = read_all(tmp_path / "home")
+        after = {file: file.read_bytes() for file in sorted(project.rglob("*")) if file.is_file()}
+        assert after == before
+        assert counted(found) == {
+            "swarms": 1, "tasks": 4, "pending": 2, "in_progress": 1, "completed": 1,
+            "results": 1, "agents": 1, "comments": 2, "raw": 2,
+        }  # fmt: skip
+        assert [reason.partition(": ")[2] for reason in found.skipped] == [
+            "encrypted (RFE1): decrypt it with Claude Flow first"
+        ]
+        plan = bring_items(node, found.items)
+        task = "lamp/.hive-mind/hive.db/tasks/s1/t1"
+        shown = worknode_view(node.replica, plan.node(task))
+        assert shown["path"].endswith("/Light/Draw")
+        assert (shown["status"], shown["priority"]) == ("in_progress", 0)
+        assert shown["fields"]["assignees"] == ["w1"]
+        row = shown["fields"]["legacy"]["row"]
+        assert row["extra"] == {"bytes": "00ff"}
+        assert list(row) == sorted(
+            ["id", "swarm_id", "agent_id", "description", "status", "priority", "result", "extra"]
+        )
+        lost = worknode_view(node.replica, plan.node("lamp/.hive-mind/hive.db/tasks/s1/t2"))
+        assert (lost["status"], lost["priority"]) == ("pending", 3)
+        assert lost["fields"]["labels"] == ["in_progress"]
+        logs = worknode_view(node.replica, plan.node("lamp/.hive-mind/hive.db"))
+        assert [said["legacy"]["id"] for said in logs["fields"]["comments"]] == [1, 2]
+        # The one file is the same source as the whole project, and only what changed is written.
+        database.execute("UPDATE tasks SET status = 'completed', result = 'red' WHERE id = 't2'")
+        again = bring_items(node, read_all(project / ".hive-mind/hive.db").items)
+        assert numbers(again) == (1, 1, len(again.hierarchy.issues) - 2)
+
+
+@pytest.mark.parametrize(
+    ("said", "reason"),
+    [
+        (b"", "empty"),
+        (b'{"tasks": {"t1": {"taskId"', "neither a database nor whole JSON"),
+        (b'{"name": "left-pad", "dependencies": {}}', "no store of Claude Flow: it has name"),
+        (b"SQLite format 3\0" + bytes(100), "damaged or cut off"),
+    ],
+)
+def test_a_file_that_is_no_store_is_refused_with_the_reason(
+    tmp_path: Path, said: bytes, reason: str
+) -> None:
+    path = tmp_path / "some.db"
+    path.write_bytes(said)
+    with pytest.raises(UsageError, match=reason):
+        read_all(path)

@@ -1,0 +1,233 @@
+"""Lists as people keep them: what each becomes, and what is said where one may mean two things."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from mesh.core.errors import UsageError
+from mesh.features.imports.items import Item
+from mesh.features.imports.lists import read_list
+from tests.mesh.features.imports.test_claude_flow import bring_items
+from tests.mesh.features.tracker import a_node, numbers
+
+TABLE = """Title,Status,Priority,Due,Owner,Labels,Blocked by,Room
+Draw the plan,done,high,2026-12-24 18:00,ana,"a, b",,
+"Build it, all",In progress,2,,"ben; chloe",,Draw the plan,4
+"""
+
+
+def said(item: Item) -> dict[str, Any]:
+    """What an item says, without what is empty."""
+    found = {**item.fields, **{name: value for name, value in item.sets.items() if value}}
+    return {name: value for name, value in found.items() if value is not None}
+
+
+def titles(text: str, name: str = "x.csv") -> list[str]:
+    return [item.title for item in read_list(text.encode(), name)]
+
+
+def test_a_table_becomes_tasks() -> None:
+    first, second = read_list(TABLE.encode(), "plan.csv")
+    assert (first.title, second.title) == ("Draw the plan", "Build it, all")
+    assert said(first) | {"status": "completed", "priority": 1, "labels": ["a", "b"]} == said(first)
+    assert said(second)["assignees"] == ["ben", "chloe"]
+    assert second.links == [("blocks", first.id)]
+    assert (first.parent, second.parent) == ("", "")
+    assert second.fields["source_extra"] == {"Room": "4"}
+
+
+@pytest.mark.parametrize(
+    "saved",
+    [
+        TABLE.encode("utf-8-sig"),
+        TABLE.encode("utf-16"),
+        TABLE.encode("utf-16-le"),
+        TABLE.replace("\n", "\r\n").encode(),
+        TABLE.replace("\n", "\r").encode(),
+        f"Plan of the house\n\n,,,\n{TABLE}\n,,,,,,,\n".encode(),
+        f"To do\n{TABLE}".encode(),
+    ],
+)
+def test_however_it_was_saved_it_is_the_same(saved: bytes) -> None:
+    wanted = [(item.id, said(item), item.links) for item in read_list(TABLE.encode(), "plan.csv")]
+    found = [(item.id, said(item), item.links) for item in read_list(saved, "plan.csv")]
+    assert found == wanted
+
+
+@pytest.mark.parametrize("delimiter", [";", "\t", "|"])
+def test_any_delimiter_will_do(delimiter: str) -> None:
+    text = "title,status\na,done\nb,open\n".replace(",", delimiter)
+    assert titles(text) == ["a", "b"]
+    assert titles(f"sep={delimiter}\n{text}") == ["a", "b"]
+
+
+def test_a_german_table_is_understood() -> None:
+    text = (
+        "Nr.;Aufgabe;Status;Priorität;Fällig am;Zuständig;Fortschritt;Aufwand\n"
+        "1;Küche;erledigt;hoch;24.12.26;Jörg;50 %;1,5 h\n"
+        "2;Bad;in Arbeit;niedrig;;;;\n"
+        "3;Flur;abgebrochen;mittel;;;;\n"
+    )
+    first, *others = read_list(text.encode("cp1252"), "plan.csv")
+    assert (first.title, first.fields["status"], first.fields["priority"]) == (
+        "Küche",
+        "completed",
+        1,
+    )
+    assert said(first) | {"progress": 50, "estimate": 5400, "assignees": ["Jörg"]} == said(first)
+    (other,) = read_list(b"title,due\nx,2026-12-24\n", "x.csv")
+    assert first.fields["due"] == other.fields["due"]
+    assert [item.fields["status"] for item in others] == ["pending", "cancelled"]
+
+
+def test_a_date_that_may_mean_two_days_is_told_by_its_column_or_refused() -> None:
+    days = read_list(b"task,due\na,03/04/2026\nb,24/12/2026\n", "x.csv")
+    (april,) = read_list(b"task,due\na,2026-04-03\n", "x.csv")
+    assert days[0].fields["due"] == april.fields["due"]
+    with pytest.raises(UsageError, match=r"line 2: .*two days") as caught:
+        read_list(b"task,due\na,03/04/2026\n", "x.csv")
+    assert "2026-04-03" in caught.value.hint and "2026-03-04" in caught.value.hint
+
+
+def test_days_that_a_spreadsheet_saved_as_numbers_are_days() -> None:
+    found = read_list(b"task,due\na,46380\nb,2026-12-24\n", "x.csv")
+    assert found[0].fields["due"] == found[1].fields["due"]
+
+
+def test_progress_as_a_share_of_one_is_percent() -> None:
+    found = read_list(b"task;progress\na;0,5\nb;1\n", "x.csv")
+    assert [item.fields["progress"] for item in found] == [50, 100]
+
+
+def test_what_is_blocked_by_a_row_is_free_after_it() -> None:
+    text = "title,status,blocked by\na,open,\nb,Blocked,a\nc,Blocked,\nd,Blocked,the weather\n"
+    found = read_list(text.encode(), "x.csv")
+    assert [one.fields["status"] for one in found] == ["pending", "pending", "blocked", "blocked"]
+
+
+def test_rows_that_only_have_a_number_are_left_out() -> None:
+    text = "nr,title,status,notes\n1,a,open,\n2,,,\n3,,open,\n4,,,call Zoe\n"
+    found = read_list(text.encode(), "x.csv")
+    assert [one.title for one in found] == ["a", "4"]
+    assert "lines 3, 4" in found[0].warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("heading", "cell", "seconds"),
+    [("Estimate (h)", "2", 7200), ("Aufwand [Std]", "1,5", 5400), ("Effort (days)", "2h", 7200)],
+)
+def test_the_heading_says_in_brackets_what_numbers_mean(
+    heading: str, cell: str, seconds: int
+) -> None:
+    (found,) = read_list(f"Task;{heading};Prio (1-4)\na;{cell};1\n".encode(), "x.csv")
+    assert (found.fields["estimate"], found.fields["priority"]) == (seconds, 1)
+
+
+def test_what_cannot_be_read_is_kept_and_told() -> None:
+    (item,) = read_list(b"task,priority,estimate\na,9,soon\n", "x.csv")
+    assert item.fields["source_extra"] == {"priority": "9", "estimate": "soon"}
+    assert len(item.warnings) == 2
+
+
+OUTLINE = """# House
+
+Some words on it.
+
+## Kitchen
+- [x] Draw it
+  with a pencil
+- [ ] Build it
+    - [ ] Buy wood
+    - a note
+* [-] Paint it
+1. [ ] ~~Sell it~~
+```
+- [ ] no task
+```
+"""
+
+
+def test_an_outline_keeps_what_stands_above() -> None:
+    found = {item.title: item for item in read_list(OUTLINE.encode(), "plan.md")}
+    assert list(found) == [
+        *("House", "Kitchen", "Draw it", "Build it", "Buy wood", "Paint it", "Sell it"),
+    ]
+    assert found["House"].kind == found["Kitchen"].kind == "folder"
+    assert found["Buy wood"].parent == found["Build it"].id
+    assert found["Draw it"].parent == found["Kitchen"].id
+    assert found["Draw it"].fields["description"] == "with a pencil"
+    states = {title: item.fields.get("status") for title, item in found.items()}
+    assert (
+        states | {"Draw it": "completed", "Paint it": "cancelled", "Sell it": "cancelled"} == states
+    )
+
+
+def test_a_table_in_markdown_is_one() -> None:
+    text = '# Plan\n\n| Task | Done |\n| --- | :-: |\n| a \\| b | x |\n| "c | |\n'
+    found = read_list(text.encode(), "plan.md")
+    assert [(item.title, item.fields.get("status")) for item in found] == [
+        ("a | b", "completed"),
+        ('"c', None),
+    ]
+
+
+TASK_MASTER = {
+    "master": {
+        "tasks": [
+            {
+                "id": 1,
+                "title": "Design",
+                "status": "done",
+                "priority": "high",
+                "dependencies": [],
+                "subtasks": [
+                    {"id": 1, "title": "Sketch", "status": "in-progress"},
+                    {"id": 2, "title": "Show", "status": "pending", "dependencies": [1, "2"]},
+                ],
+            },
+            {"id": 2, "title": "Build", "status": "deferred", "dependencies": [1]},
+        ]
+    },
+    "later": {"tasks": [{"id": 1, "title": "Dream", "status": "pending"}]},
+}
+
+
+def test_task_master_keeps_its_subtasks_and_tags() -> None:
+    found = {item.title: item for item in read_list(json.dumps(TASK_MASTER).encode(), "tasks.json")}
+    assert list(found) == ["Design", "Sketch", "Show", "Build", "later", "Dream"]
+    assert found["Sketch"].parent == found["Design"].id
+    assert found["Dream"].parent == found["later"].id
+    assert ("blocks", found["Sketch"].id) in found["Show"].links
+    assert found["Build"].links == [("blocks", found["Design"].id)]
+    assert [found[title].fields["status"] for title in ("Design", "Sketch", "Build")] == [
+        *("completed", "pending", "blocked"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("data", "reason"),
+    [
+        (b"", "is empty"),
+        (b"PK\x03\x04...", "save the sheet as CSV"),
+        (b"a,b\n1,2\n", "no column is a title"),
+        (b"title,who\n,ana\n", "no title: lines 2"),
+        (b'title,x\n"a,b\n', "line 2"),
+        (b"just words", "no list"),
+        (b'{"tasks": [', "whole JSON"),
+        (b'{"name": "left-pad"}', "no tasks"),
+    ],
+)
+def test_what_is_no_list_is_refused_with_the_reason(data: bytes, reason: str) -> None:
+    with pytest.raises(UsageError, match=reason):
+        read_list(data, "x.json" if data[:1] == b"{" else "x" if data == b"just words" else "x.csv")
+
+
+def test_a_second_run_changes_nothing() -> None:
+    node = a_node()
+    for data, name in ((TABLE.encode(), "a.csv"), (OUTLINE.encode(), "b.md")):
+        found = read_list(data, name)
+        assert numbers(bring_items(node, found)) == (len(found), 0, 0)
+        assert not list(bring_items(node, read_list(data, name)).batches())

@@ -1,0 +1,86 @@
+"""Messages reach whom they name, and the sender sees who has read them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.core.errors import NotFound
+from mesh.features.coding_agents.briefing import text_of
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+
+async def texts(mesh: Desk, session: str, **given: Any) -> list[str]:
+    return [one["text"] for one in await mesh.do("inbox", session, **given)]
+
+
+async def test_a_message_is_read_once_and_the_sender_knows(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("claim", "ada", node=await mesh.new("x"))
+        told = await mesh.do("tell", "bob", to="ada", text="Look at\nthis")
+        assert told["to"] == [f"ada at {mesh.context.node.name}"]
+        assert await texts(mesh, "bob") == await texts(mesh, "eve") == []
+        assert "told" not in text_of(await mesh.do("prime"))
+        assert f'- bob at {mesh.context.node.name}: "Look at this"' in text_of(
+            await mesh.do("prime", "ada")
+        )
+        assert await texts(mesh, "ada", keep=True) == ["Look at\nthis"]
+        assert await texts(mesh, "ada") == ["Look at\nthis"]
+        assert await texts(mesh, "ada") == []
+        (sent,) = await mesh.do("inbox", "bob", sent=True)
+        assert sent["read_by"] == [f"ada at {mesh.context.node.name}"]
+
+
+async def test_one_can_be_acknowledged_by_itself(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        first, _ = [await mesh.do("tell", "boss", to="all", text=text) for text in ("one", "two")]
+        assert await texts(mesh, "ada", node=first["id"]) == ["one"]
+        assert await texts(mesh, "ada") == ["two"]
+
+
+async def test_who_has_sent_one_can_be_answered(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("tell", "boss", to="all", text="Who is here?")
+        (asked,) = await mesh.do("inbox", "ada")
+        for to in (asked["from"], "boss"):
+            told = await mesh.do("tell", "ada", to=to, text=f"I am, {to}")
+            assert told["to"] == [asked["from"]], "though it has never claimed a task"
+        assert await texts(mesh, "bob") == ["Who is here?"]
+        assert await texts(mesh, "boss") == ["I am, boss", f"I am, {asked['from']}"]
+
+
+async def test_names_that_differ_only_in_case_are_two(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        for name in ("ada", "Ada"):
+            await mesh.do("claim", name, node=await mesh.new("x"))
+        await mesh.do("tell", "boss", to="Ada", text="hello")
+        await mesh.do("tell", "boss", to="ADA", text="either of you")
+        assert await texts(mesh, "Ada", keep=True) != await texts(mesh, "ada", keep=True)
+        assert "hello" in await texts(mesh, "Ada")
+
+
+async def test_it_goes_with_a_task_to_whoever_holds_it(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        told = await mesh.do("tell", "boss", to=task[:8], text="in blue")
+        assert told["to"] == ["who holds x"]
+        assert await texts(mesh, "a") == []
+        await mesh.do("claim", node=task)
+        assert await texts(mesh, "a") == ["in blue"]
+
+
+async def test_each_reads_what_is_for_all(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        for to in ("all", mesh.context.node.name, "All", mesh.context.node.name.upper()):
+            await mesh.do("tell", "boss", to=to, text="hello")
+            for session in ("a", "b"):
+                assert await texts(mesh, session) == ["hello"]
+                assert await texts(mesh, session) == []
+
+
+async def test_nobody_is_a_mistake(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        with pytest.raises(NotFound, match="nobody is called 'nobody'"):
+            await mesh.do("tell", to="nobody", text="x")

@@ -1,0 +1,169 @@
+"""Each cause is told once, to whom it concerns, with what to do."""
+
+from __future__ import annotations
+
+import base64
+import json
+import shutil
+import socketserver
+import ssl
+import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.features.monitoring.alerts import Alerts
+from mesh.features.monitoring.channels import deliver, is_channel
+from mesh.features.monitoring.checks import CHECKS, Check
+from mesh.features.monitoring.problem import Problem
+
+PROBLEM = Problem("", "the disk takes nothing", "free space")
+TOLD = {
+    "at": "2026-12-01T00:00:00Z",
+    "mesh": "acme",
+    "node": "laptop",
+    "check": "storage",
+    "severity": "critical",
+    "state": "raised",
+    "found": "the disk takes nothing",
+    "remedy": "free space",
+}
+
+
+def _told(alerts: Alerts, check: Check, found: list[Problem], now_s: float) -> list[bool]:
+    return [alert.is_over for alert in alerts.take(check, found, now_s)]
+
+
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.name)
+def test_a_cause_is_told_once_and_again_when_it_comes_back_later(check: Check) -> None:
+    alerts, after = Alerts(), check.after_s
+    times = (0, after, after + 9, after + 99)
+    told = [is_over for now_s in times for is_over in _told(alerts, check, [PROBLEM], now_s)]
+    assert told == [False]
+    assert _told(alerts, check, [], after + 100) == [True]
+    # It comes and goes: nobody is told again before it has been quiet, or there, for long enough.
+    assert _told(alerts, check, [], after + 101) == []
+    later = after + check.cool_down_s + 200
+    assert _told(alerts, check, [PROBLEM], later) == ([] if after else [False])
+
+
+def test_one_that_comes_and_goes_is_not_told_each_time() -> None:
+    alerts, check = Alerts(), CHECKS[1]
+    found = []
+    for second in range(1, 60):
+        found += _told(alerts, check, [PROBLEM] * (second % 2), second)
+    assert found == [False, True]
+    # What is there after that time is told.
+    assert _told(alerts, check, [PROBLEM], 1 + check.cool_down_s) == [False]
+
+
+def test_several_causes_of_one_check_are_told_apart() -> None:
+    alerts, check = Alerts(), CHECKS[6]
+    both = [Problem(name, f"{name} has failed", "") for name in "ab"]
+    assert [alert.problem.subject for alert in alerts.take(check, both, 0)] == ["a", "b"]
+    assert [alert.problem.subject for alert in alerts.take(check, both[:1], 1)] == ["b"]
+
+
+@contextmanager
+def _serving(server: socketserver.BaseServer) -> Iterator[int]:
+    thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+    thread.start()
+    try:
+        yield server.server_address[1]  # type: ignore[index, misc]
+    finally:
+        server.shutdown()
+        thread.join()
+        server.server_close()
+
+
+def test_a_file_and_a_web_address_get_the_same(tmp_path: Path) -> None:
+    taken: list[Any] = []
+
+    class Hook(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            taken.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            self.send_response(204 if self.path == "/good" else 500)
+            self.end_headers()
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with _serving(HTTPServer(("127.0.0.1", 0), Hook)) as port:
+        deliver(f"http://127.0.0.1:{port}/good", TOLD, "")
+        with pytest.raises(OSError, match="500"):
+            deliver(f"http://127.0.0.1:{port}/bad", TOLD, "")
+    deliver(f"file:{tmp_path}/alerts", TOLD, "")
+    deliver(f"file:{tmp_path}/alerts", TOLD, "")
+    lines = (tmp_path / "alerts").read_text().splitlines()
+    assert [json.loads(line) for line in lines] == [TOLD, TOLD] == taken
+
+
+def test_a_letter_says_what_to_do() -> None:
+    lines: list[str] = []
+
+    class Mailbox(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            self.wfile.write(b"220 here\r\n")
+            is_text = False
+            while line := self.rfile.readline():
+                lines.append(line.decode().strip())
+                if is_text:
+                    is_text = lines[-1] != "."
+                    self.wfile.write(b"" if is_text else b"250 taken\r\n")
+                    continue
+                is_text = lines[-1].lower() == "data"
+                if lines[-1].lower() == "quit":
+                    self.wfile.write(b"221 bye\r\n")
+                    return
+                self.wfile.write(b"354 go on\r\n" if is_text else b"250 yes\r\n")
+
+    with _serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
+        deliver("mailto:ops@example.com", TOLD, f"smtp://127.0.0.1:{port}")
+    assert "rcpt TO:<ops@example.com>" in lines
+    assert "Subject: [acme] the disk takes nothing" in lines
+    assert any("free space" in line for line in lines)
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is missing")
+def test_a_password_goes_only_to_a_mail_server_that_is_believed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make = (
+        "openssl req -x509 -newkey ed25519 -nodes -keyout key -out certificate -subj /CN=mail "
+        "-addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run(make.split(), cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+    logins: list[bytes] = []
+
+    class Mailbox(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            for line in (b"220 here\r\n", b"250-here\r\n250 STARTTLS\r\n"):
+                self.request.sendall(line)
+                self.request.recv(1024)
+            self.request.sendall(b"220 go on\r\n")
+            with suppress(OSError), context.wrap_socket(self.request, server_side=True) as secret:
+                secret.recv(1024)
+                secret.sendall(b"250-here\r\n250 AUTH PLAIN\r\n")
+                logins.append(base64.b64decode(secret.recv(1024).split()[2]))
+                secret.sendall(b"535 that is all\r\n")
+
+    with _serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
+        server = f"smtp://ada%40example.com:a%2Fb@127.0.0.1:{port}"
+        with pytest.raises(OSError, match="certificate verify failed"):
+            deliver("mailto:ops@example.com", TOLD, server)
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certificate"))
+        with pytest.raises(OSError, match="that is all"):
+            deliver("mailto:ops@example.com", TOLD, server)
+    assert logins == [b"\0ada@example.com\0a/b"]
+
+
+def test_what_is_no_channel_is_not_taken_for_one() -> None:
+    assert all(map(is_channel, ("console", "file:/x", "https://a.example/x", "mailto:a@b")))
+    assert not any(map(is_channel, ("", "x", "file:x", "http://", "mailto:x", "ftp://a.example")))

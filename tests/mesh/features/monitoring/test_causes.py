@@ -1,0 +1,100 @@
+"""Each default alert is raised by its cause, once, and says what to do."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from mesh.core.errors import MeshError
+from mesh.core.records import PutMeta
+from mesh.features.monitoring import checks
+from mesh.features.monitoring.alerts import Alerts
+from mesh.features.monitoring.checks import CHECKS
+from mesh.features.monitoring.monitor import look
+from mesh.node.node import Node
+from mesh.replica.repair.recovery import META_BLOCKED
+from mesh.storage import Home, SqliteStore
+from tests.crash.homes import found, full
+from tests.worst.homes import up, write
+
+
+@asynccontextmanager
+async def disk_is_full(node: Node) -> AsyncIterator[None]:
+    with full(node):
+        for _ in range(3):
+            with pytest.raises(MeshError):
+                await write(node, "x" * 60_000)
+        yield
+
+
+async def raised(node: Node, name: str, folder: str = "") -> tuple[str, str]:
+    """The one alert of a check that looks again and again: what was found, and what to do."""
+    (check,) = (check for check in CHECKS if check.name == name)
+    alerts, told = Alerts(), []
+    for number in range(3):
+        problems = await look(node, check, folder)
+        told += alerts.take(check, problems, number * max(check.after_s, check.every_s))
+    ((severity, problem),) = [(alert.severity, alert.problem) for alert in told]
+    assert severity == check.severity and problem.remedy
+    return problem.found, problem.remedy
+
+
+async def test_a_disk_that_takes_nothing(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as node, disk_is_full(node):
+        what, remedy = await raised(node, "storage")
+        assert "the disk takes nothing" in what and "free space" in remedy
+
+
+async def test_a_node_that_answers_nobody(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as node:
+        driver, goes_on = node._parts.driver, trio.Event()
+        in_thread = driver._in_thread
+
+        async def hang(*call: Any) -> Any:
+            await goes_on.wait()
+            return await in_thread(*call)
+
+        driver._in_thread = hang
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(write, node, "late")
+            await trio.sleep(0.1)
+            what, _ = await raised(node, "node")
+            goes_on.set()
+        assert "no answer within 1 s" in what
+
+
+@pytest.mark.parametrize(
+    ("name", "bound", "said"),
+    [
+        ("space", ("SPACE_BYTES_MIN", 1 << 62), "free space"),
+        ("memory", ("MEMORY_BYTES_MAX", 1), "mesh down, mesh up"),
+    ],
+)
+async def test_too_little_of_a_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, bound: Any, said: str
+) -> None:
+    monkeypatch.setattr(checks, *bound)
+    async with up(found(tmp_path / "a")) as node:
+        assert said in (await raised(node, name))[1]
+
+
+async def test_a_node_that_may_not_write(tmp_path: Path) -> None:
+    home = found(tmp_path / "a")
+    with SqliteStore(Home(home).database_path) as store:
+        store.commit([PutMeta(META_BLOCKED, b"it was copied")])
+    async with up(home) as node:
+        assert await raised(node, "log") == (
+            "this node does not write: it was copied",
+            "mesh doctor says what to do",
+        )
+
+
+async def test_a_folder_for_back_ups_that_is_gone(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as node:
+        what, remedy = await raised(node, "backups", str(tmp_path / "gone"))
+        assert "no back-up can be made" in what and "mount" in remedy

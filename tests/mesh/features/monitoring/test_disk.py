@@ -1,0 +1,41 @@
+"""How much a home grows in a day, by the stamps of its entries."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from capability.entry import Header
+from crdt.hlc import pack
+from mesh.features.monitoring.disk import _a_day
+from mesh.replica.state import paged_index
+from mesh.replica.state.entry_index import EntryTable
+
+HOUR_MS = 3_600_000
+NOW_MS = 1_000_000 * HOUR_MS
+
+
+def node(*ago_h: float) -> Any:
+    """One that has an entry of each of these hours ago."""
+    stamps = (pack(NOW_MS - round(hours * HOUR_MS), 0) for hours in ago_h)
+    table = EntryTable()
+    for seq, hlc in enumerate(stamps, 1):
+        table.append(seq.to_bytes(32), Header(b"a", 1, seq, b"", hlc, 0, b"", 0, b""))
+    table.paged(table.past.contents)
+    now = SimpleNamespace(wall_ms=NOW_MS)
+    return SimpleNamespace(replica=SimpleNamespace(table=table), now=lambda: now)
+
+
+@pytest.mark.parametrize("at_once", [2, 4_096])
+def test_growth_is_that_of_the_last_days(at_once: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paged_index, "PAGE_ENTRIES", at_once)
+    assert _a_day(node(48, 40, 24, 1), 100.0) == 200
+    # Of a week the days before it are no part.
+    assert _a_day(node(*([2_000] * 50), *([24] * 14)), 100.0) == 200
+
+
+def test_an_hour_says_nothing_of_a_day() -> None:
+    assert _a_day(node(0.5, 0.1), 100.0) is None
+    assert _a_day(node(), 0.0) is None

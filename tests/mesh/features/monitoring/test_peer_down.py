@@ -1,0 +1,102 @@
+"""A node that is gone is told of by its peers, once."""
+
+from __future__ import annotations
+
+import os
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from attrs import evolve
+
+from mesh.features.monitoring import monitor, peer_down
+from mesh.features.monitoring.checks import CHECKS
+from mesh.features.monitoring.problem import Problem
+from mesh.gossip.targets import PeerView
+from mesh.node.node import Node, open_node
+from mesh.node.setup import prepare_join
+from mesh.worknode.reading import look
+from mesh.worknode.store import STATUS
+from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
+
+
+@pytest.fixture
+def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What takes a minute takes a second, and a stop is as good as a crash."""
+    monkeypatch.setattr(peer_down, "DOWN_S", 1.0)
+    monkeypatch.setattr(peer_down, "TURN_S", 1.5)
+    monkeypatch.setattr(peer_down, "_STOPS", "never said")
+    monkeypatch.setattr(monitor, "CHECKS", (evolve(CHECKS[-1], every_s=0.1),))
+
+
+def _told(node: Node, event: str) -> int:
+    return node.home.log_path.read_text().count(f'"{event}"')
+
+
+@pytest.mark.usefixtures("_quick")
+async def test_one_of_its_peers_says_it_and_that_it_is_back(tmp_path: Path) -> None:
+    options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False, "beat_s": 0.2}
+    async with AsyncExitStack() as stack:
+        first = await stack.enter_async_context(open_node(founded(tmp_path / "a"), **options))
+        for name in "bc":
+            prepare_join(tmp_path / name, (await ticket_from(first)).encode(), name, wall_ms())
+        second = await stack.enter_async_context(open_node(tmp_path / "b", **options))
+        others = (first, second)
+
+        async def until(event: str) -> None:
+            with trio.fail_after(60):
+                while not any(_told(node, event) for node in others):  # noqa: ASYNC110
+                    await trio.sleep(0.05)
+
+        async with trio.open_nursery() as nursery:
+            for node in others:
+                nursery.start_soon(monitor.watch_over, node, dict)
+            async with open_node(tmp_path / "c", **options) as third:
+                key = third.node_key
+                with trio.fail_after(60):
+                    while not all(node.beats.last_beat(key) for node in others):  # noqa: ASYNC110
+                        await trio.sleep(0.05)
+            await until("alert.raised")
+            # Long enough for the other one's turn.
+            await trio.sleep(2.5)
+            assert sum(_told(node, "alert.raised") for node in others) == 1
+            assert _told(first, "alert.over") + _told(second, "alert.over") == 0
+            async with open_node(tmp_path / "c", **options):
+                await until("alert.over")
+            nursery.cancel_scope.cancel()
+
+
+async def test_an_alert_ends_though_who_raised_it_was_started_again(tmp_path: Path) -> None:
+    options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False, "beat_s": 0.2}
+    async with open_node(founded(tmp_path / "a"), **options) as first:
+        prepare_join(tmp_path / "b", (await ticket_from(first)).encode(), "b", wall_ms())
+        async with open_node(tmp_path / "b", **options) as second:
+            problem = Problem(second.node_key.hex(), "b is down", "look at it")
+            found = peer_down.writes(first.replica, problem, severity="high", nonce=os.urandom(16))
+            await first.submit(found)
+            (alert,) = peer_down._alerts(first.replica, problem.subject)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(monitor.watch_over, first, dict)
+                with trio.fail_after(60):
+                    while look(first.replica, alert).register(*STATUS) != "over":  # noqa: ASYNC110
+                        await trio.sleep(0.05)
+                nursery.cancel_scope.cancel()
+
+
+async def test_an_alert_about_whom_nobody_knows_any_more_ends(tmp_path: Path) -> None:
+    async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
+        # Itself is a member that is no peer of its.
+        problem = Problem(node.node_key.hex(), "it is down", "look at it")
+        await node.submit(peer_down.writes(node.replica, problem, severity="high", nonce=b"x" * 16))
+        await node.submit(found := peer_down.outlived(node))
+        assert len(found) == 1 and peer_down.outlived(node) == []
+
+
+def test_a_machine_that_answers_with_a_new_key_is_not_down() -> None:
+    old = PeerView(b"a", "ben", (("192.0.2.1", 7340),), "waiting", None, 5, "", 0)
+    new = evolve(old, node=b"b", state="connected")
+    assert peer_down.has_new_key(old, [old, new])
+    assert not peer_down.has_new_key(old, [old, evolve(new, state="waiting")])
+    assert not peer_down.has_new_key(old, [old, evolve(new, addresses=(("192.0.2.2", 7340),))])

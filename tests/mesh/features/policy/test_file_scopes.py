@@ -1,0 +1,79 @@
+"""Which files a pattern means."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mesh.core.errors import UsageError
+from mesh.features.policy.file_scopes import checked, committed, in_repository, is_within
+
+
+@pytest.mark.parametrize(
+    ("pattern", "inside", "outside"),
+    [
+        ("src/**", ["src/a.py", "src/ui/b/c.js"], ["a.py", "tests/src/a.py", "srcs/a"]),
+        ("src", ["src/a.py", "lib/src/b"], ["a.py", "srcs/a"]),
+        ("src/", ["src/a.py"], ["lib/src/b", "a.py"]),
+        ("src/*.py", ["src/a.py"], ["src/ui/a.py", "src/a.js"]),
+        ("*.md", ["README.md", "docs/a/b.md"], ["a.mdx"]),
+        ("**/test_*.py", ["test_a.py", "x/y/test_b.py"], ["x/atest_b.py"]),
+        ("./docs/**/img/?.png", ["docs/img/a.png", "docs/x/y/img/b.png"], ["docs/img/ab.png"]),
+    ],
+)
+def test_patterns_mean_what_git_takes_them_for(
+    pattern: str, inside: list[str], outside: list[str]
+) -> None:
+    assert [path for path in inside if not is_within(path, [pattern])] == []
+    assert [path for path in outside if is_within(path, [pattern])] == []
+
+
+@given(st.text("a*/", max_size=64), st.text("a/", max_size=200))
+def test_no_pattern_takes_long(pattern: str, path: str) -> None:
+    is_within(path, [pattern])
+
+
+@pytest.mark.parametrize("text", ["", " , ", "/etc/passwd", "a/../../b", "x" * 300])
+def test_what_is_no_scope_is_refused(text: str) -> None:
+    with pytest.raises(UsageError):
+        checked(text)
+
+
+def test_a_file_is_where_its_links_lead(tmp_path: Path) -> None:
+    top = tmp_path / "project"
+    (top / ".git").mkdir(parents=True)
+    (top / "src").mkdir()
+    (top / "src" / "link").symlink_to(top / "secret")
+    (top / "src" / "out").symlink_to(tmp_path / "elsewhere")
+    assert in_repository(str(top / "src"), "new/a.py") == "src/new/a.py"
+    assert in_repository("/", str(top / "src" / ".." / "b.py")) == "b.py"
+    assert in_repository(str(top), "src/link") == "secret"
+    assert in_repository(str(top), "src/out") is None
+    assert in_repository(str(tmp_path), "x") is None
+
+
+async def test_what_was_committed_since(tmp_path: Path) -> None:
+    def git(*words: str, date: str = "2026-06-01T00:00:00Z") -> None:
+        names = {"GIT_AUTHOR_DATE": date, "GIT_COMMITTER_DATE": date, "PATH": "/usr/bin:/bin"}
+        who = ("-c", "user.name=a", "-c", "user.email=a@b")
+        subprocess.run(
+            ["git", *who, *words], cwd=tmp_path, check=True, capture_output=True, env=names
+        )
+
+    assert await committed(str(tmp_path), None, 0) == []
+    git("init", "-b", "main")
+    for name, date in (("old.py", "2026-01-01T00:00:00Z"), ("neu ö.py", "2026-06-01T00:00:00Z")):
+        (tmp_path / name).write_text("x")
+        git("add", "-A")
+        git("commit", "-m", name, date=date)
+    assert await committed(str(tmp_path), "--output=/x", 1_770_000_000) == ["neu ö.py"]
+    git("checkout", "-b", "other")
+    (tmp_path / "branch.py").write_text("x")
+    git("add", "-A")
+    git("commit", "-m", "b")
+    assert await committed(str(tmp_path), "main", 1_770_000_000) == ["neu ö.py"]
+    assert await committed(str(tmp_path), None, 1_770_000_000) == ["branch.py", "neu ö.py"]

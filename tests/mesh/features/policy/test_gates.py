@@ -1,0 +1,118 @@
+"""Who may only work can neither attest what he has made, nor change what is asked of it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Denied, NotFound, Precondition, UsageError
+from mesh.core.writes import SetRegister
+from mesh.features.policy.gates import CHECKS
+from mesh.worknode.text import id_bytes, node_value
+from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.tasks.test_lifecycle import desk
+
+
+async def checked(worker: Member, validator: Member, task: str) -> str:
+    """Deliver *task*, and have the validator take what checks it."""
+    await worker.do("claim", "ada", node=task)
+    made = await worker.do("done", "ada", node=task, result="made")
+    check = str(made["checked_by"]["id"])
+    while check not in {one["id"] for one in await validator.do("list")}:
+        await validator.node.settled()
+    return check
+
+
+async def test_a_worker_cannot_attest_his_own_work(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as members:
+        anna = members.anna
+        await anna.do("gate_add", name="tests", run="make test")
+        bob, val = await members.join("bob"), await members.join("val", role="validation")
+        task = await anna.new("Build")
+        await members.agree(anna, bob, val)
+        check = await checked(bob, bob, task)
+        for operation, given in (
+            ("gate_verdict", {"node": check}),
+            ("gate_remove", {"name": "tests"}),
+        ):
+            with pytest.raises(Denied):
+                await bob.do(operation, "bob", **given)
+        await members.agree(anna, bob, val)
+        assert (await val.do("claim", "val", node=check))["claim"]["won"]
+        done = await val.do("gate_verdict", "val", node=check)
+        assert done["status"] == "completed"
+        assert (await val.do("done", "val", node=check))["status"] == "completed"
+        assert (await val.do("gate_list"))["unattested"] == []
+        await members.agree(anna, bob, val)
+        shown = await anna.do("show", node=task)
+        assert shown["result"]["text"] == "made"
+        assert shown["fields"]["delivered"]["by"].startswith("ada at")
+
+
+async def test_what_goes_around_the_gates_is_named(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        await mesh.do("claim", node=task)
+        await mesh.do("done", node=task)
+        await mesh.do("gate_add", name="tests", run="make test", where="kind = task")
+        found = await mesh.do("gate_list")
+        assert [one["id"] for one in found["unattested"]] == [task]
+        assert [one["name"] for one in found["gates"]] == ["tests"]
+        await mesh.do("gate_add", name="read", run="true", on=task)
+        found = await mesh.do("gate_list")
+        assert [one["name"] for one in found["gates"]] == ["tests", "read"]
+
+
+async def test_findings_send_a_task_back_each_time(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("gate_add", name="tests", run="make test")
+        task, checks = await mesh.new("x"), set()
+        for number in (1, 2):
+            await mesh.do("claim", node=task)
+            check = (await mesh.do("done", node=task))["checked_by"]["id"]
+            checks.add(check)
+            with pytest.raises(Precondition):
+                await mesh.do("claim", node=task)
+            await mesh.do("gate_verdict", "val", node=check, findings=[f"finding {number}"])
+            await mesh.do("done", "val", node=check)
+        assert len(checks) == 2
+        comments = (await mesh.do("show", node=task))["fields"]["comments"]
+        assert [one["text"].split("- ")[1] for one in comments] == ["finding 1", "finding 2"]
+
+
+async def test_mistakes_in_gates_are_said(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        for given in ({}, {"where": "due"}, {"coverage": 95}, {"run": "x", "where": "sttus = x"}):
+            with pytest.raises(UsageError):
+                await mesh.do("gate_add", name="tests", **given)
+        with pytest.raises(NotFound):
+            await mesh.do("gate_remove", name="tests")
+        with pytest.raises(Precondition, match="checks nothing"):
+            await mesh.do("gate_verdict", node=await mesh.new("x"))
+
+
+async def test_a_field_opens_no_gate(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("gate_add", name="tests", run="make test")
+        task = await mesh.new("x")
+        node = id_bytes(task)
+        assert node is not None
+        await mesh.context.node.submit([SetRegister(node, NS_PLAIN, CHECKS, node_value(node))])
+        await mesh.do("claim", node=task)
+        assert (await mesh.do("done", node=task))["status"] == "pending"
+
+
+async def test_a_check_is_done_when_something_was_checked(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("gate_add", name="tests", run="make test")
+        task = await mesh.new("x")
+        await mesh.do("claim", node=task)
+        check = (await mesh.do("done", node=task))["checked_by"]["id"]
+        await mesh.do("claim", "bob", node=check)
+        assert "mesh gate check" in (await mesh.do("show", node=check))["fields"]["description"]
+        with pytest.raises(Precondition, match="was not checked"):
+            await mesh.do("done", "bob", node=check)
+        await mesh.do("gate_verdict", "bob", node=check, findings=["f"])
+        assert (await mesh.do("done", "bob", node=check))["status"] == "completed"

@@ -1,0 +1,120 @@
+"""What is outside of the plan is refused with the reason, kept, and told to who plans."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from mesh.core.errors import Denied, NotFound, PlanViolation, UsageError
+from mesh.features.coding_agents.briefing import text_of
+from mesh.features.monitoring.peer_down import outlived
+from tests.mesh.features.members import mesh_of
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+PHASES = ["design: docs/**", "build: src/**, tests/**"]
+
+
+def repository(path: Path) -> Path:
+    (path / "project" / ".git").mkdir(parents=True)
+    return path / "project"
+
+
+async def refusal(mesh: Desk, folder: Path, path: str, session: str = "a") -> str:
+    """Why an edit is refused; empty if it is not."""
+    try:
+        await mesh.do("plan_check", session, paths=[path], folder=str(folder))
+    except PlanViolation as error:
+        return error.message
+    return ""
+
+
+async def test_a_phase_says_which_files_may_be_changed(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        top = repository(tmp_path)
+        assert await refusal(mesh, top, "src/a.py") == ""
+        await mesh.do("plan_add", phase=PHASES)
+        assert await refusal(mesh, top, "docs/a.md") == ""
+        assert await refusal(mesh, tmp_path, "notes.txt") == "", "that is in no repository"
+        assert await refusal(mesh, top, "src/a.py") == (
+            "plan_violation: src/a.py is outside of the phase design (docs/**), but within build"
+        )
+        await mesh.do("plan_phase", phase="build")
+        assert await refusal(mesh, top, "src/a.py") == ""
+        assert "outside of the phase build" in await refusal(mesh, top, "setup.py")
+        assert (await mesh.do("plan_phase", phase="end"))["phase"] is None
+        assert await refusal(mesh, top, "setup.py") == ""
+
+
+async def test_each_agent_keeps_to_its_own_files_and_the_plans_of_its_tasks(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        top = repository(tmp_path)
+        web, other = [await mesh.new(title, kind="project") for title in ("web", "other")]
+        await mesh.do("plan_add", on=web, agent=["Ada*: src/ui/**"], phase=["all: src/**"])
+        for session, place in (("ada", web), ("bob", web), ("eve", other)):
+            await mesh.do("claim", session, node=await mesh.new(session, under=place))
+        assert "what ada* may change (src/ui/**)" in await refusal(mesh, top, "src/a.py", "ada")
+        assert await refusal(mesh, top, "src/ui/a.py", "ada") == ""
+        assert await refusal(mesh, top, "src/a.py", "bob") == ""
+        assert await refusal(mesh, top, "setup.py", "bob") != ""
+        assert await refusal(mesh, top, "setup.py", "eve") == ""
+        await mesh.do("claim", "bob", node=await mesh.new("more", under=other))
+        assert await refusal(mesh, top, "setup.py", "bob") == "", "it has work that allows it"
+
+
+async def test_the_hook_refuses_each_time_and_who_plans_hears_of_it_once(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        top = repository(tmp_path)
+        await mesh.do("plan_add", phase=PHASES)
+        asked = {"event": "PreToolUse", "tool": "claude", "folder": str(top)}
+        for _ in range(2):
+            said = await mesh.do("hook", "ada", **asked, paths=["src/a.py"])
+            assert said["halts"]
+            assert said["text"].startswith("plan_violation: src/a.py is outside of the phase")
+        assert not (await mesh.do("hook", "ada", **asked, paths=["docs/a.md"]))["halts"]
+        (told,) = (await mesh.do("prime", "boss"))["broken"]
+        assert told.startswith("ada at") and "src/a.py" in told
+        assert "Against the plan" in text_of(await mesh.do("prime", "boss"))
+        (alert,) = await mesh.do("list", kind="alert")
+        await mesh.do("update", node=alert["id"], set=[["status", "over"]])
+        assert (await mesh.do("prime", "boss"))["broken"] == []
+
+
+async def test_who_may_not_plan_can_neither_change_nor_remove_a_plan(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as members:
+        top = repository(tmp_path)
+        plan = (await members.anna.do("plan_add", phase=PHASES))["id"]
+        bob = await members.join("bob")
+        for operation, given in (
+            ("plan_add", {"phase": ["all: **"]}),
+            ("plan_phase", {"phase": "end"}),
+        ):
+            with pytest.raises(Denied):
+                await bob.do(operation, **given)
+        await bob.do("archive", node=plan)
+        with pytest.raises(PlanViolation):
+            await bob.do("plan_check", paths=["src/a.py"], folder=str(top))
+        assert (await bob.do("prime"))["broken"] == []
+        await members.agree(members.anna, bob)
+        (told,) = (await members.anna.do("prime"))["broken"]
+        assert "bob: src/a.py is outside" in told
+
+
+async def test_mistakes_in_plans_are_said(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        with pytest.raises(NotFound, match="no plan"):
+            await mesh.do("plan_phase", phase="x")
+        for given in ({}, {"phase": ["src/**"]}, {"phase": ["end: src/**"]}, {"phase": ["x: "]}):
+            with pytest.raises(UsageError):
+                await mesh.do("plan_add", **given)
+        assert await mesh.do("plan_show") == []
+        await mesh.do("plan_add", phase=PHASES)
+        with pytest.raises(UsageError, match="no phase"):
+            await mesh.do("plan_phase", phase="test")
+
+
+async def test_an_alert_of_a_plan_is_none_of_a_machine(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.do("plan_add", phase=PHASES)
+        assert await refusal(mesh, repository(tmp_path), "src/a.py")
+        assert outlived(mesh.context.node) == []

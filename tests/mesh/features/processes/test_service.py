@@ -1,0 +1,95 @@
+"""What a node makes of the processes that its last run has left, wherever that was killed."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from mesh.features.processes import launch, supervisor
+from mesh.features.processes.service import keeper_of, supervise
+from mesh.features.processes.spec import FOLDER, Plan, State, write
+from mesh.node.node import Node
+from tests.mesh.features.members import Member, mesh_of, until
+
+SLEEP = ("/bin/sleep", "600")
+
+
+@asynccontextmanager
+async def started(folder: Path, plan: Plan, state: State) -> AsyncIterator[Member]:
+    """A member whose last run has noted this."""
+    async with mesh_of(folder) as members, trio.open_nursery() as nursery:
+        node = members.anna.node
+        (node.home.path / FOLDER).mkdir(exist_ok=True)
+        write(node.home.path / FOLDER, plan, state)
+        asked = trio.Event()
+
+        async def run() -> None:
+            asked.set()
+            await supervise(node, lambda: plan.command[:1])
+
+        nursery.start_soon(run)
+        await asked.wait()
+        yield members.anna
+        nursery.cancel_scope.cancel()
+
+
+async def test_the_first_look_shows_what_is_started_again_with_its_number(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = launch.start
+
+    async def slowly(node: Node, plan: Plan) -> trio.Process:
+        await trio.sleep(0.3)
+        return await start(node, plan)
+
+    monkeypatch.setattr(launch, "start", slowly)
+    async with started(tmp_path, Plan("one", "agent", SLEEP), State("stopped")) as anna:
+        (one,) = await anna.do("ps")
+        assert one["status"] == "running" and one["pid"] is not None
+
+
+async def test_no_look_waits_for_a_pause_between_two_tries(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(supervisor, "RESTART_S", 3_600)
+    plan = Plan("one", "agent", SLEEP, folder=str(tmp_path / "missing"))
+    async with started(tmp_path, plan, State(restarts=1)) as anna:
+        await until(keeper_of(anna.node).find("one").begun.is_set)
+        (one,) = await anna.do("ps")
+        assert one["status"] == "starting" and "could not be started" in one["reason"]
+
+
+async def test_a_start_that_hangs_holds_up_no_look_for_ever(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def never(*_: object) -> None:
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(supervisor, "BEGIN_S_MAX", 0.05)
+    monkeypatch.setattr(launch, "start", never)
+    async with started(tmp_path, Plan("one", "agent", SLEEP), State()) as anna:
+        (one,) = await anna.do("ps")
+        assert (one["status"], one["pid"]) == ("starting", None)
+
+
+async def test_a_stop_that_was_under_way_is_finished(tmp_path: Path) -> None:
+    child = await trio.lowlevel.open_process(SLEEP, start_new_session=True)
+    state = State("stopping", launch.identity(child.pid), is_wanted=False)
+    try:
+        async with started(tmp_path, Plan("one", "agent", SLEEP), state) as anna:
+            await until(keeper_of(anna.node).find("one").over.is_set)
+            assert child.poll() is not None and await anna.do("ps") == []
+    finally:
+        child.kill()
+        await child.wait()
+
+
+@pytest.mark.parametrize("state", [State("starting"), State("stopping", is_wanted=False)])
+async def test_what_has_no_process_and_gets_none_is_not_shown(tmp_path: Path, state: State) -> None:
+    async with started(tmp_path, Plan("one", "agent", SLEEP, restart="never"), state) as anna:
+        assert await anna.do("ps") == []
+        assert [one["status"] for one in await anna.do("ps", all=True)] == ["stopped"]

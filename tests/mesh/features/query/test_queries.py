@@ -1,0 +1,104 @@
+"""Lists by condition, reports and SQL, over one small tree."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from mesh.core.errors import Conflict, Unavailable, UsageError
+from mesh.features.query.reports import begin_of
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+
+async def planted(mesh: Desk) -> str:
+    """A project with three tasks, of which an agent has finished one and a person another."""
+    project = await mesh.new("shop", kind="project")
+    for title, priority in (("=1+1", 0), ("pay", 3), ("ship", 1)):
+        fields = [["priority", priority], ["labels", f"{title},web"], ["estimate", 60]]
+        await mesh.new(title, under=project, set=fields, key=title)
+    await mesh.new("sale", kind="deal", under=project, set=[["amount", "12.50"]])
+    await mesh.do("done", "bot", node="/shop/pay")
+    await mesh.do("update", node="/shop/ship", set=[["status", "done"]])
+    return project
+
+
+async def test_lists_by_condition_in_an_order(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await planted(mesh)
+
+        async def titles(**given: object) -> list[str]:
+            return [one["title"] for one in await mesh.do("list", under="/shop", **given)]
+
+        assert await titles(where="kind = task", sort="priority") == ["=1+1", "ship", "pay"]
+        assert await titles(where="kind = task", sort="-priority", limit=1) == ["pay"]
+        assert await titles(label="web", priority="high") == ["ship"]
+        assert await titles(where="status = done or title = '=1+1'", priority="0") == ["=1+1"]
+        (found,) = await mesh.do("list", label="pay", fields="title,priority")
+        assert set(found) == {"id", "short", "title", "priority"}
+        with pytest.raises(UsageError, match="has a field 'lable'"):
+            await titles(where="lable = x")
+
+
+async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        project = await planted(mesh)
+        found = await mesh.do("report", node=project, since="this week")
+        assert (found["tasks"], found["finished"], found["percent"]) == (3, 2, 67)
+        assert found["sums"] == {"amount": 12.5}
+        assert sorted((one["is_agent"], one["finished"]) for one in found["by"]) == [
+            (False, 1),
+            (True, 1),
+        ]
+        asked = "SELECT status, count(*) FROM tasks GROUP BY status"
+        assert dict((await mesh.do("sql", query=asked))["rows"]) == found["by_status"]
+
+
+async def test_sql_only_reads_and_comes_to_an_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with desk(tmp_path) as mesh:
+        await planted(mesh)
+        for query in ("DELETE FROM worknodes", "ATTACH 'x' AS y", "SELECT 1; SELECT 2", "PRAGMA x"):
+            with pytest.raises(UsageError, match="SQLite says"):
+                await mesh.do("sql", query=query)
+        monkeypatch.setattr("mesh.features.query.sql.QUERY_S_MAX", 0.1)
+        endless = (
+            "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT sum(i) FROM n"
+        )
+        with pytest.raises(Unavailable, match="took longer"):
+            await mesh.do("sql", query=endless)
+
+
+async def test_the_tables_are_kept_for_other_tools(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await planted(mesh)
+        path = tmp_path / "tree.db"
+        assert (await mesh.do("sql", save=str(path)))["file"] == str(path)
+        with closing(sqlite3.connect(path)) as database:
+            rows = database.execute("SELECT title FROM tasks WHERE priority = 0").fetchall()
+        assert rows == [("=1+1",)]
+        with pytest.raises(Conflict, match="exists"):
+            await mesh.do("sql", save=str(path))
+
+
+@pytest.mark.parametrize(
+    ("text", "expected_s"),
+    [
+        ("today", 1_799_971_200),
+        ("this week", 1_799_625_600),
+        ("last week", 1_799_020_800),
+        ("this month", 1_798_761_600),
+        ("Last month", 1_796_083_200),
+        ("7d", 1_799_395_200),
+        ("last 7 days", 1_799_395_200),
+        ("2027-01-10", 1_799_539_200),
+        ("yesterday", 1_799_884_800),
+        ("monday", 1_799_625_600),
+        ("last Fri", 1_799_366_400),
+    ],
+)
+def test_spans_begin_where_people_mean(text: str, expected_s: int) -> None:
+    assert begin_of(text, 1_800_000_000_000) == expected_s * 1_000

@@ -1,0 +1,58 @@
+"""The steps that docs/tasks.md has, each done on a node."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from mesh.core.errors import Conflict, Precondition
+from mesh.worknode.kinds import TASK_STATUSES
+from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+
+PAGE = (Path(__file__).parents[4] / "docs" / "tasks.md").read_text()
+STEPS = re.findall(r"^\| (\w+) \| `([^`]+)` \| (\w+) \|$", PAGE, re.MULTILINE)
+#: How a new task gets there; the last failure is the one too many.
+WAYS = {
+    "pending": [],
+    "claimed": ["claim"],
+    "failed": ["claim", "fail"],
+    "cancelled": ["update --set status=cancelled"],
+    "completed": ["done"],
+}
+GIVEN = {"progress": {"percent": 50}, "handoff": {"to": "a"}}
+
+
+async def do(mesh: Desk, task: str, typed: str) -> str:
+    """The status after one command on *task*, or that it was refused."""
+    name, *options = typed.split()
+    given = {"node": task, **GIVEN.get(name, {})}
+    if "--set" in options:
+        given["set"] = [options[-1].split("=")]
+    if "--force" in options:
+        given["force"] = True
+    try:
+        await mesh.do(name, **given)
+    except (Conflict, Precondition):
+        return "refused"
+    return str((await mesh.do("show", node=task))["status"])
+
+
+def test_every_status_is_on_the_page() -> None:
+    states = PAGE.partition("## States")[2].partition("## Steps")[0]
+    named = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|([^|]+)\|", states, re.MULTILINE))))
+    # What is ready is told by `mesh ready`: only people write it down.
+    assert named == set(TASK_STATUSES) - {"ready"}
+    assert {before for before, _, _ in STEPS} == set(WAYS)
+
+
+@pytest.mark.parametrize(("before", "typed", "after"), STEPS)
+async def test_the_step_leads_there(before: str, typed: str, after: str, tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        retries = 0 if before == "failed" else 3
+        task = await mesh.new("x", set=[["max_retries", retries]])
+        for way in WAYS[before]:
+            await do(mesh, task, way)
+        assert (await mesh.do("show", node=task))["status"] == before
+        assert await do(mesh, task, typed) == after

@@ -1,0 +1,261 @@
+"""Taking, finishing and giving back work, as agents do it on one node."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.core.errors import Conflict, MeshError, Precondition, UsageError
+from mesh.core.writes import AddToSet
+from mesh.node.node import open_node
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.worknode.backlog import Backlog
+from mesh.worknode.text import id_bytes, node_value
+from tests.mesh.node.test_node import LOOPBACK, founded
+
+
+class Desk:
+    """One node, and what its agents ask of it."""
+
+    def __init__(self, context: Context) -> None:
+        self.context = context
+
+    async def do(self, name: str, session: str = "a", /, **given: Any) -> Any:
+        return await perform(self.context, OPERATIONS[name], {"session": session, **given})
+
+    async def new(self, title: str = "x", **given: Any) -> str:
+        return str((await self.do("create", title=title, **given))["id"])
+
+    async def ready(self, **given: Any) -> list[str]:
+        return [one["title"] for one in await self.do("ready", **given)]
+
+
+@asynccontextmanager
+async def desk(path: Path) -> AsyncIterator[Desk]:
+    async with open_node(founded(path / "a"), listen=LOOPBACK, mdns=False) as node:
+        yield Desk(Context(node, is_running=True))
+
+
+async def test_a_task_is_held_by_one_and_completed_once(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("build")
+        held = await mesh.do("claim", node=task)
+        assert held["status"] == "claimed"
+        assert held["claim"] | {"won": True, "lease": "held", "attempt": 1} == held["claim"]
+        assert (await mesh.do("claim", node=task))["claim"]["attempt"] == 1, "it is held already"
+        for is_person in (False, True):
+            with pytest.raises(Conflict, match="is held by a at") as caught:
+                await mesh.do("done", "b", node=task, person=is_person)
+            assert ("--force" in caught.value.hint) == is_person
+        assert not (await mesh.do("show", "b", node=task))["claim"]["won"]
+        done = await mesh.do("done", node=task, result="as planned")
+        assert done["status"] == "completed"
+        assert done["result"]["text"] == "as planned"
+        assert done["alternates"] == []
+        with pytest.raises(Precondition, match="completed"):
+            await mesh.do("claim", "b", node=task)
+
+
+async def test_ready_waits_for_what_comes_before(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        first = await mesh.new("first")
+        second = await mesh.new("second", after=[first])
+        whole = await mesh.new("whole")
+        await mesh.new("part", under=whole)
+        assert await mesh.ready() == ["first", "part"]
+        with pytest.raises(Precondition, match="waits for") as caught:
+            await mesh.do("claim", node=second)
+        assert f"mesh dep waive {second[:8]} {first[:8]}" in caught.value.hint
+        found = await mesh.do("ready", explain=True)
+        assert {one["title"]: one["ready"] for one in found} == {
+            "first": True,
+            "part": True,
+            "second": False,
+            "whole": False,
+        }
+        assert (await mesh.do("show", node=second))["waits_for"] == [first]
+        await mesh.do("done", node=first)
+        assert await mesh.ready() == ["second", "part"] or await mesh.ready() == ["part", "second"]
+
+
+async def test_the_urgent_comes_first_and_what_it_waits_for_with_it(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        await mesh.new("ordinary")
+        await mesh.new("urgent", priority="1")
+        base = await mesh.new("base", priority="4")
+        assert await mesh.ready() == ["urgent", "ordinary", "base"]
+        await mesh.new("critical", priority="0", after=[base])
+        assert await mesh.ready() == ["base", "urgent", "ordinary"]
+
+
+async def test_who_asks_for_the_best_gets_one_that_nobody_has(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        for title in "abc":
+            await mesh.new(title, set=[["skills", "c"]] if title == "c" else [])
+        taken = [await mesh.do("ready", f"agent {n}", claim=True, skills="py") for n in range(3)]
+        assert [one and one["title"] for one in taken] == ["a", "b", None]
+        assert {one["name"] for one in await mesh.do("agents")} == {
+            f"agent {n} at {mesh.context.node.name}" for n in range(2)
+        }
+
+
+async def test_what_failed_waits_and_is_given_up_at_last(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("flaky", set=[["max_retries", "1"]])
+        await mesh.do("claim", node=task)
+        failed = await mesh.do("fail", node=task, reason="no network")
+        assert failed["status"] == "pending"
+        assert await mesh.ready() == []
+        assert "is put off" in (await mesh.do("show", node=task))["why"]
+        await mesh.do("claim", node=task)
+        assert (await mesh.do("fail", node=task))["status"] == "failed"
+        with pytest.raises(Precondition, match="is failed"):
+            await mesh.do("claim", node=task)
+        await mesh.do("update", node=task, set=[["status", "pending"]])
+        assert await mesh.ready() == ["flaky"]
+
+
+async def test_what_others_have_marked_as_begun_is_left_to_them(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x", set=[["status", "doing"], ["assignees", "zoe"]])
+        with pytest.raises(Conflict, match="is in_progress, by zoe") as caught:
+            await mesh.do("claim", node=task)
+        assert "mesh release" in caught.value.hint
+        assert (await mesh.do("claim", "zoe", node=task))["claim"]["won"]
+
+
+async def test_people_comment_on_what_others_do(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        said = await mesh.do("comment", node=task, text="It was\nthe cookie")
+        said = await mesh.do("comment", "@ana", node=task, text="Or the cake")
+        comments = [(one["author"], one["text"]) for one in said["fields"]["comments"]]
+        assert comments == [("a at alpha", "It was\nthe cookie"), ("ana at alpha", "Or the cake")]
+        with pytest.raises(UsageError, match="no comment"):
+            await mesh.do("comment", node=task, text=" ")
+
+
+async def test_given_back_it_is_offered_at_once(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        with pytest.raises(Precondition, match="nobody holds"):
+            await mesh.do("release", node=task)
+        await mesh.do("claim", node=task)
+        with pytest.raises(Conflict):
+            await mesh.do("release", "b", node=task)
+        assert (await mesh.do("release", node=task))["status"] == "pending"
+        assert await mesh.ready() == ["x"]
+
+
+async def test_who_was_freed_is_told_and_may_still_deliver(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        await mesh.do("claim", node=task)
+        await mesh.do("update", "boss", node=task, set=[["status", "pending"]])
+        for verb, more in (("renew", {}), ("progress", {"percent": 5}), ("fail", {})):
+            with pytest.raises(Conflict, match="freed"):
+                await mesh.do(verb, node=task, **more)
+        await mesh.do("claim", "b", node=task)
+        assert (await mesh.do("done", node=task))["status"] == "completed"
+        late = await mesh.do("done", "b", node=task, result="mine, too")
+        assert [one["text"] for one in late["alternates"]] == ["mine, too"]
+
+
+async def test_a_long_result_is_a_document_and_a_huge_one_is_refused(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("x")
+        with pytest.raises(UsageError, match="6000000 bytes"):
+            await mesh.do("done", node=task, result="ä" * 3_000_000)
+        assert (await mesh.do("show", node=task))["status"] == "pending"
+        text = "a line\n" * 20_000
+        done = await mesh.do("done", node=task, result=text)
+        fields = (await mesh.do("show", node=done["result"]["document"]))["fields"]
+        parts = ["body", *(f"body_{n}" for n in range(2, 100))]
+        assert "".join(fields.get(part, "") for part in parts) == text
+
+
+async def test_done_takes_the_next(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        one, other = await mesh.new("one"), await mesh.new("other")
+        done = await mesh.do("done", node=one, claim_next=True)
+        assert done["next"]["id"] == other and done["next"]["claim"]["won"]
+        assert (await mesh.do("done", node=other, claim_next=True))["next"] is None
+
+
+async def test_what_would_wait_for_itself_is_refused(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        first = await mesh.new("first")
+        second = await mesh.new("second", after=[first])
+        third = await mesh.new("third", after=[second])
+        with pytest.raises(Precondition, match="wait for itself"):
+            await mesh.do("update", node=first, add=[["depends_on", third]])
+        with pytest.raises(Precondition, match="wait for itself"):
+            await mesh.do("update", node=third, add=[["blocks", first]])
+        with pytest.raises(Precondition, match="wait for itself"):
+            await mesh.new("part", under=third, after=[third])
+        project = await mesh.new("project", kind="project")
+        await mesh.new("part", under=project, after=[third])
+
+
+async def test_a_circle_that_arose_while_apart_is_told(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        one = await mesh.new("one")
+        other = await mesh.new("other", after=[one])
+        # As the entry of a machine that had not heard of the other dependency.
+        late = AddToSet(id_bytes(one) or b"", 0, "depends_on", node_value(id_bytes(other) or b""))
+        await mesh.context.node.submit([late])
+        assert await mesh.ready() == []
+        assert "waits for itself" in (await mesh.do("show", node=one))["why"]
+
+
+async def test_only_tasks_are_claimed(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        folder = await mesh.new("x", kind="folder")
+        with pytest.raises(Precondition, match="only tasks"):
+            await mesh.do("claim", node=folder)
+
+
+async def _stir(mesh: Desk, rng: random.Random, tasks: list[str]) -> None:
+    """Something that changes what is ready."""
+    one, other = rng.choice(tasks), rng.choice(tasks)
+    acts: list[tuple[str, dict[str, Any]]] = [
+        ("update", {"add": [["depends_on", other]]}),
+        ("update", {"remove": [["depends_on", other]]}),
+        ("update", {"add": [["blocks", other]]}),
+        ("update", {"set": [["priority", str(rng.randrange(5))]]}),
+        ("update", {"set": [["status", rng.choice(["pending", "completed", "blocked"])]]}),
+        ("claim", {}),
+        ("done", {}),
+        ("release", {}),
+        ("move", {"under": other}),
+        ("move", {"under": "/"}),
+        ("archive", {}),
+    ]
+    name, given = rng.choice(acts)
+    with suppress(MeshError):  # Not every one of them is possible.
+        await mesh.do(name, node=one, **given)
+
+
+@pytest.mark.parametrize("seed", range(6))
+async def test_what_is_followed_equals_what_is_looked_up_anew(tmp_path: Path, seed: int) -> None:
+    """The backlog follows the store; one that is made now reads everything."""
+    rng = random.Random(seed)
+    async with desk(tmp_path) as mesh:
+        tasks = [await mesh.new(f"{n}") for n in range(8)]
+        followed, now_ms = mesh.context.node.tasks, 1 << 45
+        for _ in range(60):
+            await _stir(mesh, rng, tasks)
+            if rng.random() < 0.5:
+                fresh = Backlog(mesh.context.node.replica.store)
+                assert set(followed.ready(now_ms)) == set(fresh.ready(now_ms))
+                assert set(followed.claimed()) == set(fresh.claimed())
+                for task in tasks:
+                    node = id_bytes(task)
+                    assert node is not None
+                    assert followed.waits(node, now_ms) == fresh.waits(node, now_ms)

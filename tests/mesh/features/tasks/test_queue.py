@@ -1,0 +1,162 @@
+"""What people expect of a queue: dependencies, hand-over, limits, and tasks that failed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from mesh.core.errors import BackPressure, Conflict, Precondition, UsageError
+from mesh.features.tasks.claim_reaper import give_back
+from tests.mesh.features.tasks.test_lifecycle import desk
+
+
+async def test_a_dependency_counts_until_it_is_waived(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        build, ship = await mesh.new("build", set=[["max_retries", 0]]), await mesh.new("ship")
+        assert (await mesh.do("dep_add", node=ship, on=build))["waits_for"] == [build]
+        await mesh.do("claim", node=build)
+        await mesh.do("fail", node=build, reason="no disk")
+        assert "(failed)" in (await mesh.do("show", node=ship))["why"]
+        assert (await mesh.do("dep_waive", node=ship, on=build))["why"] is None
+        tree = await mesh.do("dep_tree", node=ship)
+        assert [(one["depth"], one["is_open"], one["waived"]) for one in tree] == [
+            (0, True, False),
+            (1, True, True),
+        ]
+        assert (await mesh.do("dep_add", node=ship, on=build))["waits_for"] == [build]
+        assert (await mesh.do("dep_remove", node=ship, on=build))["waits_for"] == []
+        with pytest.raises(Precondition, match="does not wait"):
+            await mesh.do("dep_remove", node=ship, on=build)
+
+
+async def test_a_dependency_that_the_other_names_is_removed_too(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        second = await mesh.new("second")
+        first = await mesh.new("first", set=[["blocks", [second]]])
+        assert (await mesh.do("show", node=second))["waits_for"] == [first]
+        assert (await mesh.do("dep_remove", node=second, on=first))["waits_for"] == []
+
+
+async def test_dependants_find_what_was_left_for_them(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        design = await mesh.new("design")
+        build = await mesh.new("build", after=[design])
+        text = "use SQLite\n" + "because " * 5_000
+        await mesh.do("done", node=design, result=text)
+        await mesh.new("sketch", kind="artefact", under=design, set=[["body", "boxes"]])
+        found = await mesh.do("artifacts", node=build)
+        assert {one["kind"]: one["text"] for one in found} == {
+            "result": text,
+            "artefact": "boxes",
+        }
+        assert {one["task"]["title"] for one in found} == {"design"}
+
+
+async def test_who_says_me_is_assigned_by_his_name(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("milk")
+        found = await mesh.do("assign", "@ana", node=task, who="me")
+        assert found["fields"]["assignees"] == ["ana"]
+        assert [one["id"] for one in await mesh.do("list", "@ana", mine=True)] == [task]
+        assert await mesh.do("list", "@bert", mine=True) == []
+
+
+async def test_what_failed_for_good_is_offered_again(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        project = await mesh.new("project", kind="project")
+        task = await mesh.new("flaky", under=project, set=[["max_retries", 0]])
+        await mesh.new("late", under=project, set=[["expires_after", 0]])
+        await mesh.do("claim", node=task)
+        await mesh.do("fail", node=task)
+        assert await mesh.ready() == []
+        found = await mesh.do("redrive", node=project)
+        assert sorted(one["title"] for one in found) == ["flaky", "late"]
+        assert sorted(await mesh.ready()) == ["flaky", "late"]
+        assert await mesh.do("redrive") == []
+        with pytest.raises(Precondition, match="neither failed nor expired"):
+            await mesh.do("redrive", node=task)
+
+
+async def test_a_task_is_handed_to_somebody_who_is_told(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task, other = await mesh.new("draft"), await mesh.new("other")
+        await mesh.do("claim", "b", node=other)
+        await mesh.do("claim", node=task)
+        with pytest.raises(Conflict):
+            await mesh.do("handoff", "b", node=task, to="a")
+        await mesh.do("handoff", node=task, to="b", note="see the branch")
+        assert await mesh.ready() == [], "b has it first"
+        (told,) = await mesh.do("inbox", "b")
+        assert "see the branch" in told["text"]
+        assert (await mesh.do("claim", "b", node=task))["claim"]["won"]
+        mine = await mesh.do("list", "b", mine=True)
+        assert {one["title"] for one in mine} == {"draft", "other"}
+
+
+async def test_a_coordinator_takes_a_task_from_its_holder(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("stuck")
+        await mesh.do("claim", "b", node=task)
+        with pytest.raises(Conflict):
+            await mesh.do("release", node=task)
+        assert (await mesh.do("release", node=task, force=True))["status"] == "pending"
+        with pytest.raises(Conflict, match="over"):
+            await mesh.do("renew", "b", node=task)
+
+
+async def test_a_swarm_takes_so_much_and_no_more(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        limits = [["tasks_max", 2], ["agents_max", 1], ["depth_max", 1]]
+        swarm = await mesh.new("swarm", kind="swarm", set=limits)
+        first, second = await mesh.new("1", under=swarm), await mesh.new("2", under=swarm)
+        with pytest.raises(BackPressure, match="2 open tasks"):
+            await mesh.new("3", under=swarm)
+        with pytest.raises(Precondition, match="1 levels"):
+            await mesh.new("note", kind="document", under=first)
+        await mesh.do("claim", node=first)
+        assert await mesh.ready() == []
+        with pytest.raises(BackPressure, match="fewer tasks"):
+            await mesh.do("claim", "b", node=second)
+        await mesh.do("done", node=first)
+        assert await mesh.ready() == ["2"]
+        await mesh.new("3", under=swarm)
+
+
+async def test_whoever_hangs_loses_the_task(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("endless", set=[["max_duration", 0]])
+        await mesh.do("claim", node=task)
+        await trio.sleep(0.002)
+        await give_back(mesh.context.node)
+        shown = await mesh.do("show", node=task)
+        assert (shown["claim"]["lease"], shown["claim"]["told"]) == ("over", "failed")
+
+
+async def test_who_waits_is_told_at_once_or_why_not(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        first = await mesh.new("first")
+        second = await mesh.new("second", after=[first])
+        assert not (await mesh.do("wait", node=first))["reached"]
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(lambda: mesh.do("done", node=first))
+            found = await mesh.do("wait", "b", node=second, seconds=20, **{"for": "ready"})
+        assert found["reached"]
+        with pytest.raises(Precondition, match="is completed"):
+            await mesh.do("wait", node=first, **{"for": "cancelled"})
+        with pytest.raises(UsageError, match="no status"):
+            await mesh.do("wait", node=first, **{"for": "compleatly"})
+
+
+async def test_the_time_of_a_task_is_foretold_from_those_beside_it(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        project = await mesh.new("project", kind="project")
+        for number in range(3):
+            task = await mesh.new(str(number), under=project, set=[["estimate", 60]])
+            assert (await mesh.do("show", node=task))["expected_s"] is None
+            await mesh.do("claim", node=task)
+            await mesh.do("done", node=task)
+            assert (await mesh.do("show", node=task))["took_s"] == 0
+        last = await mesh.new("last", under=project)
+        assert (await mesh.do("show", node=last))["expected_s"] == 0

@@ -1,0 +1,121 @@
+"""Where agents and tasks are, and who helps whom."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from mesh.core.errors import Precondition, UsageError
+from mesh.node.node import Node, open_node
+from mesh.node.setup import prepare_join
+from mesh.operations.context import Context
+from tests.mesh.features.tasks.test_lifecycle import Desk
+from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
+
+AGENTS = 100
+
+
+async def test_the_tasks_of_the_own_region_come_first(tmp_path: Path) -> None:
+    home = founded(tmp_path / "a")
+    async with open_node(home, listen=LOOPBACK, mdns=False, region="EU") as node:
+        mesh = Desk(Context(node, is_running=True))
+        east = await mesh.new("east", kind="swarm", set=[["region", "US-East"]])
+        inner = await mesh.new("inner", kind="project", under=east)
+        await mesh.new("far", under=inner, priority="0")
+        moved = await mesh.new("own field", under=inner, set=[["region", "eu"]])
+        await mesh.new("anywhere")
+        assert await mesh.ready() == ["own field", "anywhere", "far"]
+        rows = {one["region"]: one["ready"] for one in await mesh.do("regions")}
+        assert rows == {"": 1, "eu": 1, "us-east": 1}
+        await mesh.do("update", node=east, set=[["region", "eu"]])
+        assert await mesh.ready() == ["far", "own field", "anywhere"]
+        await mesh.do("update", node=moved, set=[["region", "asia"]])
+        assert await mesh.ready() == ["far", "anywhere", "own field"]
+        await mesh.do("ready", claim=True)
+        own = next(one for one in await mesh.do("regions") if one["region"] == "eu")
+        assert own == {
+            "region": "eu",
+            "nodes": 1,
+            "agents": 1,
+            "ready": 0,
+            "running": 1,
+            "idle": 0,
+            "heard_s": 0.0,
+            "helped": {},
+        }
+
+
+async def test_a_region_is_named_in_one_line(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="region's name"):
+        async with open_node(tmp_path, listen=(), mdns=False, region="x" * 65):
+            pass
+
+
+async def test_who_has_nothing_to_do_helps_where_more_is_ready_than_idle(tmp_path: Path) -> None:
+    home = founded(tmp_path / "a")
+    async with open_node(home, listen=LOOPBACK, mdns=False, region="eu") as node:
+        mesh = Desk(Context(node, is_running=True))
+        assert await mesh.do("ready", "idle", claim=True, waits=True) is None
+        await node.seal()  # Which it is told after that.
+        assert node.beats.idle == 1
+        east = await mesh.new("east", kind="swarm", set=[["region", "us-east"]])
+        for title in ("first", "second"):
+            await mesh.new(title, under=east)
+        taken = await mesh.do("ready", "idle", claim=True, waits=True)
+        assert taken["title"] in {"first", "second"}
+        await mesh.do("done", "idle", node=taken["id"])
+        assert (await mesh.do("steal", "b"))["title"] in {"first", "second"}
+        assert await mesh.do("steal", "c") is None
+        rows = {one["region"]: one for one in await mesh.do("regions")}
+        assert rows["eu"]["helped"] == {"us-east": 1}
+        assert (rows["eu"]["running"], rows["eu"]["idle"]) == (1, 1)
+    async with open_node(home, listen=LOOPBACK, mdns=False) as node:
+        with pytest.raises(Precondition, match="in no region"):
+            await Desk(Context(node, is_running=True)).do("steal")
+
+
+async def in_step(nodes: Sequence[Node]) -> None:
+    """Wait until all hold the same."""
+    with trio.fail_after(120):
+        while len({node.replica.state_hash() for node in nodes}) > 1:  # noqa: ASYNC110
+            await trio.sleep(0.05)
+
+
+async def test_eu_helps_us_east_and_nobody_coordinates(tmp_path: Path) -> None:
+    """The first users' own case: 100 agents in each region, and 50 tasks wait in one of them."""
+    home = founded(tmp_path / "us-east")
+    options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False}
+    async with AsyncExitStack() as stack:
+        east = await stack.enter_async_context(open_node(home, region="us-east", **options))
+        nodes = {"us-east": east}
+        for region in ("us-west", "eu"):
+            ticket = (await ticket_from(east)).encode()
+            prepare_join(tmp_path / region, ticket, region, wall_ms())
+            nodes[region] = await stack.enter_async_context(
+                open_node(tmp_path / region, region=region, **options)
+            )
+        desks = {name: Desk(Context(node, is_running=True)) for name, node in nodes.items()}
+        for region, count in (("us-east", AGENTS + 50), ("us-west", AGENTS)):
+            swarm = await desks["us-east"].new(region, kind="swarm", set=[["region", region]])
+            for number in range(count):
+                await desks["us-east"].new(f"{region} {number}", under=swarm)
+        await in_step([*nodes.values()])
+        for desk_ in desks.values():
+            async with trio.open_nursery() as nursery:
+                for number in range(AGENTS):
+                    ask = partial(desk_.do, "ready", f"agent {number}", claim=True, waits=True)
+                    nursery.start_soon(ask)
+            await in_step([*nodes.values()])
+        for desk_ in desks.values():
+            rows = {one["region"]: one for one in await desk_.do("regions")}
+            running = {name: rows[name]["running"] for name in nodes}
+            assert running == {"us-east": AGENTS, "us-west": AGENTS, "eu": 50}
+            assert sum(one["ready"] for one in rows.values()) == 0
+            assert len(await desk_.do("agents")) == 2 * AGENTS + 50, "each task is held by one"
+        assert nodes["eu"].beats.idle == AGENTS - 50

@@ -1,0 +1,196 @@
+"""Levels of single fields: of two who change one at once, one is told that he was late."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from capability.decision import Decision, register_id, statement
+from capability.keys import SeedSigner
+from capability.ops import NS_PLAIN
+from crdt.codec import encode
+from mesh.core.errors import Conflict, Precondition, Unavailable, Unknown, UsageError
+from mesh.core.inputs import Stands
+from mesh.core.writes import AddToSet, SetMulti, SetRegister
+from mesh.features.voting import field_writes
+from mesh.worknode.contention import TALLY_PREFIX, Tally
+from mesh.worknode.levels import DECISIONS, level_of, signed
+from mesh.worknode.text import id_bytes
+from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.voting.test_voters import voting
+
+
+async def changed(member: Member, node: str, value: str, **more: object) -> bool:
+    """Whether *member* has put *value* there. A busy machine may take longer than a second."""
+    with trio.fail_after(60):
+        while True:
+            try:
+                await member.do("update", node=node, set=[["live", value]], **more)
+            except Conflict as late:
+                # It may have been made when nobody had answered yet.
+                return f"live is {value!r}" in late.message
+            except (Unavailable, Unknown):
+                await trio.lowlevel.checkpoint()
+            else:
+                return True
+
+
+async def live(member: Member, node: str) -> str:
+    return str((await member.do("show", node=node))["fields"]["live"])
+
+
+async def test_of_two_who_change_it_at_once_one_is_told(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        three = await voting(mesh)
+        anna = three[0]
+        await anna.do("levels_set", field="live", level="consensus")
+        release = await anna.new("shop", kind="project", set=[["live", "1.0"]])
+        await mesh.agree(*three)
+        won: list[str] = []
+
+        async def change(member: Member) -> None:
+            if await changed(member, release, member.node.name, expect=[["live", "1.0"]]):
+                won.append(member.node.name)
+
+        async with trio.open_nursery() as nursery:
+            for member in three:
+                nursery.start_soon(change, member)
+        assert len(won) == 1
+        await mesh.agree(*three)
+        assert [await live(one, release) for one in three] == won * 3
+        # Two of three are gone: nothing is decided, and all other fields go on.
+        await mesh.close("bert")
+        await mesh.close("carl")
+        with pytest.raises((Unavailable, Unknown)) as refused:
+            await anna.do("update", node=release, set=[["live", "3.0"]])
+        assert refused.value.exit_code == 7
+        await anna.do("update", node=release, set=[["notes", "alone"]])
+        shown = await anna.do("show", node=release)
+        assert (shown["fields"]["live"], shown["fields"]["notes"]) == (won[0], "alone")
+        assert not shown["levels"]["live"]["can_decide"]
+
+
+@asynccontextmanager
+async def desk(folder: Path) -> AsyncIterator[Member]:
+    """One node, which is a majority of one."""
+    async with mesh_of(folder) as mesh:
+        await mesh.anna.do("voters_add", who=mesh.anna.node.node_key.hex())
+        yield mesh.anna
+
+
+async def test_a_lock_is_taken_only_while_it_is_free(tmp_path: Path) -> None:
+    async with desk(tmp_path) as anna:
+        await anna.do("levels_set", field="project.on_call", level="consensus")
+        shop = await anna.new("shop", kind="project")
+        take = {"node": shop, "set": [["on_call", "one"]], "expect": [["on_call", ""]]}
+        assert (await anna.do("update", **take))["fields"]["on_call"] == "one"
+        with pytest.raises(Conflict, match="on_call is 'one', not empty"):
+            await anna.do("update", **take)
+        await anna.do("update", node=shop, set=[["on_call", ""]])
+        assert (await anna.do("update", **take))["fields"]["on_call"] == "one", "it is free again"
+        assert await changed(anna, shop, "x"), "another field is written as ever"
+        with pytest.raises(UsageError, match="--if is for one field"):
+            await anna.do("update", node=shop, set=[["live", "y"]], expect=[["live", "x"]])
+        with pytest.raises(UsageError, match="a value of 303 bytes"):
+            await anna.do("update", node=shop, set=[["on_call", "x" * 300]])
+        did = [(row["did"], row["value"]) for row in await anna.do("history", node=shop)]
+        assert ("decide", "one") in did
+
+
+async def test_what_was_decided_is_written_down_also_for_who_has_gone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with desk(tmp_path) as anna:
+        await anna.do("levels_set", field="live", level="consensus")
+        shop, ask = await anna.new("shop", kind="project"), field_writes._ask
+        with trio.CancelScope() as caller:
+
+            async def and_go(*given: Any) -> Stands:
+                found = await ask(*given)
+                caller.cancel()
+                return found
+
+            monkeypatch.setattr(field_writes, "_ask", and_go)
+            await anna.do("update", node=shop, set=[["live", "2"]])
+        assert await live(anna, shop) == "2"
+
+
+async def test_what_no_majority_has_signed_changes_nothing(tmp_path: Path) -> None:
+    async with desk(tmp_path) as anna:
+        await anna.do("levels_set", field="live", level="consensus")
+        shop = await anna.new("shop", kind="project", set=[["live", "1"]])
+        await anna.do("update", node=shop, set=[["live", "2"]])
+        replica, node = anna.node.replica, id_bytes(shop)
+        level = level_of(replica.store, node, "live")
+        assert level is not None and level.voters is not None
+        # A program that goes around the door: it writes, and signs for itself.
+        signer = SeedSigner(b"s" * 32)
+        register = register_id(level.voters.lot, node, NS_PLAIN, "live")
+        signature = signer.sign(statement(register, 9, encode("3")))
+        forged = Decision(NS_PLAIN, "live", "3", 9, ((signer.public, signature),)).encode()
+        await anna.node.submit([SetRegister(node, NS_PLAIN, "live", "3")])
+        await anna.node.submit([AddToSet(node, *DECISIONS[:2], forged)])
+        assert await live(anna, shop) == "2"
+        # Other voters follow on what these have decided.
+        assert await anna.do("levels_set", field="live", level="eventual") == []
+        assert await live(anna, shop) == "3"
+        await anna.do("levels_set", field="live", level="consensus")
+        assert await live(anna, shop) == "3", "it was written in between"
+
+
+async def test_who_is_named_later_decides_when_it_is_said_anew(tmp_path: Path) -> None:
+    async with desk(tmp_path) as anna:
+        (said,) = await anna.do("levels_set", field="live", level="consensus")
+        assert (said["decided_by"], said["can_decide"], said["as_named"]) == (["anna"], True, True)
+        await anna.do("voters_remove", who=anna.node.node_key.hex())
+        (said,) = await anna.do("levels_list")
+        assert (said["decided_by"], said["as_named"]) == (["anna"], False)
+
+
+async def test_a_field_has_voters_while_its_writers_get_in_each_others_way(tmp_path: Path) -> None:
+    async with desk(tmp_path) as anna:
+        await anna.do("levels_set", field="live", level="auto")
+        shop = await anna.new("shop", kind="project", set=[["live", "1"]])
+        await anna.do("update", node=shop, set=[["live", "2"]])
+        calm = (await anna.do("show", node=shop))["levels"]["live"]
+        assert (calm["now"], calm["why"]) == ("eventual", "0 of the last 1 changes met another one")
+        met = SetMulti(id_bytes(shop), NS_PLAIN, TALLY_PREFIX + "live", Tally(20, 3).to_value())
+        await anna.node.submit([met])
+        busy = (await anna.do("show", node=shop))["levels"]["live"]
+        assert (busy["now"], busy["why"]) == (
+            "consensus",
+            "3 of the last 20 changes met another one",
+        )
+        await anna.do("update", node=shop, set=[["live", "3"]])
+        assert signed(anna.node.replica.store, id_bytes(shop))
+
+
+async def test_local_writes_wait_and_spread_together(tmp_path: Path) -> None:
+    async with desk(tmp_path) as anna:
+        await anna.do("levels_set", field="task.progress", level="local")
+        task = await anna.new("count")
+        before = list(anna.node.replica.table.hlcs)[-1]
+        for percent in range(10):
+            await anna.do("update", node=task, set=[["progress", percent]])
+        assert (await anna.do("show", node=task))["fields"]["progress"] == 9
+        assert list(anna.node.replica.table.hlcs)[-1] == before, "nothing is signed yet"
+
+
+async def test_what_cannot_be_is_said(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        with pytest.raises(Precondition, match="nobody is named"):
+            await mesh.anna.do("levels_set", field="live", level="consensus")
+        for field, level, why in (
+            ("task.status", "consensus", "commands of its own"),
+            ("labels", "consensus", "no field for voters"),
+            ("labels", "local", "spread at once"),
+            ("shopp.live", "local", "no kind"),
+        ):
+            with pytest.raises(UsageError, match=why):
+                await mesh.anna.do("levels_set", field=field, level=level)
+        assert await mesh.anna.do("levels_list") == []

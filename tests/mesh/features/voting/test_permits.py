@@ -1,0 +1,120 @@
+"""Permits of exclusive tasks that nobody has used: they keep nobody else from the task."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from mesh.core.errors import Conflict, Precondition, Unavailable
+from mesh.core.inputs import Decide, Input, PassOn
+from mesh.node.node import Node
+from mesh.worknode.text import id_bytes
+from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.voting.test_voters import claimed
+
+
+async def test_what_could_not_be_finished_is_free_for_others(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, bert = mesh.anna, await mesh.join("bert")
+        await anna.do("voters_add", who=anna.node.node_key.hex())
+        task = await anna.new("deploy", exclusive=True)
+        await anna.do("gate_add", name="tests", run="true", on=task)
+        with pytest.raises(Precondition, match="has gates"):
+            await anna.do("done", node=task)
+        await mesh.agree(anna, bert)
+        assert await claimed(bert, task)
+
+
+async def test_two_sessions_of_a_node_do_not_take_it_from_each_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, bert = mesh.anna, await mesh.join("bert")
+        await anna.do("voters_add", who=anna.node.node_key.hex())
+        task = await anna.new("deploy", exclusive=True)
+        request, permits = Node.request, []
+
+        async def slowly(node: Node, make: Callable[[int], Input], **more: float) -> object:
+            found = await request(node, make, **more)
+            if isinstance(make(0), Decide) and not permits:
+                permits.append(found)
+                # The first has its permit, and has not claimed yet.
+                await other(anna)
+            return found
+
+        async def other(member: Member) -> None:
+            with trio.fail_after(60), pytest.raises(Conflict):
+                await member.do("claim", "second", node=task)
+
+        monkeypatch.setattr(Node, "request", slowly)
+        assert (await anna.do("claim", "first", node=task))["claim"]["won"]
+        await anna.do("release", "first", node=task)
+        await mesh.agree(anna, bert)
+        assert await claimed(bert, task)
+
+
+async def two_tasks(anna: Member) -> tuple[str, str, bytes]:
+    """Exclusive ones, about which she decides alone; and the lot of the first."""
+    await anna.do("voters_add", who=anna.node.node_key.hex())
+    task, other = [await anna.new(title, exclusive=True) for title in ("pay", "ship")]
+    record = anna.node.replica.store.worknodes.get(id_bytes(task))
+    assert record is not None
+    return task, other, record.seats[0].lot
+
+
+async def test_voters_leave_no_task_to_nobody_nor_by_the_name_of_another(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, key = mesh.anna, mesh.anna.node.node_key
+        task, other, lot = await two_tasks(anna)
+
+        async def refused(node: str, *keys: bytes) -> None:
+            with pytest.raises(Unavailable):
+                await anna.node.request(lambda n: PassOn(n, (key,), lot, id_bytes(node), keys))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(refused, other, key)
+            await trio.testing.wait_all_tasks_blocked()
+            await anna.do("voters_remove", who=key.hex())
+            await refused(task)
+        assert await claimed(anna, task)
+
+
+async def test_nobody_takes_a_task_by_the_name_of_another(tmp_path: Path) -> None:
+    """Who may claim one of the two would keep everybody from the other."""
+    async with mesh_of(tmp_path) as mesh:
+        anna, key = mesh.anna, mesh.anna.node.node_key
+        task, other, lot = await two_tasks(anna)
+        with pytest.raises(Unavailable):
+            await anna.node.request(lambda n: Decide(n, (key,), lot, id_bytes(other), b"s", True))
+        assert await claimed(anna, task)
+
+
+async def test_who_hangs_up_while_voters_decide_blocks_nobody(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, bert = mesh.anna, await mesh.join("bert")
+        await anna.do("voters_add", who=anna.node.node_key.hex())
+        task = await anna.new("deploy", exclusive=True)
+        request, scope = Node.request, trio.CancelScope()
+
+        async def until_he_hangs_up(
+            node: Node, make: Callable[[int], Input], **more: float
+        ) -> object:
+            found = await request(node, make, **more)
+            if isinstance(make(0), Decide):
+                scope.cancel()
+                await trio.lowlevel.checkpoint()
+            return found
+
+        with monkeypatch.context() as patch, scope:
+            patch.setattr(Node, "request", until_he_hangs_up)
+            await anna.do("claim", node=task)
+        if (await anna.do("show", node=task))["status"] == "claimed":
+            await anna.do("release", node=task)
+        await mesh.agree(anna, bert)
+        assert await claimed(bert, task)

@@ -1,0 +1,216 @@
+"""Exclusive tasks: held by one at a time, also while machines are parted."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from capability.ops import NS_SELF, NS_WORK
+from capability.permit import Permit, Voters, statement
+from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable, UsageError
+from mesh.core.writes import AddToSet, ClaimTask, SetRegister
+from mesh.features.voting.voters import TWICE_MIN
+from mesh.worknode.record import PERMITS, VOTERS
+from mesh.worknode.text import id_bytes, id_text
+from tests.mesh.features.members import Member, Members, mesh_of, until
+
+
+async def voting(mesh: Members) -> tuple[Member, Member, Member]:
+    """Three members who vote, all linked with each other."""
+    bert, carl = await mesh.join("bert"), await mesh.join("carl")
+    three = (mesh.anna, bert, carl)
+    for one in three:
+        await mesh.anna.do("voters_add", who=one.node.node_key.hex())
+    await mesh.agree(*three)
+    for one in three:
+        await until(
+            lambda one=one: len(one.node.peers_gone()) == 0 and len(one.node.known_peers()) == 2
+        )
+    return three
+
+
+async def claimed(member: Member, task: str) -> bool:
+    """Whether *member* holds it now. A busy machine may take longer than a request waits."""
+    with trio.fail_after(60):
+        while True:
+            try:
+                return bool((await member.do("claim", node=task))["claim"]["won"])
+            except Conflict:
+                return False
+            except Unavailable:
+                await trio.lowlevel.checkpoint()
+
+
+async def test_one_holds_it_and_the_next_gets_it_afterwards(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, bert, carl = await voting(mesh)
+        found = await anna.do("voters_list")
+        assert (len(found["voters"]), found["can_decide"]) == (3, True)
+        task = await anna.new("deploy", exclusive=True)
+        await mesh.agree(anna, bert, carl)
+        assert sorted((await bert.do("show", node=task))["decided_by"]) == ["anna", "bert", "carl"]
+        won: list[str] = []
+
+        async def claim(member: Member) -> None:
+            if await claimed(member, task):
+                won.append(member.node.name)
+
+        async with trio.open_nursery() as nursery:
+            for member in (anna, bert, carl):
+                nursery.start_soon(claim, member)
+        assert len(won) == 1
+        await mesh.agree(anna, bert, carl)
+        holder = next(one for one in (anna, bert, carl) if one.node.name == won[0])
+        other = next(one for one in (anna, bert, carl) if one.node.name != won[0])
+        for one in (anna, bert, carl):
+            assert (await one.do("show", node=task))["claim"][
+                "node_id"
+            ] == holder.node.node_key.hex()
+        await holder.do("fail", node=task, reason="the door was shut")
+        await mesh.agree(anna, bert, carl)
+        assert await claimed(other, task)
+        assert (await other.do("done", node=task))["status"] == "completed"
+
+
+async def test_a_minority_decides_nothing_and_goes_on_with_the_rest(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, _, _ = await voting(mesh)
+        task, other = await anna.new("pay", exclusive=True), await anna.new("write")
+        await mesh.close("bert")
+        await mesh.close("carl")
+        began_s = trio.current_time()
+        with pytest.raises(Unavailable, match="no majority"):
+            await anna.do("claim", node=task)
+        assert trio.current_time() - began_s < 10
+        assert (await anna.do("show", node=task))["status"] == "pending"
+        assert (await anna.do("claim", node=other))["claim"]["won"]
+        assert not (await anna.do("voters_list"))["can_decide"]
+
+
+async def test_what_no_majority_has_signed_holds_nowhere(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, bert, carl = await voting(mesh)
+        task = id_bytes(await anna.new("pay", exclusive=True))
+        await mesh.agree(anna, bert, carl)
+        # A node that goes around its own door: it signs for itself, and claims.
+        record = anna.node.replica.store.worknodes.get(task)
+        assert record is not None
+        lot, key = Voters.decode(record.seats[0].voters).lot, bert.node.node_key
+        signature = bert.node.replica.signer.sign(statement(lot, key, b"", 1))
+        forged = Permit(1, ((key, signature),)).encode()
+        await bert.node.submit(
+            [AddToSet(task, NS_WORK, PERMITS[1], forged), ClaimTask(task, 0, attempt=1)]
+        )
+        # Nor can anybody but its creator name other voters.
+        mine = Voters(lot, (key,)).encode()
+        with pytest.raises(MeshError):
+            await bert.node.submit([SetRegister(task, NS_SELF, VOTERS[1], mine)])
+        await mesh.agree(anna, bert, carl)
+        for one in (anna, bert, carl):
+            assert one.node.replica.store.course(task).holder is None
+
+
+async def test_who_votes_is_named_first(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        with pytest.raises(Precondition, match="nobody is named"):
+            await anna.new("deploy", exclusive=True)
+        with pytest.raises(NotFound):
+            await anna.do("voters_add", who="nobody")
+        await anna.do("voters_add", who=anna.node.node_key.hex()[:8])
+        with pytest.raises(UsageError, match="no --key"):
+            await anna.new("deploy", exclusive=True, key="x")
+        with pytest.raises(UsageError, match="nobody claims"):
+            await anna.new("deploy", exclusive=True, kind="document")
+        # One voter is a majority of one.
+        task = await anna.new("deploy", exclusive=True)
+        assert (await anna.do("done", node=task))["status"] == "completed"
+        found = await anna.do("voters_remove", who=anna.node.node_key.hex())
+        assert found["voters"] == []
+
+
+async def test_another_leads_when_one_is_gone(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        three = await voting(mesh)
+        anna = three[0]
+        first, second = [await anna.new(title, exclusive=True) for title in ("pay", "ship")]
+        await mesh.agree(*three)
+        assert await claimed(anna, first)
+        names = {one["name"]: one["leads"] for one in (await anna.do("voters_list"))["voters"]}
+        leader = next(name for name, leads in names.items() if leads)
+        await mesh.close(leader)
+        left = next(one for one in three if one.node.name != leader)
+
+        assert await claimed(left, second)
+
+
+async def test_a_swarm_has_voters_while_its_agents_get_in_each_others_way(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        swarm = await anna.new("crew", kind="swarm", set=[["exclusive", "auto"]])
+        await anna.do("voters_add", who=anna.node.node_key.hex())
+        for number in range(TWICE_MIN):
+            shown = await anna.do("show", node=await anna.new("calm", under=swarm))
+            assert shown["decided_by"] is None, "so far nobody was in the way"
+            # Two claims of the same attempt, as of machines that could not hear each other.
+            task = id_bytes(await anna.new(f"task {number}", under=swarm))
+            for session in ("one", "two"):
+                holder = anna.node.replica.store.course(task).holder
+                claim = ClaimTask(task, 0, over=holder and holder.at, attempt=1)
+                await anna.node.submit([claim], session=session)
+            await anna.do("done", "one", node=id_text(task))
+        made = await anna.do("show", node=await anna.new("next", under=swarm))
+        assert made["decided_by"] == ["anna"]
+        assert (
+            made["fields"]["exclusive"]
+            == f"{TWICE_MIN} of the last {TWICE_MIN} tasks were begun twice"
+        )
+        await anna.do("update", node=swarm, set=[["exclusive", "never"]])
+        assert (await anna.do("show", node=await anna.new("x", under=swarm)))["decided_by"] is None
+
+
+async def test_who_may_not_claim_keeps_nothing_from_others(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, bert, carl = await voting(mesh)
+        eve = await mesh.join("eve", role="observer")
+        task = await anna.new("pay", exclusive=True)
+        await mesh.agree(anna, bert, carl, eve)
+        with pytest.raises(MeshError):
+            await eve.do("claim", node=task)
+        assert await claimed(bert, task)
+
+
+async def passed_on(member: Member, operation: str, who: str) -> Any:
+    """The answer once all that can be passed on has been. A busy machine may take several tries."""
+    found = await member.do(operation, who=who)
+    with trio.fail_after(60):
+        while found["stay"] > 1:
+            found = await member.do("voters_add", who="anna")
+    return found
+
+
+async def test_other_voters_take_over_the_open_tasks(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, bert, _ = await voting(mesh)
+        task, held = [await anna.new(title, exclusive=True) for title in ("pay", "ship")]
+        assert await claimed(anna, task)
+        first = (await anna.do("show", node=task))["claim"]["token"]
+        await anna.do("release", node=task)
+        assert await claimed(anna, held)
+        await anna.do("levels_set", field="live", level="consensus")
+        dora = await mesh.join("dora")
+        assert (await passed_on(anna, "voters_add", "dora"))["stay"] == 1
+        found = await passed_on(anna, "voters_remove", "carl")
+        assert {one["name"] for one in found["voters"]} == {"anna", "bert", "dora"}
+        assert found["fields"] == [{"field": "live", "level": "consensus"}]
+        # Most of those who were named when it was created are gone.
+        await mesh.agree(anna, bert, dora)
+        await mesh.close("bert")
+        await mesh.close("carl")
+        assert await claimed(dora, task)
+        shown = await dora.do("show", node=task)
+        assert shown["claim"]["token"] > first
+        assert sorted(shown["decided_by"]) == ["anna", "bert", "dora"]

@@ -1,0 +1,85 @@
+"""Whom a full node lets go: what it loses least by, and of equals the newest."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from mesh.gossip import eviction, views
+from mesh.gossip.eviction import Held, surplus
+from mesh.gossip.limits import FAR_SETTLE_MS, FULL_MS, LINKS_KEPT_MAX, VIEW_MIN
+from mesh.gossip.targets import Target
+from simulations.overlay import chosen
+from simulations.spread import links_of
+from simulations.world import World
+from tests.mesh.gossip.test_views import is_one_piece
+
+NOW_MS = 100_000
+#: A mesh of eight is a large one here.
+MOST = 4
+SMALL = {"ALL_PAIRS_MAX": 4, "VIEW_MIN": 2, "VIEW_MAX": 3, "DENSE_MIN": 3, "LINKS_KEPT_MAX": MOST}
+
+
+def held(region: str, *, is_urgent: bool = False, since_ms: int = NOW_MS) -> Held:
+    return Held(b"", region, since_ms, may_end=True, is_urgent=is_urgent)
+
+
+def gone(*links: Held, needed: set[int] | None = None) -> list[int]:
+    return surplus(dict(enumerate(links)), needed or set(), here="eu", now_ms=NOW_MS)
+
+
+def test_a_node_that_is_not_full_keeps_all() -> None:
+    assert gone(*[held("asia")] * LINKS_KEPT_MAX) == []
+
+
+def test_whoever_calls_a_full_node_is_let_go_and_not_others_in_turn() -> None:
+    assert gone(*[held("eu")] * (LINKS_KEPT_MAX + 2)) == [LINKS_KEPT_MAX + 1, LINKS_KEPT_MAX]
+
+
+def test_a_link_that_no_gateway_needs_goes_before_all_others() -> None:
+    links = [held("asia"), *[held("eu")] * LINKS_KEPT_MAX]
+    assert gone(*links) == [0]
+    assert gone(*links, needed={0}) == [LINKS_KEPT_MAX]
+
+
+def test_the_only_link_to_a_region_stays_before_those_at_home() -> None:
+    near, far = [held("eu")] * VIEW_MIN, [held(f"r{n}") for n in range(LINKS_KEPT_MAX)]
+    links = near + far[: LINKS_KEPT_MAX - VIEW_MIN + 1]
+    needed = set(range(VIEW_MIN, len(links)))
+    assert gone(*links, needed=needed) == [VIEW_MIN - 1]
+    second = [*links[:-1], held("r0")]
+    assert gone(*second, needed=needed) == [len(second) - 1], "another one goes to that region"
+
+
+def test_who_has_just_joined_is_let_in_and_stays_a_while() -> None:
+    links = [held("eu")] * LINKS_KEPT_MAX
+    assert gone(*links, held("asia", is_urgent=True)) == [LINKS_KEPT_MAX - 1]
+    assert gone(held("asia", is_urgent=True), *links) == [LINKS_KEPT_MAX]
+    settled = held("asia", is_urgent=True, since_ms=NOW_MS - FAR_SETTLE_MS)
+    assert gone(settled, *links) == [0]
+
+
+def test_who_had_no_room_is_asked_after_others_for_a_while() -> None:
+    target = Target(b"", 0)
+    target.parted(0, FULL_MS, Random(1))
+    assert not target.is_full(FULL_MS), "they had been linked for long"
+    target.parted(NOW_MS - 1, NOW_MS, Random(1))
+    assert target.is_full(NOW_MS)
+    assert not target.is_full(NOW_MS + FULL_MS)
+
+
+def test_nobody_has_too_many_links_at_any_moment(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Not while all begin at once, nor when half of them die and the others look for new links."""
+    for module in (views, eviction):
+        for name in SMALL.keys() & vars(module).keys():
+            monkeypatch.setattr(module, name, SMALL[name])
+    world = World(1, beat_ms=2_000)
+    world.spawn(16, regions=("eu", "asia"), edges=chosen(16, Random(1)), is_open=True)
+    for until_s in (20, 40):
+        while world.now_s < until_s:
+            world.run(until_s=world.now_s + 0.5)
+            assert max(len(links_of(host)) for host in world.up) <= MOST
+        assert is_one_piece(world)
+        for host in world.up[::2]:
+            host.die(is_power_loss=True)

@@ -1,0 +1,269 @@
+"""A new member that is lent the whole log: at work at once, and what is false is found out."""
+
+from __future__ import annotations
+
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from attrs import evolve
+
+from crdt.codec import encode
+from mesh.core.compression import expand
+from mesh.core.errors import MeshError, StorageError
+from mesh.core.records import PutProof
+from mesh.node import bootstrap, bootstrap_verify
+from mesh.node.bootstrap import borrow
+from mesh.node.bootstrap_checks import SIGNATURES, STATE, problems
+from mesh.node.driver import Driver
+from mesh.node.node import Node
+from mesh.replica.bootstrap import sender
+from mesh.replica.state.entry_store import META_LENT
+from mesh.storage import Home, SqliteStore
+from mesh.storage.bundles import pack_entries, unpack_entries
+from mesh.storage.rules import bundle_checksum, snapshot_checksum
+from tests.cli.machine import ROOT, Machine
+from tests.crash.homes import agree, found, invite
+from tests.mesh.replica.altered import altered
+from tests.worst.homes import labelled, tokens, until, up, write
+
+
+@pytest.fixture(autouse=True)
+def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """A log of any length is lent, in many parts; and whole, as those of an earlier version do."""
+    monkeypatch.setattr(bootstrap, "FEATURE_STATES", 0)
+    monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1)
+    monkeypatch.setattr(sender, "PART_BYTES", 100)
+    return
+
+
+async def lent(alpha: Node, path: Path) -> Path:
+    """The home of a new member, which *alpha* has lent its log."""
+    for number in range(3):
+        await write(alpha, f"a{number}")
+    home = await invite(alpha, path)
+    sizes: list[int] = []
+    assert await borrow(home, (), sizes.append) == alpha.replica.table.last
+    assert len(sizes) > 1 and sizes == sorted(sizes)
+    return home
+
+
+def is_checked(node: Node) -> bool:
+    return node.replica.held.lent_n == 0
+
+
+def in_log(node: Node, event: str) -> bool:
+    return event in node.home.log_path.read_text()
+
+
+async def test_who_is_lent_the_log_works_at_once_and_checks_it(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await lent(alpha, tmp_path / "b")
+        async with up(home) as beta:
+            # Before anybody has been met again.
+            assert tokens(beta) == ["a0", "a1", "a2"]
+            await write(beta, "b0")
+            await agree(alpha, beta)
+            await until(lambda: is_checked(beta), "it is checked")
+            assert in_log(beta, "loan.checked") and tokens(alpha) == ["a0", "a1", "a2", "b0"]
+            assert not home.joinpath("loan.check").exists()
+        with SqliteStore(Home(home).database_path) as store:
+            assert store.meta(META_LENT) is None and store.check() == []
+        # It lends it on, as its own.
+        async with up(home) as beta:
+            other = await invite(alpha, tmp_path / "c")
+            assert await borrow(other, beta.listen_addresses)
+
+
+async def test_a_home_that_has_run_borrows_nothing(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await lent(alpha, tmp_path / "b")
+        assert await borrow(home) == 0
+        assert await borrow(alpha.home.path) == 0
+    assert await borrow(await_free(tmp_path)) == 0
+
+
+@pytest.mark.parametrize("bound", ["PART_S_MAX", "BORROW_S_MAX"])
+async def test_a_loan_that_breaks_off_leaves_the_home_as_it_was(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str
+) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await invite(alpha, tmp_path / "b")
+        with monkeypatch.context() as patch:
+            patch.setattr(bootstrap, bound, 1.0)
+
+            def falls_silent(_: int) -> None:
+                patch.setattr(sender.Lending, "handle", lambda *_: [])
+
+            assert await borrow(home, (), falls_silent) == 0
+        assert await borrow(home) == alpha.replica.table.last
+
+
+def await_free(tmp_path: Path) -> Path:
+    """A home that is not there."""
+    return tmp_path / "nothing"
+
+
+async def test_a_small_log_is_not_lent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1_000)
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await invite(alpha, tmp_path / "b")
+        assert await borrow(home) == 0
+        async with up(home) as beta:
+            await agree(alpha, beta)
+
+
+def falsify_state(path: Path) -> None:
+    """The snapshot says another value than the log, as who made it would have it."""
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        ((n, data),) = connection.execute("SELECT n, data FROM snapshot").fetchall()
+        data = altered(expand(data), lambda _, record: record.replace(b"a1", b"xx"))
+        row = (snapshot_checksum(n, data), data)
+        connection.execute("UPDATE snapshot SET checksum = ?, data = ?", row)
+
+
+def falsify_log(path: Path, at: int = -1) -> None:
+    """An entry says what its author has not signed."""
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        ((n, last, data),) = connection.execute("SELECT n, seq, body FROM log").fetchall()
+        entries = unpack_entries(data, last)
+        entries[at] = evolve(entries[at], signature=bytes(64))
+        data = pack_entries(entries)
+        row = (bundle_checksum(n, data), data)
+        connection.execute("UPDATE log SET id = ?, body = ?", row)
+
+
+def falsify_early_signature(path: Path) -> None:
+    """The entry is true, as the next one of its lane shows, but no peer would take it."""
+    falsify_log(path, 1)
+
+
+def falsify_bytes(path: Path) -> None:
+    """Nothing of the log can be read."""
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        row = (bundle_checksum(1, b"no log"), b"no log")
+        connection.execute("UPDATE log SET id = ?, body = ?", row)
+
+
+async def test_the_last_signature_of_a_lane_is_looked_at_first(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        path = Home(await lent(alpha, tmp_path / "b")).database_path
+    falsify_early_signature(path)
+    assert problems(path, STATE) == {"log": "", "state": ""}
+    assert "is not signed" in problems(path, SIGNATURES)["log"]
+    falsify_log(path)
+    assert "is not signed" in problems(path, STATE)["log"]
+
+
+async def test_a_fork_that_its_author_has_not_signed_is_found_out(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        path = Home(await lent(alpha, tmp_path / "b")).database_path
+        true = alpha.replica.held.read(2)
+    twin = evolve(true.header, hlc=true.header.hlc + 1).encode()
+    proof = encode((true.signed_header.value(), (twin, true.signature)))
+    with SqliteStore(path) as store:
+        store.commit([PutProof(true.header.author, true.header.lane, proof)])
+    assert "is not signed" in problems(path, STATE)["log"]
+
+
+async def test_a_page_that_was_not_lent_is_a_false_state(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mesh.replica.state.paged_index.PAGE_ENTRIES", 2)
+    async with up(found(tmp_path / "a")) as alpha:
+        path = Home(await lent(alpha, tmp_path / "b")).database_path
+    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
+        assert connection.execute("DELETE FROM page WHERE number = 1").rowcount == 1
+    assert "page 1" in problems(path, STATE)["state"]
+
+
+async def test_a_state_that_was_lent_falsely_gives_way_to_the_log(tmp_path: Path) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await lent(alpha, tmp_path / "b")
+        falsify_state(Home(home).database_path)
+        async with up(home) as beta:
+            assert tokens(beta) == ["a0", "a2", "xx"]
+            await write(beta, "mine")
+            await until(lambda: in_log(beta, "loan.false"), "it is found out")
+            await until(lambda: tokens(beta) == ["a0", "a1", "a2", "mine"], "it is right")
+            await agree(alpha, beta)
+            assert labelled(beta) == labelled(alpha) == {"a0", "a1", "a2", "mine"}
+
+
+async def test_a_false_state_goes_also_if_it_is_found_out_while_the_disk_refuses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_paused, refuse_for = trio.Event(), Driver._refuse_for
+
+    async def pause(driver: Any, pause_s: float) -> None:
+        is_paused.set()
+        await refuse_for(driver, pause_s)
+
+    async def checked(copy: Path, what: str) -> dict[str, str]:
+        await is_paused.wait()
+        return problems(copy, what)
+
+    monkeypatch.setattr(Driver, "_refuse_for", pause)
+    monkeypatch.setattr(bootstrap_verify, "_checked", checked)
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await lent(alpha, tmp_path / "b")
+    falsify_state(Home(home).database_path)
+    commit = SqliteStore.commit
+
+    def refusing(store: SqliteStore, records: Any) -> None:
+        if not is_paused.is_set():
+            raise StorageError("the disk is full")
+        commit(store, records)
+
+    async with up(home) as beta:
+        monkeypatch.setattr(SqliteStore, "commit", refusing)
+        while not is_paused.is_set():
+            with suppress(MeshError):
+                await write(beta, "mine")
+            await trio.sleep(0.01)
+        await until(lambda: is_checked(beta), "it is checked")
+        assert "a1" in tokens(beta) and "xx" not in tokens(beta)
+
+
+def test_a_join_that_is_killed_while_it_writes_leaves_no_damage(tmp_path: Path) -> None:
+    home = found(tmp_path / "a")
+    program = """
+import os, pathlib, sys
+from mesh.storage import SqliteStore
+store = SqliteStore(pathlib.Path(sys.argv[1]))
+with store.in_bulk():
+    much = "UPDATE log SET body = randomblob(20000000)"
+    store.begin_anew(lambda connection: (connection.execute(much), os._exit(0)))
+"""
+    subprocess.run([sys.executable, "-c", program, home / "mesh.db"], cwd=ROOT, check=True)
+    assert (home / "mesh.db-journal").exists()
+    said = Machine(home).run("doctor").stdout
+    assert "database: ok" in said and "--repair" not in said
+
+
+@pytest.mark.parametrize("falsify", [falsify_log, falsify_early_signature, falsify_bytes])
+async def test_a_log_that_was_lent_falsely_is_thrown_away_and_nothing_of_ones_own(
+    tmp_path: Path, falsify: object
+) -> None:
+    async with up(found(tmp_path / "a")) as alpha:
+        home = await lent(alpha, tmp_path / "b")
+        falsify(Home(home).database_path)  # type: ignore[operator]
+        async with up(home) as beta:
+            await write(beta, "mine")
+            await until(lambda: is_checked(beta), "it is found out")
+            assert in_log(beta, "loan.false")
+            with trio.fail_after(30):
+                await agree(alpha, beta)
+            await until(lambda: not beta.replica.writer.blocked, "it may write again")
+            await write(beta, "and on")
+            await agree(alpha, beta)
+            assert tokens(alpha) == ["a0", "a1", "a2", "and on", "mine"]
+            assert alpha.replica.forked() == beta.replica.forked() == []
+        with SqliteStore(Home(home).database_path) as store:
+            assert store.check() == []

@@ -1,0 +1,117 @@
+"""What a new member asks of who has lent it the state, and what it makes of the answers."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh.core.chunks import ENTRIES, META_BEHIND, SNAPSHOT, TOUCHES, piece
+from mesh.core.effects import Effect, Persist, Send
+from mesh.core.inputs import Now
+from mesh.core.ports import Peer
+from mesh.core.records import PutLent, PutMeta, PutTouches
+from mesh.replica.bootstrap.backfill import FIRST_MS, GONE_MS, REACH_MS, Following, behind
+from mesh.replica.bootstrap.sender import FEATURE_STATES, BorrowPart, Lent
+from mesh.replica.state.entry_store import META_FALSE
+from tests.mesh.replica.stage import Stage
+
+LENDER, OTHER = (Peer(key * 32, FEATURE_STATES, ()) for key in (b"L", b"O"))
+UNTIL = 500
+NODE = b"n" * 16
+
+
+def at(ms: int) -> Now:
+    return Now(ms, ms)
+
+
+def encoded(question: BorrowPart) -> bytes:
+    return f"{question.after} {question.until}".encode()
+
+
+def follower(after: int = 0) -> Following:
+    """A new member that was lent 500 entries, and has *after* of them."""
+    stage = Stage()
+    stage.node.store.commit([behind(LENDER.key, after)])
+    stage.node.replica.held.lent_n, stage.node.replica.held.is_behind = UNTIL, True
+    return Following.load(stage.node.replica, stage.node.store, encoded, lambda *_: [])
+
+
+def asked(after: int) -> Send:
+    return Send(7, f"{after} {UNTIL}".encode())
+
+
+def begun(after: int = 0) -> Following:
+    machine = follower(after)
+    assert machine.ready(7, LENDER, at(0)) == machine.tick(at(FIRST_MS - 1)) == []
+    assert machine.tick(at(FIRST_MS)) == [asked(after)]
+    return machine
+
+
+def said(machine: Following, data: bytes, *, done: bool = False) -> list[Effect]:
+    return machine.handle(7, Lent(data, done), at(FIRST_MS))
+
+
+def test_each_part_is_written_before_the_next_is_asked_for() -> None:
+    machine = begun()
+    data = piece(ENTRIES, 1, 256, data=b"one") + piece(ENTRIES, 257, UNTIL, data=b"two")
+    assert said(machine, b"") == [asked(0)]
+    first = (PutLent(1, 256, b"one"), behind(LENDER.key, 256))
+    assert said(machine, data[:-1]) == [Persist(first), asked(0)]
+    second = (PutLent(257, UNTIL, b"two"), behind(LENDER.key, UNTIL))
+    assert said(machine, data[-1:]) == [Persist(second), asked(0)]
+    index = ((NODE, 3, b""),)
+    touches = (PutTouches(index), behind(LENDER.key, UNTIL))
+    assert said(machine, piece(TOUCHES, *index)) == [Persist(touches), asked(0)]
+    assert machine.replica.held.is_behind
+    assert said(machine, b"", done=True)[0] == Persist((PutMeta(META_BEHIND, b""),))
+    assert not machine.replica.held.is_behind and machine.deadline is None
+
+
+def test_it_goes_on_where_it_was_and_with_nobody_else() -> None:
+    machine = follower(256)
+    assert machine.ready(8, OTHER, at(0)) == []
+    machine.ready(7, LENDER, at(0))
+    assert machine.tick(at(FIRST_MS)) == [asked(256)]
+    assert machine.handle(8, Lent(b"", done=True), at(FIRST_MS)) == []
+
+
+def test_who_has_no_time_is_asked_again() -> None:
+    machine = begun()
+    assert said(machine, b"", done=True) == []
+    assert machine.tick(at(FIRST_MS + REACH_MS)) == [asked(0)]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        piece(ENTRIES, 2, 256),
+        piece(ENTRIES, 1, UNTIL + 1),
+        piece(TOUCHES, (NODE, UNTIL + 1, b"")),
+        piece(TOUCHES, 7),
+        piece(ENTRIES, 1, b""),
+        piece(SNAPSHOT, 1),
+        b"\0\0\0\1\0\0\0\0\xc1",
+    ],
+)
+def test_what_was_not_asked_for_is_taken_for_false(data: bytes) -> None:
+    machine = begun()
+    (persist,) = said(machine, data)
+    assert isinstance(persist, Persist)
+    (mark,) = persist.records
+    assert isinstance(mark, PutMeta) and mark.key == META_FALSE and mark.value
+    assert machine.deadline is None
+
+
+def test_who_has_gone_is_waited_for_until_somebody_else_has_the_log() -> None:
+    machine = follower()
+    assert machine.tick(at(0)) == machine.tick(at(2 * GONE_MS)) == []
+    machine.ready(8, OTHER, at(2 * GONE_MS))
+    assert machine.tick(at(3 * GONE_MS)) == []
+    # Who is as new as this one has nothing to give, and this may be all that is left of the tree.
+    asks = [Send(8, b"1 1")]
+    assert machine.tick(at(4 * GONE_MS)) == asks
+    assert machine.handle(8, Lent(b"", done=True), at(4 * GONE_MS)) == []
+    assert machine.tick(at(5 * GONE_MS)) == asks
+    (persist,) = machine.handle(8, Lent(b"", done=False), at(5 * GONE_MS))
+    assert isinstance(persist, Persist)
+    (mark,) = persist.records
+    assert isinstance(mark, PutMeta) and mark.key == META_FALSE

@@ -1,0 +1,101 @@
+"""A start from a snapshot and the tail comes to the same as one that reads the whole log."""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+from unittest import mock
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mesh.core.records import PutSnapshot
+from mesh.replica.state import causality, paged_index
+from mesh.replica.state.compare import difference, waits_alike
+from mesh.replica.state.entry_store import Held
+from mesh.replica.state.load import load_held
+from mesh.worknode import origin_index
+from tests.mesh.replica.checks import deliver, observer
+from tests.mesh.replica.hand import put
+from tests.mesh.replica.histories import FUTURE_MS, history
+from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.world import Node
+
+
+def loaded(node: Node) -> Held:
+    """What a start finds on the disk of *node*."""
+    replica = node.replica
+    return load_held(
+        *(node.store,), mesh_id=replica.mesh_id, author=b"", wall_ms=node.now.wall_ms, rules=1
+    )
+
+
+@given(st.integers(0, 1 << 32), st.sampled_from((1, 3, paged_index.PAGE_ENTRIES)))
+def test_a_node_restarted_quickly_equals_one_that_has_read_the_whole_log(
+    number: int, page: int
+) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(paged_index, "PAGE_ENTRIES", page)
+        patch.setattr(origin_index, "PAGE_BIRTHS", min(page, origin_index.PAGE_BIRTHS))
+        _restart_both_ways(number)
+
+
+def _restart_both_ways(number: int) -> None:
+    told = history(number)
+    random = Random(number)
+    node = observer(told.mesh)
+    for _ in range(random.randrange(1, 4)):
+        some = random.sample(told.entries, random.randrange(len(told.entries)))
+        deliver(node, some, told.proofs[: random.randrange(4)], random)
+        node.run(node.replica.snapshot(least=1))
+        if random.random() < 0.5:
+            node.reload()
+        node.tick(random.choice((0, 1000, FUTURE_MS)))
+        node.run(node.replica.wake(node.now))
+    deliver(node, random.sample(told.entries, len(told.entries) // 2), told.proofs, random)
+    assert node.store.snapshot() is not None
+    quick = loaded(node)
+    for author in set(quick.table.authors):
+        heads = partial(causality.heads_of, quick, author, before=quick.table.last + 1)
+        with mock.patch.object(causality, "_NEAR", quick.table.last):
+            entry_by_entry = heads()
+        with mock.patch.object(causality, "_NEAR", number % 3):
+            assert heads() == entry_by_entry
+    node.store.commit([PutSnapshot(0, b"")])
+    assert difference(quick, loaded(node)) == ""
+
+
+@pytest.mark.parametrize(
+    ("change", "found"),
+    [
+        (lambda held: held.table.hlcs.fresh.append(1), "the hlcs of entries"),
+        (lambda held: held.table.parked.add(1), "what is parked"),
+        (lambda held: held.store.births.clear(), "the births"),
+        (lambda held: held.claims.open.add(b"n"), "the open claims"),
+    ],
+)
+def test_what_is_another_is_named(change: object, found: str) -> None:
+    stage = Stage()
+    one, other = loaded(stage.node), loaded(stage.node)
+    assert difference(one, other) == ""
+    change(other)  # type: ignore[operator]
+    assert difference(one, other) == found
+
+
+def test_who_waits_for_something_else_is_told_apart() -> None:
+    stage = Stage()
+    one, other = loaded(stage.node), loaded(stage.node)
+    assert waits_alike(one, other)
+    other.fold.waiting[b"n"] = {(2, 0): None}
+    assert not waits_alike(one, other)
+
+
+def test_another_value_is_another_state() -> None:
+    stage, other = Stage(), Stage()
+    stage.node.receive([stage.bob.data(put(stage.task, "f", 1))])
+    other.node.receive([other.bob.data(put(other.task, "f", 2))])
+    one, two = loaded(stage.node), loaded(other.node)
+    two.table.ids.fresh[-1] = one.table.ids[one.table.last]
+    two.ledger = one.ledger
+    assert difference(one, two) == "the state"

@@ -1,0 +1,272 @@
+"""Who is alive: what is believed, what is passed on, and whom a node thinks silent."""
+
+from __future__ import annotations
+
+import pytest
+from attrs import evolve
+from hypothesis import given
+from hypothesis import strategies as st
+
+from capability.entry import KIND_DATA, LANE_DATA, Entry, make_entry
+from capability.keys import SeedSigner, verify
+from crdt.hlc import COUNTER_BITS
+from mesh.core.effects import Effect, Send
+from mesh.core.errors import ProtocolViolation
+from mesh.core.inputs import Idle, Now
+from mesh.core.limits import MESSAGE_BYTES_MAX, PEERS_MAX, SKEW_MS_MAX
+from mesh.core.ports import Peer
+from mesh.engine.wire import decode_message, encode_message
+from mesh.swarm.heartbeats import FEATURE_BEATS, SILENCE_MS_MAX, Beat, Beats
+from mesh.swarm.relays import Relay
+
+MESH = b"M" * 32
+TODAY_MS = 1_795_132_800_000
+BEAT_MS = 15_000
+LEASE_MS = 45_000
+ANN, BOB, CEC, EVE = (SeedSigner(name * 32) for name in (b"a", b"b", b"c", b"e"))
+MEMBERS = {signer.public for signer in (ANN, BOB, CEC)}
+
+
+def at(ms: int) -> Now:
+    return Now(ms, TODAY_MS + ms)
+
+
+def beats_of(signer: SeedSigner) -> Beats:
+    return Beats(
+        mesh_id=MESH,
+        signer=signer,
+        verify=verify,
+        is_member=lambda key, _now: key in MEMBERS,
+        encode=encode_message,
+    )
+
+
+def signed(signer: SeedSigner, wall_ms: int, mesh: bytes = MESH) -> Beat:
+    beat = Beat(signer.public, wall_ms, "eu", 2, BEAT_MS)
+    return evolve(beat, signature=signer.sign(beat.signed_bytes(mesh)))
+
+
+def linked(*peers: SeedSigner, features: int = FEATURE_BEATS) -> Beats:
+    """The ears of ann, whose links 1, 2, … lead to *peers*."""
+    beats = beats_of(ANN)
+    for link, peer in enumerate(peers, start=1):
+        beats.ready(link, Peer(peer.public, features, ()), at(0))
+    return beats
+
+
+def said(effects: list[Effect]) -> dict[int, object]:
+    """By link."""
+    sends = [effect for effect in effects if isinstance(effect, Send)]
+    assert len(sends) == len(effects)
+    return {s.link: decode_message(s.data, size_max=MESSAGE_BYTES_MAX) for s in sends}
+
+
+def entry_of(signer: SeedSigner, wall_ms: int) -> Entry:
+    return make_entry(
+        signer,
+        mesh_id=MESH,
+        lane=LANE_DATA,
+        seq=1,
+        prev=bytes(32),
+        hlc=wall_ms << COUNTER_BITS,
+        kind=KIND_DATA,
+        leaf=b"",
+        body=b"",
+    )
+
+
+# -- what is said and passed on
+
+
+def test_a_node_beats_at_once_and_then_each_period() -> None:
+    beats = linked(BOB)
+    beats.agents(Idle(3))
+    (first,) = said(beats.tick(at(0))).values()
+    assert isinstance(first, Beat)
+    assert (first.author, first.wall_ms, first.idle) == (ANN.public, TODAY_MS, 3)
+    assert verify(ANN.public, first.signed_bytes(MESH), first.signature)
+    assert beats.deadline == BEAT_MS
+    assert beats.tick(at(BEAT_MS - 1)) == []
+    assert list(said(beats.tick(at(BEAT_MS)))) == [1]
+
+
+def test_a_newer_beat_is_passed_on_once_to_whoever_may_lack_it() -> None:
+    beats = linked(BOB, CEC, EVE)
+    news = signed(CEC, TODAY_MS)
+    assert said(beats.handle(1, news, at(100))) == {3: news}, "not to its author, nor back"
+    assert beats.handle(3, news, at(200)) == []
+    assert beats.handle(3, signed(CEC, TODAY_MS - 1), at(300)) == []
+    assert beats.last_beat(CEC.public) == news
+
+
+def test_a_new_link_is_told_the_last_beats_and_whose_it_need_not_bring() -> None:
+    beats = linked(BOB)
+    beats.tick(at(0))
+    news = signed(CEC, TODAY_MS)
+    beats.handle(1, news, at(100))
+    told = beats.ready(2, Peer(EVE.public, FEATURE_BEATS, ()), at(200))
+    assert [decode_message(e.data, size_max=999) for e in told if isinstance(e, Send)] == [
+        beats.own,
+        news,
+        Relay(wanted=False, authors=(CEC.public,)),
+    ]
+
+
+def test_an_older_version_is_told_nothing() -> None:
+    beats = linked(BOB, features=0)
+    assert beats.tick(at(0)) == []
+    assert beats.last_heard_s(BOB.public, at(1_000)) == 1.0
+
+
+def test_only_members_are_heard() -> None:
+    beats = linked(BOB, CEC)
+    assert beats.handle(1, signed(EVE, TODAY_MS), at(0)) == []
+    assert beats.last_heard_s(EVE.public, at(0)) is None
+
+
+@pytest.mark.parametrize(
+    "beat",
+    [evolve(signed(BOB, TODAY_MS), idle=9), signed(BOB, TODAY_MS, mesh=b"N" * 32)],
+    ids=["changed", "of another mesh"],
+)
+def test_what_its_author_has_not_signed_is_the_peers_fault(beat: Beat) -> None:
+    beats = linked(CEC)
+    with pytest.raises(ProtocolViolation):
+        beats.handle(1, beat, at(0))
+    assert beats.last_beat(BOB.public) is None
+
+
+def test_a_stamp_far_ahead_does_not_silence_its_author_afterwards() -> None:
+    beats = linked(BOB, CEC)
+    assert beats.handle(1, signed(BOB, TODAY_MS + SKEW_MS_MAX + 1), at(0)) == []
+    assert beats.handle(1, signed(BOB, TODAY_MS), at(0)) != []
+
+
+def test_who_beats_without_end_is_heard_at_a_pace() -> None:
+    beats = linked(BOB, CEC)
+    passed = sum(bool(beats.handle(1, signed(BOB, TODAY_MS + ms), at(ms))) for ms in range(1_000))
+    assert passed == 20
+
+
+def test_what_is_remembered_is_bounded() -> None:
+    beats = linked()
+    beats.is_member = lambda _key, _now: True
+    beats.verify = lambda _public, _data, _signature: True
+    for number in range(PEERS_MAX + 9):
+        beat = evolve(signed(BOB, TODAY_MS), author=number.to_bytes(32, "big"))
+        beats.handle(1, beat, at(number))
+    assert len(beats.heard) == PEERS_MAX
+    assert beats.near <= set(beats.heard)
+
+
+def test_a_clock_that_was_set_back_a_little_goes_on_beating() -> None:
+    beats = beats_of(ANN)
+    beats.tick(at(0))
+    beats.tick(Now(BEAT_MS, TODAY_MS - 5_000))
+    assert beats.own is not None
+    assert beats.own.wall_ms == TODAY_MS + 1
+    beats.tick(Now(2 * BEAT_MS, TODAY_MS - 3_600_000))
+    assert beats.own.wall_ms == TODAY_MS - 3_600_000, "its peers have refused what was ahead"
+
+
+# -- when somebody was heard
+
+
+def test_entries_are_as_good_as_beats_if_they_are_newer() -> None:
+    beats = linked()
+    beats.held([entry_of(BOB, TODAY_MS - 7_200_000)], at(0))
+    assert beats.last_heard_s(BOB.public, at(0)) == 7_200.0, "it came late, and says so"
+    beats.handle(1, signed(BOB, TODAY_MS), at(0))
+    beats.held([entry_of(BOB, TODAY_MS - 1)], at(9_000))
+    assert beats.last_heard_s(BOB.public, at(9_000)) == 9.0
+    beats.held([entry_of(BOB, TODAY_MS + 9_000)], at(9_000))
+    assert beats.last_heard_s(BOB.public, at(9_000)) == 0.0
+
+
+def pass_periods(beats: Beats, count: int, *heard: SeedSigner) -> None:
+    """So many periods in which *heard* beat."""
+    for _ in range(count):
+        now_ms = 0 if beats.began is None else beats.began.mono_ms
+        for signer in heard:
+            beats.handle(1, signed(signer, TODAY_MS + now_ms + 1), at(now_ms + 1))
+        beats.tick(at(now_ms + BEAT_MS))
+
+
+def is_silent(beats: Beats, lease_ms: int = LEASE_MS, lapses: int = 0) -> bool:
+    return beats.silent(BOB.public, lease_ms=lease_ms, lapses=lapses)
+
+
+def test_three_missed_beats_are_silence_if_somebody_else_was_heard() -> None:
+    beats = linked()
+    beats.tick(at(0))
+    pass_periods(beats, 1, BOB, CEC)
+    pass_periods(beats, 2, CEC)
+    assert not is_silent(beats)
+    pass_periods(beats, 1, CEC)
+    assert is_silent(beats)
+    assert not is_silent(beats, lapses=1)
+    assert not is_silent(beats, lease_ms=LEASE_MS + 1), "a claim may ask for more"
+    assert not is_silent(beats, lease_ms=0), "or for all time"
+    assert is_silent(beats, lease_ms=1), "but not for less than three beats"
+    pass_periods(beats, 1, BOB)
+    assert not is_silent(beats)
+
+
+def test_who_hears_nobody_waits_longer_and_forgets_that_at_the_first_word() -> None:
+    beats = linked()
+    beats.tick(at(0))
+    pass_periods(beats, 1, BOB)
+    pass_periods(beats, 23)
+    assert not is_silent(beats)
+    pass_periods(beats, 1)
+    assert is_silent(beats)
+    assert not is_silent(beats, lapses=1)
+    beats.handle(1, signed(CEC, TODAY_MS + 26 * BEAT_MS), at(25 * BEAT_MS + 9))
+    assert not is_silent(beats)
+
+
+def test_takeovers_double_the_silence_up_to_two_hours_but_not_what_a_person_asked() -> None:
+    beats = linked()
+    beats.tick(at(0))
+    pass_periods(beats, SILENCE_MS_MAX // BEAT_MS - 1, CEC)
+    assert not is_silent(beats, lapses=10**9)
+    pass_periods(beats, 1, CEC)
+    assert is_silent(beats, lapses=10**9)
+    assert not is_silent(beats, lease_ms=SILENCE_MS_MAX + BEAT_MS)
+
+
+@pytest.mark.parametrize("paused", [Now(10**6, TODAY_MS + 10**6), Now(BEAT_MS, TODAY_MS + 10**6)])
+def test_a_period_in_which_this_node_did_not_run_shows_nothing(paused: Now) -> None:
+    """A process that was stopped, and a machine that slept: the monotonic clock stands then."""
+    beats = linked()
+    beats.tick(at(0))
+    beats.handle(1, signed(CEC, TODAY_MS), at(1))
+    beats.tick(paused)
+    assert (beats.counted_ms, beats.alone_ms) == (0, 0)
+
+
+PERIODS = st.lists(
+    st.tuples(st.booleans(), st.sets(st.sampled_from([BOB, CEC]), max_size=2)), max_size=60
+)
+
+
+@given(PERIODS, st.integers(0, 3))
+def test_silence_is_what_the_periods_say(
+    periods: list[tuple[bool, set[SeedSigner]]], lapses: int
+) -> None:
+    """Against a count over the whole history."""
+    beats, now_ms = linked(), 0
+    beats.verify = lambda _public, _data, _signature: True
+    beats.tick(at(0))
+    for ran, heard in periods:
+        for signer in sorted(heard, key=lambda each: each.public):
+            beats.handle(1, Beat(signer.public, TODAY_MS + now_ms, "", 0, BEAT_MS), at(now_ms))
+        now_ms += BEAT_MS if ran else 10 * BEAT_MS
+        beats.tick(at(now_ms))
+    last = max((n for n, (_, heard) in enumerate(periods) if BOB in heard), default=-1)
+    missed = sum(1 for ran, heard in periods[last + 1 :] if ran and heard)
+    word = max((n for n, (_, heard) in enumerate(periods) if heard), default=-1)
+    alone = sum(1 for ran, _ in periods[word + 1 :] if ran)
+    # The last period with a word in it may itself be missed, or be alone with nobody.
+    expected = missed >= 3 << lapses or alone >= 24 << lapses
+    assert is_silent(beats, lapses=lapses) == expected

@@ -1,0 +1,40 @@
+"""Who writes a tally beside others that he has not seen has met them."""
+
+from __future__ import annotations
+
+from capability.ops import NS_PLAIN
+from mesh.worknode.cells import MULTI, dot
+from mesh.worknode.contention import CHANGES_MAX, TALLY_PREFIX, Tally, counted, tally_of
+from mesh.worknode.store import Store
+
+ROOT, SHOP = b"r" * 16, b"s" * 16
+
+
+def test_two_who_had_not_seen_each_other_have_met() -> None:
+    store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8, "big"))
+    cell = (NS_PLAIN, TALLY_PREFIX + "live", MULTI)
+
+    def change(n: int, *seen: int) -> None:
+        value = counted(store, SHOP, "live").value
+        store.kill(SHOP, cell, n, dot(n, 0), [(dot(other, 0), b"") for other in seen])
+        store.add(SHOP, cell, n, dot(n, 0), value)
+
+    change(1)
+    change(2, 1)
+    assert tally_of(store, SHOP, "live") == Tally(2, 0)
+    # Both have seen the second one, and neither the other.
+    value = counted(store, SHOP, "live").value
+    store.kill(SHOP, cell, 3, dot(3, 0), [(dot(2, 0), b"")])
+    for n in (3, 4):
+        store.add(SHOP, cell, n, dot(n, 0), value)
+    assert tally_of(store, SHOP, "live") == Tally(4, 1)
+    change(5, 3, 4)
+    assert tally_of(store, SHOP, "live") == Tally(5, 1)
+    for n in range(6, 6 + CHANGES_MAX):
+        change(n, n - 1)
+    assert tally_of(store, SHOP, "live").met == 0, "it is long ago"
+
+
+def test_what_is_no_tally_says_nothing() -> None:
+    for value in (None, "x", (0, 1, 2), (0, 10**9, 1), (0, True, False), (1, 2)):
+        assert Tally.from_value(value) in {Tally(), Tally(1, 0)}

@@ -1,0 +1,69 @@
+"""What came into a folder after that had been archived is found, and nothing else."""
+
+from __future__ import annotations
+
+from capability.ids import TRASH
+from crdt.tree import Move
+from mesh.worknode.orphans import Astray
+from mesh.worknode.record import Creation
+from mesh.worknode.store import Birth, Store
+
+ROOT, FOLDER, OLD, NEW, BELOW = (bytes((n,)) * 16 for n in range(1, 6))
+ANNA, BO = b"a" * 32, b"b" * 32
+
+
+class Mesh:
+    """A store into which entries come, numbered as they do, with stamps of their own."""
+
+    def __init__(self, author: bytes) -> None:
+        self.store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8))
+        self.astray = Astray(self.store, author)
+        self._entries = 0
+
+    def create(self, node: bytes, parent: bytes, *, hlc: int) -> None:
+        self._entries += 1
+        self.store.birth(node, Birth(parent, 0, b""))
+        self.store.create(node, self._entries << 16, Creation("task", 1, 0, b"", hlc))
+
+    def move(self, node: bytes, to: bytes, *, hlc: int, by: bytes = ANNA) -> None:
+        self._entries += 1
+        entry = self._entries
+        self.store.move([(Move((hlc, by, entry, b"", 0), node, to, b""), hlc, entry << 16)])
+
+
+def test_what_was_made_later_is_astray_whichever_comes_first() -> None:
+    for is_archived_first in (True, False):
+        mesh = Mesh(BO)
+        mesh.create(FOLDER, ROOT, hlc=1)
+        mesh.create(OLD, FOLDER, hlc=2)
+        if is_archived_first:
+            mesh.move(FOLDER, TRASH, hlc=3)
+            assert mesh.astray.find() == []
+        mesh.create(NEW, FOLDER, hlc=4)
+        # The topmost stands for what is below it.
+        mesh.create(BELOW, NEW, hlc=5)
+        if not is_archived_first:
+            assert mesh.astray.find() == []
+            mesh.move(FOLDER, TRASH, hlc=3)
+        assert mesh.astray.find() == [NEW]
+        assert Astray(mesh.store, BO).find() == [NEW]
+
+
+def test_whoever_archived_hears_of_what_he_had_not_seen() -> None:
+    mesh = Mesh(ANNA)
+    mesh.create(FOLDER, ROOT, hlc=1)
+    mesh.move(FOLDER, TRASH, hlc=9)
+    mesh.create(NEW, FOLDER, hlc=4)
+    assert mesh.astray.find() == [NEW]
+
+
+def test_it_is_astray_no_more_once_somebody_has_moved_it() -> None:
+    for to in (ROOT, TRASH):
+        mesh = Mesh(BO)
+        mesh.create(FOLDER, ROOT, hlc=1)
+        mesh.move(FOLDER, TRASH, hlc=3)
+        mesh.create(NEW, ROOT, hlc=2)
+        mesh.move(NEW, FOLDER, hlc=4, by=BO)
+        assert mesh.astray.find() == [NEW]
+        mesh.move(NEW, to, hlc=5)
+        assert mesh.astray.find() == []

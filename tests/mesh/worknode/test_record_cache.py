@@ -1,0 +1,162 @@
+"""What rests in bytes is what was put away, and only what is warm is changed."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from crdt.tree import Move
+from mesh.core.errors import DamagedRecord
+from mesh.worknode import pages, record_cache
+from mesh.worknode.cells import CounterCell, DotCell, RegisterCell
+from mesh.worknode.record import (
+    Creation,
+    Worknode,
+    is_created,
+    pack_record,
+    unpack_creates,
+    unpack_record,
+)
+from mesh.worknode.record_cache import Shelf
+
+numbers = st.integers(0, 2**63 - 1)
+values = (
+    st.none() | st.booleans() | st.integers(-(2**62), 2**62) | st.text() | st.just((0, (2, b"")))
+)
+registers = st.builds(RegisterCell, numbers, numbers, values)
+dots = st.dictionaries(numbers, st.tuples(numbers, values), max_size=3)
+dot_cells = st.builds(
+    DotCell, dots, st.none() | st.sets(st.binary(min_size=34, max_size=34), min_size=1, max_size=2)
+)
+counters = st.builds(CounterCell, st.integers(-(2**90), 2**90), numbers)
+keys = st.tuples(st.integers(0, 6), st.text(max_size=5))
+cells = st.one_of(
+    *(
+        st.dictionaries(keys.map(lambda key, kind=kind: (*key, kind)), strategy, max_size=3)
+        for kind, strategy in (
+            (3, registers),
+            (4, dot_cells),
+            (5, dot_cells),
+            (7, counters),
+            (8, dot_cells),
+        )
+    )
+)
+ids = st.binary(min_size=16, max_size=16)
+moves = st.lists(
+    st.builds(Move, st.tuples(numbers, ids, numbers, ids, numbers), ids, ids, ids), max_size=2
+)
+records = st.builds(
+    Worknode,
+    st.dictionaries(
+        numbers, st.builds(Creation, st.text(), numbers, numbers, ids, numbers), max_size=2
+    ),
+    cells,
+    moves.map(lambda listed: {move.key: move for move in listed}),
+    st.tuples(numbers, numbers),
+)
+
+
+@given(records)
+def test_a_record_comes_back(record: Worknode) -> None:
+    packed = pack_record(record)
+    assert unpack_record(packed) == record
+    assert unpack_creates(packed) == record.creates
+    assert is_created(packed[0]) == bool(record.creates)
+
+
+def node(i: int) -> bytes:
+    return i.to_bytes(16, "big")
+
+
+def filled(count: int) -> Shelf[Worknode]:
+    made = Shelf(pack_record, unpack_record)
+    for i in range(count):
+        made[node(i)] = Worknode(updated=(i, i))
+    return made
+
+
+def test_the_oldest_rest_and_what_is_warmed_is_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(record_cache, "HOT_MAX", 2)
+    held = filled(5)
+    held.cool()
+    assert [held.packed(node(i)) is not None for i in range(5)] == [True, True, True, False, False]
+    warm = held.warm(node(0))
+    assert warm is not None
+    warm.updated = (9, 9)
+    held.cool()
+    held.cool()
+    assert {at: record.updated for at, record in held.items()} == {
+        node(i): (9, 9) if i == 0 else (i, i) for i in range(5)
+    }
+    assert len(held) == 5
+    assert node(3) in held and node(7) not in held
+    assert held.warm(node(7)) is None and held.get(node(7)) is None
+
+
+def test_a_change_is_seen_by_who_read_before(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(record_cache, "HOT_MAX", 0)
+    held = filled(1)
+    held.cool()
+    assert held[node(0)].updated == (0, 0)
+    held[node(0)] = Worknode(updated=(1, 1))
+    assert held[node(0)].updated == (1, 1)
+    held.cool()
+    assert held[node(0)].updated == (1, 1)
+
+
+def test_pages_are_opened_by_who_reads_and_made_anew_by_who_changes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(record_cache, "HOT_MAX", 0)
+    monkeypatch.setattr(pages, "PAGE_RECORDS", 2)
+    one = filled(5)
+    one.cool()
+    first = list(one.pages({node(0): b"leaf"}))
+    assert [tuple(page.nodes) for page in first] == [
+        (node(0), node(1)),
+        (node(2), node(3)),
+        (node(4),),
+    ]
+    assert first[0].leaves == b"leaf" + bytes(32)
+    held = Shelf(pack_record, unpack_record)
+    held.restore(first)
+    assert len(held) == 5 and held.mark(node(3)) == 0 and held.mark(node(7)) is None
+    assert held[node(3)].updated == (3, 3)
+    assert list(held.pages({})) == first
+    # One is changed, one is new: only what stood with them is packed again.
+    warm = held.warm(node(2))
+    assert warm is not None
+    warm.updated = (9, 9)
+    held[node(8)] = Worknode(updated=(8, 8))
+    assert sorted(held.resting(lambda _: True)) == [node(0), node(1), node(3), node(4)]
+    second = list(held.pages({}))
+    assert second[:2] == [first[0], first[2]]
+    assert [tuple(page.nodes) for page in second[2:]] == [(node(3),), (node(2), node(8))]
+    again = Shelf(pack_record, unpack_record)
+    again.restore(second)
+    assert dict(again) == dict(held) and len(again) == 6
+
+
+def test_a_snapshot_packs_what_has_changed_since_the_last_and_leaves_few_short_pages() -> None:
+    held, count = filled(0), 0
+    for _ in range(20):
+        before = {page for page in held.pages({}) if page.is_full}
+        for _ in range(pages.PAGE_RECORDS + 1):
+            count += 1
+            held[node(count)] = Worknode(updated=(count, count))
+        after = list(held.pages({}))
+        assert not held.hot() and before <= set(after)
+        assert sum(not page.is_full for page in after) <= record_cache._SHORT_PAGES_MAX + 1
+    assert sorted(record.updated[0] for _, record in held.items()) == list(range(1, count + 1))
+
+
+def test_a_page_that_is_none_is_told_by_the_record_that_was_asked_for() -> None:
+    one = filled(2)
+    (page,) = one.pages({})
+    page.marks = b"\1\0"
+    held = Shelf(pack_record, unpack_record)
+    held.restore([page])
+    with pytest.raises(DamagedRecord, match=node(1).hex()):
+        held.get(node(1))
