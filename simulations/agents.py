@@ -15,10 +15,10 @@ from attrs import define, field
 
 from capability.ids import session_id
 from capability.ops import NS_WORK
+from crdt.cells import dot_entry
 from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
-from mesh.worknode.cells import dot_entry
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import Course, Step
 from simulations.watch import Watcher

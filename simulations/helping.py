@@ -17,13 +17,13 @@ from attrs import define, field
 
 from capability.ids import CLASS_SHARED, session_id, worknode_id
 from capability.ops import NS_PLAIN
+from crdt.cells import dot_entry
 from mesh.core.inputs import Idle
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
 from mesh.swarm.offers import Offers, is_silent
 from mesh.swarm.selection import heard_s
 from mesh.swarm.waiting import Waiting
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.cells import dot_entry
 from simulations.agents import LEASE_MS
 from simulations.checkers.hands import Hands
 from simulations.checkers.starts import FewLost, Starts

@@ -14,7 +14,7 @@ import pytest
 
 from cli.group import mesh
 from mesh.core import errors
-from tests import reference
+from tools import cli_reference as reference
 
 ROOT = Path(__file__).parent.parent
 DOCS = ROOT / "docs"
@@ -90,7 +90,7 @@ def test_every_command_is_on_the_page_of_commands() -> None:
 
 def test_the_page_of_commands_says_what_the_table_says() -> None:
     page = reference.PAGE.read_text()
-    assert page == reference.with_reference(page), "write it: python -m tests.reference"
+    assert page == reference.with_reference(page), "write it: python -m tools.cli_reference"
 
 
 def test_every_option_that_the_page_of_commands_gives_a_command_exists() -> None:

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping
 from random import Random
 
+from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.regions import is_patient, task_to_help_with, whom_to_help
 from mesh.swarm.selection import choose, missing
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.cells import dot_entry
 from mesh.worknode.store import Store
 
 #: A task, and for how many seconds to wait for others before it is claimed.

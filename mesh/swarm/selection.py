@@ -17,11 +17,11 @@ from itertools import islice, takewhile
 from random import Random
 from typing import Final
 
+from crdt.cells import dot_entry
 from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.cells import dot_entry
 
 #: So long after a claim by another node its asker is still thought to be choosing, in ms.
 _CROWD_MS: Final = 1_000

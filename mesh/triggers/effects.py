@@ -24,12 +24,12 @@ from capability.ids import (
     worknode_id,
 )
 from capability.ops import NS_PLAIN
+from crdt.cells import SET
 from crdt.classes import frozen
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.triggers.control import Program
 from mesh.triggers.moments import zone_of
 from mesh.triggers.trigger import Trigger
-from mesh.worknode.cells import SET
 from mesh.worknode.compose import create_writes
 from mesh.worknode.folders import folder_named
 from mesh.worknode.fuzzy_match import searchable

@@ -13,6 +13,7 @@ from typing import Final
 
 from capability.ids import CLASS_SHARED, digest, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
+from crdt.cells import SET
 from crdt.classes import define, field, frozen
 from crdt.hlc import milliseconds
 from mesh.core.errors import LocalError
@@ -23,7 +24,6 @@ from mesh.triggers.control import Act, View, said_of, turn_ms
 from mesh.triggers.effects import ESCALATES, MADE_BY, PERSON
 from mesh.triggers.seen import Seen, is_open_task
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.cells import SET
 from mesh.worknode.names import above, is_archived, short_id, title_of
 from mesh.worknode.reading import Readable, look
 from mesh.worknode.store import Store

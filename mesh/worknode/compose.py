@@ -14,6 +14,7 @@ from typing import Final, assert_never
 from capability.ids import CLASS_OWN, CLASS_SHARED, own_key, worknode_id
 from capability.limits import KEY_BYTES_MAX, NAME_BYTES_MAX
 from capability.ops import NS_PLAIN
+from crdt.cells import SET
 from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, LocalError, UsageError
@@ -27,7 +28,6 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.worknode.cells import SET
 from mesh.worknode.fuzzy_match import alternatives, nearest
 from mesh.worknode.parsing import Door, integer, parse, text_of
 from mesh.worknode.reading import Sight

@@ -12,9 +12,9 @@ from typing import Final
 
 from capability.ops import NS_PLAIN
 from capability.values import TAG_LIST, Value
+from crdt.cells import MULTI, DotCell
 from crdt.classes import frozen
 from mesh.core.writes import SetMulti
-from mesh.worknode.cells import MULTI, DotCell
 from mesh.worknode.store import Store
 
 #: Names of the cells that hold the tallies.

@@ -6,9 +6,9 @@ from collections import defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
+from crdt.cells import Order, dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
-from mesh.worknode.cells import Order, dot_entry
 from mesh.worknode.task_state import Step
 
 #: Claims that are remembered in the order in which they came.

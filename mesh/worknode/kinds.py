@@ -17,8 +17,8 @@ from attrs import frozen
 
 from capability.ops import NS_COMMENT, NS_CONFIG, NS_SELF, NS_WORK
 from capability.values import Value
+from crdt.cells import REGISTER, RegisterCell
 from mesh.core.errors import UsageError
-from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.fuzzy_match import alternatives, as_choice
 from mesh.worknode.schema import Field, FieldType, Kind, SchemaError, ValueType
 from mesh.worknode.store import Store

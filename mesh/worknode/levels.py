@@ -19,9 +19,9 @@ from capability.errors import FormError
 from capability.ops import NS_CONFIG, NS_PLAIN
 from capability.permit import Voters
 from capability.values import TAG_LIST, Value
+from crdt.cells import REGISTER, SET, CellKey, DotCell, RegisterCell
 from crdt.classes import frozen
 from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
-from mesh.worknode.cells import REGISTER, SET, CellKey, DotCell, RegisterCell
 from mesh.worknode.store import Store
 
 #: `local` is seen here at once and spreads now and then; `eventual` spreads at once; `consensus`

@@ -12,7 +12,7 @@ from typing import Final
 
 from capability.ids import CLASS_OWN, CLASS_SHARED, own_key, worknode_id
 from capability.ops import NS_SELF
-from mesh.worknode.cells import REGISTER, RegisterCell
+from crdt.cells import REGISTER, RegisterCell
 from mesh.worknode.store import Store
 
 #: The folder of agents.

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from capability.ids import TRASH
+from crdt.cells import dot_entry
 from crdt.classes import define, field
-from mesh.worknode.cells import dot_entry
 from mesh.worknode.names import above
 from mesh.worknode.store import Store
 

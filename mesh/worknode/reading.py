@@ -10,10 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final, Protocol
 
 from capability.values import Value
-from crdt.classes import frozen
-from crdt.codec import encode
-from mesh.core.writes import Append, Increment, SetRegister
-from mesh.worknode.cells import (
+from crdt.cells import (
     COUNTER,
     LOG,
     REGISTER,
@@ -26,6 +23,9 @@ from mesh.worknode.cells import (
     dot_entry,
     dot_index,
 )
+from crdt.classes import frozen
+from crdt.codec import encode
+from mesh.core.writes import Append, Increment, SetRegister
 from mesh.worknode.levels import DECISIONS, decided
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task import status_of

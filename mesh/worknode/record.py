@@ -7,10 +7,7 @@ from typing import Any, Final
 
 from capability.ops import MODE_CONSENSUS, NS_PLAIN, NS_SELF, NS_WORK, OP_CLAIM
 from capability.succession import Seat, seats
-from crdt.classes import define, field, frozen
-from crdt.codec import INT_MAX, Value, encode, first, own, unpack
-from crdt.tree import Move
-from mesh.worknode.cells import (
+from crdt.cells import (
     COUNTER,
     REGISTER,
     SET,
@@ -23,6 +20,9 @@ from mesh.worknode.cells import (
     RegisterCell,
     dot_entry,
 )
+from crdt.classes import define, field, frozen
+from crdt.codec import INT_MAX, Value, encode, first, own, unpack
+from crdt.tree import Move
 from mesh.worknode.task_state import COMPLETED, Course, Step
 
 #: A field's value nests 13 deep and stands 4 deep in a record.

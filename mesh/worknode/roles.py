@@ -13,9 +13,9 @@ from typing import Final
 from capability import permissions as p
 from capability.ops import NS_CONFIG
 from capability.values import TAG_PAIRS, Value
+from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import frozen
 from mesh.core.errors import UsageError
-from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.fuzzy_match import alternatives, as_choice
 from mesh.worknode.store import Store
 

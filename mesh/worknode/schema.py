@@ -21,8 +21,8 @@ from capability.ops import (
     NS_WORK,
 )
 from capability.values import TAG_LIST, TAG_PAIRS, Value
+from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, CellKey
 from crdt.classes import frozen
-from mesh.worknode.cells import COUNTER, LOG, MULTI, REGISTER, SET, CellKey
 
 FieldType: TypeAlias = Literal["register", "multi", "set", "counter", "log"]
 #: `duration` is whole seconds, given as `2h` or `30m`; `comment` is a record with `text`.

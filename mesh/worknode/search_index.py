@@ -12,8 +12,8 @@ from typing import Final
 
 from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.values import TAG_PAIRS, Value
+from crdt.cells import LOG, REGISTER, SET, DotCell
 from crdt.classes import define, field, frozen
-from mesh.worknode.cells import LOG, REGISTER, SET, DotCell
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import safe_name, short_id, title_of

@@ -16,9 +16,9 @@ from collections.abc import Sequence
 from itertools import compress
 
 from capability.ids import DOMAIN_STATE, ZERO_ID, digest
+from crdt.cells import CounterCell, DotCell, RegisterCell
 from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
-from mesh.worknode.cells import CounterCell, DotCell, RegisterCell
 from mesh.worknode.pages import apart
 from mesh.worknode.store import Store, Worknode
 

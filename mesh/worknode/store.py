@@ -18,10 +18,7 @@ from typing import Final
 
 from capability.columns import Registers
 from capability.ops import NS_WORK, OP_REGISTER
-from crdt.classes import define, field
-from crdt.codec import Value
-from crdt.tree import MovableTree, Move
-from mesh.worknode.cells import (
+from crdt.cells import (
     DOT_INDEX_BITS,
     REGISTER,
     Cell,
@@ -35,6 +32,9 @@ from mesh.worknode.cells import (
     dot_index,
     new_cell,
 )
+from crdt.classes import define, field
+from crdt.codec import Value
+from crdt.tree import MovableTree, Move
 from mesh.worknode.origin_index import Born
 from mesh.worknode.origins import Birth, Births
 from mesh.worknode.record import (

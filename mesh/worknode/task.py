@@ -8,9 +8,9 @@ from typing import Final
 
 from capability.ops import NS_PLAIN
 from capability.values import TAG_INSTANT
+from crdt.cells import REGISTER, SET, Cell, CellKey, DotCell, RegisterCell
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
-from mesh.worknode.cells import REGISTER, SET, Cell, CellKey, DotCell, RegisterCell
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import FREE, Course, Step

@@ -14,9 +14,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from capability.ops import OP_CLAIM, OP_REGISTER, OP_RELEASE, OP_RESULT
+from crdt.cells import Dot, Order, dot_entry, dot_index
 from crdt.classes import define, field
 from crdt.codec import Value
-from mesh.worknode.cells import Dot, Order, dot_entry, dot_index
 
 #: A task is free again with these, also when the status is unset.
 FREE: Final = frozenset({"", "pending", "ready"})

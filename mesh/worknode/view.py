@@ -16,10 +16,10 @@ from attrs import evolve
 from capability.ids import TRASH
 from capability.ops import NS_CONFIG
 from capability.values import TAG_PAIRS, Value
+from crdt.cells import COUNTER, LOG, REGISTER, CellKey
 from crdt.classes import define, field
 from crdt.codec import encode
 from crdt.hlc import milliseconds
-from mesh.worknode.cells import COUNTER, LOG, REGISTER, CellKey
 from mesh.worknode.kinds import ROOT_KIND, KindRegistry
 from mesh.worknode.names import Place, name_of, place_of, short_id, title_of
 from mesh.worknode.reading import Readable, Sight, log, look

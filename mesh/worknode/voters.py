@@ -6,7 +6,7 @@ from typing import Final
 
 from capability.ops import NS_CONFIG
 from capability.values import TAG_LIST, Value
-from mesh.worknode.cells import REGISTER, CellKey, RegisterCell
+from crdt.cells import REGISTER, CellKey, RegisterCell
 from mesh.worknode.store import Store
 
 #: The register of a swarm, or of the root, that names them.

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, ClassVar
 from attrs import define
 
 from capability import ops
+from crdt.cells import LOG, MULTI, REGISTER, SET, DotCell, RegisterCell, dot
 from mesh.core.records import PutEntry, Record
 from mesh.worknode import reading
-from mesh.worknode.cells import LOG, MULTI, REGISTER, SET, DotCell, RegisterCell, dot
 from simulations.checkers.checker import Checker
 from simulations.intruder import Deed, Intruder
 

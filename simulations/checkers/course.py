@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from attrs import define, evolve, field, frozen
 
 from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT
+from crdt.cells import REGISTER, RegisterCell, dot, dot_entry
 from mesh.worknode import task_state as rules
-from mesh.worknode.cells import REGISTER, RegisterCell, dot, dot_entry
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import Course, Step
 from simulations.checkers.checker import Checker

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
-from mesh.worknode.cells import dot_entry
+from crdt.cells import dot_entry
 from simulations.checkers.checker import Checker
 from simulations.checkers.starts import parts_of
 

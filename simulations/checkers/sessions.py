@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, ClassVar, TypeAlias
 
 from attrs import define
 
+from crdt.cells import MULTI, SET
 from crdt.codec import encode
 from mesh.core.effects import Reply
 from mesh.core.inputs import Submit
@@ -31,7 +32,6 @@ from mesh.core.writes import (
 )
 from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
-from mesh.worknode.cells import MULTI, SET
 from mesh.worknode.store import STATUS
 from simulations.checkers.checker import Checker
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
-from mesh.worknode.cells import Cell, CounterCell, DotCell, RegisterCell
+from crdt.cells import Cell, CounterCell, DotCell, RegisterCell
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:

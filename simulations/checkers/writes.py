@@ -17,13 +17,13 @@ from attrs import define, field
 
 from capability import ops
 from capability.entry import Entry
+from crdt.cells import MULTI, SET
 from crdt.codec import encode
 from mesh.core.records import DeletePending, PutEntry, PutPending, Record
 from mesh.core.writes import AddToSet, Append, Increment, SetRegister
 from mesh.replica.write.pending import Row, decode_row
 from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
-from mesh.worknode.cells import MULTI, SET
 from simulations.checkers import births
 from simulations.checkers.checker import Checker
 from simulations.checkers.promises import Cell, Item, Promises

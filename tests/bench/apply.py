@@ -13,7 +13,7 @@ import gc
 from functools import partial
 
 from cli.daemon.main import COLLECT_AFTER
-from mesh.worknode.cells import REGISTER, RegisterCell
+from crdt.cells import REGISTER, RegisterCell
 from tests.bench.corpus import KEYS, UPDATES, Writer, disk, state_of, tasks, updates
 from tests.bench.measure import RUNS, Answer, Curve, Row, Took, best, took
 

@@ -15,9 +15,7 @@ from typing import Any
 from attrs import define, field
 
 from capability.ids import root_worknode
-from mesh.core.writes import Append, Increment, SetRegister
-from mesh.replica.replica import Replica
-from mesh.worknode.cells import (
+from crdt.cells import (
     COUNTER,
     LOG,
     MULTI,
@@ -27,6 +25,8 @@ from mesh.worknode.cells import (
     DotCell,
     RegisterCell,
 )
+from mesh.core.writes import Append, Increment, SetRegister
+from mesh.replica.replica import Replica
 
 Step = list[Any]
 Cell = tuple[str, str]

@@ -40,7 +40,7 @@ BREAKS: Final = (
     Break(
         "P1",
         "of equal stamps the first to arrive stands",
-        "mesh/worknode/cells.py",
+        "crdt/cells.py",
         "and not later((hlc, at), (self.hlc, self.dot), order)",
         "",
         (_ORDER,),

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from crdt.cells import REGISTER, RegisterCell
 from mesh.api.offline import perform
 from mesh.node.node import open_node
 from mesh.storage.salvage import salvage
-from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.store import STATUS
 from tests.released.home import HERE, is_within, views
 

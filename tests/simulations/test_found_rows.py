@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from crdt.cells import LOG
 from mesh.core.inputs import LOCAL
 from mesh.core.records import PutMeta
 from mesh.core.writes import Append, Create, Increment
@@ -11,7 +12,6 @@ from mesh.replica.repair.startup_rows import META_FOUND
 from mesh.replica.write.pending import META_EARLY
 from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
-from mesh.worknode.cells import LOG
 from simulations.disk import Disk
 from simulations.doctor import repair
 from simulations.host import Host

@@ -11,10 +11,10 @@ import pytest
 from capability.ids import CLASS_SHARED, worknode_id
 from capability.ops import NS_PLAIN
 from capability.values import Value
+from crdt.cells import SET
 from mesh.core.limits import BEAT_MS
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.triggers.effects import ESCALATES
-from mesh.worknode.cells import SET
 from mesh.worknode.names import title_of
 from mesh.worknode.reading import look
 from mesh.worknode.text import from_json

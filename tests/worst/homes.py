@@ -11,11 +11,11 @@ from pathlib import Path
 import trio
 
 from capability.ids import root_worknode
+from crdt.cells import LOG, SET, DotCell
 from mesh.core.writes import AddToSet, Append, Create, RemoveFromSet, SetRegister
 from mesh.node.node import Node, open_node
 from mesh.replica.write.writer import Submitted
 from mesh.storage import Home, SqliteStore
-from mesh.worknode.cells import LOG, SET, DotCell
 from tests.crash.homes import LOOPBACK, agree, found, invite, is_member
 
 HEAL_S_MAX = 30.0

@@ -9,11 +9,11 @@ import pytest
 
 from capability.ids import root_worknode
 from capability.verdict import Verdict
+from crdt.cells import LOG, DotCell
 from mesh.core.errors import Precondition
 from mesh.node.node import Node
 from mesh.node.repair import repair_home
 from mesh.storage import Home, SqliteStore
-from mesh.worknode.cells import LOG, DotCell
 from tests.crash.homes import agree, is_member
 from tests.worst.homes import copy_home, labelled, pair, settle, tokens, until, up, write
 from tests.worst.test_damage import flip, said

@@ -16,6 +16,7 @@ import pytest
 import trio
 
 from capability.ids import root_worknode
+from crdt.cells import COUNTER, REGISTER, CounterCell, RegisterCell
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.inputs import LOCAL
 from mesh.core.writes import Increment, SetRegister
@@ -25,7 +26,6 @@ from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
 from mesh.storage import Home
 from mesh.transport.tcp import text_of
-from mesh.worknode.cells import COUNTER, REGISTER, CounterCell, RegisterCell
 from tests.cli.machine import APART, Machine
 from tests.crash.homes import agree, is_member, ticket_of
 from tests.crash.rounds import ROOT

@@ -1,7 +1,7 @@
 """
 Operations of the table as methods that block.
 
-Made of `verbs.py` by `python -m tests.blocking`: change it there.
+Made of `verbs.py` by `python -m tools.blocking_sdk`: change it there.
 """
 
 from __future__ import annotations

@@ -8,12 +8,12 @@ from contextlib import suppress
 from typing import Any
 
 from capability.ops import NS_PLAIN
+from crdt.cells import SET
 from mesh.core import sessions
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_name, agent_of
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.cells import SET
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.reading import look
 

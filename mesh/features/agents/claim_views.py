@@ -7,13 +7,13 @@ from typing import Any, Final
 
 from capability.ids import session_id
 from capability.ops import OP_RESULT
+from crdt.cells import dot_entry
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.features.agents.registry import agent_name, agent_of, agent_text, session_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
-from mesh.worknode.cells import dot_entry
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import look
 from mesh.worknode.store import STATUS

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from capability.ops import NS_PLAIN
 from capability.values import TAG_NODE
+from crdt.cells import SET
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import Caller, in_words, last_failure, who_holds, work_view
 from mesh.features.memory.handlers import held_by, remembered_view, who_says
@@ -19,7 +20,6 @@ from mesh.features.memory.messages import message_view, unread
 from mesh.features.policy.plans import broken, may_plan
 from mesh.features.tasks.ready import offered
 from mesh.operations.context import Context
-from mesh.worknode.cells import SET
 from mesh.worknode.names import above
 from mesh.worknode.reading import look
 from mesh.worknode.text import iso

@@ -15,13 +15,13 @@ from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from capability.ops import NS_PLAIN, NS_PLAN
+from crdt.cells import SET
 from crdt.classes import frozen
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.events import Event
 from mesh.core.writes import SetRegister
 from mesh.features.query.listing import door_of
 from mesh.operations.context import Context
-from mesh.worknode.cells import SET
 from mesh.worknode.folders import folder_named
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.predicate import Predicate

@@ -16,6 +16,7 @@ from typing import Final
 from capability.ids import CLASS_SHARED, worknode_id
 from capability.ops import NS_PLAIN
 from capability.values import Value
+from crdt.cells import SET
 from crdt.classes import define, field, frozen
 from crdt.codec import encode
 from crdt.hlc import milliseconds
@@ -34,7 +35,6 @@ from mesh.features.imports.hierarchy import TEXT_LINKS, Hierarchy, newest
 from mesh.features.imports.records import Issue, Remark, read_lines
 from mesh.features.imports.report import Report
 from mesh.features.imports.source_digests import SHADOW, SHADOW_PARENT, Shadow, mark, shadows
-from mesh.worknode.cells import SET
 from mesh.worknode.compose import shared_key
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import is_archived

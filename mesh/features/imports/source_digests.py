@@ -19,9 +19,9 @@ from attrs import evolve
 
 from capability.ops import NS_PLAIN
 from capability.values import TAG_INSTANT, TAG_LIST, TAG_PAIRS, Value
+from crdt.cells import MULTI
 from crdt.classes import frozen
 from crdt.codec import encode
-from mesh.worknode.cells import MULTI
 from mesh.worknode.reading import Readable, members, register
 
 #: The fields of the door that hold it; views do not show them.

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
+from crdt.cells import SET
 from mesh.core.errors import NotFound
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.agents.assignment import names_of
@@ -20,7 +21,6 @@ from mesh.features.memory.handlers import held_by, title_from, who_says
 from mesh.features.memory.index import recollection
 from mesh.operations.context import Context
 from mesh.triggers.effects import PERSON
-from mesh.worknode.cells import SET
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import title_of

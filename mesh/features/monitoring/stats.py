@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any, Final
 
+from crdt.cells import dot_entry
 from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
@@ -16,7 +17,6 @@ from mesh.features.processes.handlers import ps
 from mesh.features.tasks.ready import count
 from mesh.observe.processes import own_memory
 from mesh.operations.context import Context
-from mesh.worknode.cells import dot_entry
 from mesh.worknode.task_state import Step
 
 #: What is said of agents is of so long.

@@ -19,6 +19,7 @@ import trio
 from capability.ids import CLASS_SHARED, worknode_id
 from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN, NS_PLAN
 from capability.values import TAG_PAIRS
+from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.core.errors import NotFound, Precondition, UsageError
@@ -37,7 +38,6 @@ from mesh.features.memory.handlers import who_says
 from mesh.features.policy.file_scopes import committed, revision
 from mesh.features.query.listing import door_of
 from mesh.operations.context import Context
-from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import Readable, look

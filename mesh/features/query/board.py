@@ -9,6 +9,7 @@ from typing import Any, Final
 import trio
 
 from capability.ops import NS_PLAIN, NS_WORK
+from crdt.cells import SET, dot_entry
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import (
     account_in,
@@ -19,7 +20,6 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.operations.context import Context
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.cells import SET, dot_entry
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import look
 from mesh.worknode.resolve import resolve

@@ -7,6 +7,7 @@ from collections import Counter, defaultdict
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any, Final
 
+from crdt.cells import REGISTER, RegisterCell, dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
@@ -15,7 +16,6 @@ from mesh.features.query.durations import took_s
 from mesh.features.query.listing import each_view
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.worknode.cells import REGISTER, RegisterCell, dot_entry
 from mesh.worknode.dates import WEEKDAYS, parse_instant
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve

@@ -12,6 +12,7 @@ from capability.ids import WORKNODE_BYTES
 from capability.ops import NS_CONFIG, NS_PLAIN, NS_SELF, NS_WORK
 from capability.permit import VOTERS_MAX, Permit, Voters
 from capability.values import TAG_LIST, Value
+from crdt.cells import dot_entry
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Decide
 from mesh.core.writes import AddToSet, ClaimTask, Create, SetRegister, Write
@@ -21,7 +22,6 @@ from mesh.features.memory.index import ENDED_MAX, recollection
 from mesh.features.voting.handover import pass_on, publish
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.cells import dot_entry
 from mesh.worknode.compose import Composed
 from mesh.worknode.levels import levels_at
 from mesh.worknode.names import above, short_id

@@ -23,6 +23,7 @@ from capability.data_body import Data
 from capability.entry import LANE_DATA, Entry
 from capability.ids import session_id
 from capability.ops import STRICT, Create, MultiValue, Op, Payload, SetAdd, SetRemove, WireDot
+from crdt.cells import Dot, dot
 from crdt.classes import define, field
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
@@ -42,7 +43,6 @@ from mesh.replica.repair.reissue_progress import said_again
 from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed, parsed
 from mesh.replica.state.entry_store import Held
 from mesh.replica.write.writer import Writer
-from mesh.worknode.cells import Dot, dot
 from mesh.worknode.store import Birth
 
 #: Data entries of the old key, set aside; and whom this node waits for, as in a recovery.

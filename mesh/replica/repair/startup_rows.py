@@ -22,6 +22,7 @@ from capability.entry import LANE_DATA, Entry, SignedHeader
 from capability.errors import FormError
 from capability.ids import session_id
 from capability.ops import Append, Increment, Op, Register
+from crdt.cells import COUNTER, LOG, REGISTER, CellKey
 from crdt.classes import define, field
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
@@ -32,7 +33,6 @@ from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.state.entry_store import Held
 from mesh.replica.write.pending import META_EARLY, PendingRows, Row
-from mesh.worknode.cells import COUNTER, LOG, REGISTER, CellKey
 
 #: The latest stamp of a row at the last start that was no repair, until a peer has told.
 META_FOUND: Final = "rows_found"

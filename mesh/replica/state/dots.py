@@ -7,11 +7,11 @@ from collections.abc import Iterable, Sequence
 from capability.entry import LANE_DATA
 from capability.ledger import Ledger
 from capability.ops import Claim, Op, Register, Release, Result, WireDot
+from crdt.cells import Dot, dot
 from crdt.classes import frozen
 from crdt.codec import Value
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import Facts
-from mesh.worknode.cells import Dot, dot
 from mesh.worknode.task_state import Step
 
 

@@ -15,11 +15,11 @@ from typing import Generic, TypeVar
 from capability.entry import KIND_DATA, KIND_GRANT, LANE_DATA, Entry, Header
 from capability.ids import ZERO_ID
 from capability.verdict import Reason, Verdict
+from crdt.cells import DOT_INDEX_BITS, DOT_INDEX_MASK, Dot
 from crdt.classes import define, field
 from mesh.replica.state.entry_numbers import Numbers
 from mesh.replica.state.index_page import TablePage, TableRow
 from mesh.replica.state.paged_index import Contents, Past, numbers_of
-from mesh.worknode.cells import DOT_INDEX_BITS, DOT_INDEX_MASK, Dot
 
 Item = TypeVar("Item")
 

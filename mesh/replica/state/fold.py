@@ -34,6 +34,7 @@ from capability.ops import (
 from capability.permissions import APPROVE
 from capability.verdict import Verdict
 from crdt import tree
+from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot
 from crdt.classes import define, field, frozen
 from mesh.replica.state.authorize import judge
 from mesh.replica.state.dots import Dots, says_itself
@@ -41,7 +42,6 @@ from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import Draft, EventDrafts, Facts, correction
 from mesh.replica.state.fast_path import PlainFold
 from mesh.replica.state.required import births_in
-from mesh.worknode.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot
 from mesh.worknode.origins import Stops
 from mesh.worknode.store import STATUS, Birth, Births, Creation, Store
 from mesh.worknode.task_state import Step

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from capability.ops import COURSE, OP_CLAIM, OP_RELEASE, OP_RESULT
+from crdt.cells import dot_entry
 from crdt.classes import define, field
-from mesh.worknode.cells import dot_entry
 from mesh.worknode.record import is_claimed
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import Step

@@ -15,12 +15,12 @@ from capability.data_body import build_data, encode_data
 from capability.limits import REFS_MAX
 from capability.ops import Op, WireDot
 from crdt import tree
+from crdt.cells import Dot, dot_entry, dot_index
 from crdt.classes import define, field
 from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import EventDrafts, Facts
 from mesh.replica.state.fold import Context
-from mesh.worknode.cells import Dot, dot_entry, dot_index
 
 
 @define

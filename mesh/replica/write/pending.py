@@ -17,12 +17,12 @@ from capability.form import fixed, record, text, unsigned
 from capability.ids import WORKNODE_BYTES
 from capability.limits import NAME_BYTES_MAX
 from capability.ops import Op
+from crdt.cells import COUNTER, LOG, REGISTER, CellKey
 from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX, Value, decode, encode
 from mesh.core.limits import EARLY_ENTRIES_MAX, TEXT_BYTES_MAX
 from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.core.writes import Append, Increment, SetRegister
-from mesh.worknode.cells import COUNTER, LOG, REGISTER, CellKey
 
 LocalWrite = SetRegister | Increment | Append
 

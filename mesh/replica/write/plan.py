@@ -17,6 +17,7 @@ from capability.limits import KEY_BYTES_MAX, KILLS_MAX, NAME_BYTES_MAX, POSITION
 from capability.ops import NS_CONFIG, NS_PLAIN, Op, WireDot
 from capability.permissions import WRITE
 from capability.values import check_value
+from crdt.cells import MULTI, SET, CellKey, Dot, DotCell, dot_entry
 from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
 from crdt.errors import CodecError
@@ -39,7 +40,6 @@ from mesh.core.writes import (
 )
 from mesh.replica.write.group import Group
 from mesh.replica.write.task_ops import Citer, CoursePlanner
-from mesh.worknode.cells import MULTI, SET, CellKey, Dot, DotCell, dot_entry
 from mesh.worknode.store import STATUS, Birth, Store
 
 #: Encoded: [r, index], and an id among the references.

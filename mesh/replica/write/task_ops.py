@@ -13,11 +13,11 @@ from typing import Final
 from capability import ops
 from capability.ops import Op, WireDot
 from capability.permissions import APPROVE
+from crdt.cells import Dot, dot_entry
 from crdt.classes import define, field
 from crdt.codec import INT_MAX
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import ClaimTask, CourseWrite, FinishTask, ReleaseTask, SetRegister
-from mesh.worknode.cells import Dot, dot_entry
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import COMPLETED, LOST, Course, Step
 

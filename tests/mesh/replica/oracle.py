@@ -19,9 +19,9 @@ from capability.errors import FormError
 from capability.ids import TRASH, root_worknode
 from capability.ops import Op, WireDot
 from capability.verdict import Verdict
+from crdt.cells import CounterCell, DotCell, RegisterCell
 from crdt.codec import Value, encode
 from mesh.replica.replica import Replica
-from mesh.worknode.cells import CounterCell, DotCell, RegisterCell
 from tests.capability.chains import grant_of
 from tests.capability.oracle import Proof, Result, evaluate
 

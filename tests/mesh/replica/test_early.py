@@ -7,10 +7,10 @@ import pytest
 from capability.data_body import decode_data, parse_op
 from capability.entry import Entry
 from capability.ids import session_id
+from crdt.cells import COUNTER
 from mesh.core.writes import Append, Increment, Write
 from mesh.replica.repair.startup_rows import FoundRows, Sealed
 from mesh.replica.write.pending import PendingRows, Row
-from mesh.worknode.cells import COUNTER
 from tests.mesh.replica.desk import Desk, field_of
 
 

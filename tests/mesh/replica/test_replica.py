@@ -10,6 +10,7 @@ from capability.entry import KIND_PIN, LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import worknode_id
 from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
+from crdt.cells import COUNTER, CounterCell
 from crdt.hlc import pack
 from mesh.core.effects import Emit, Log, Persist
 from mesh.core.errors import Denied
@@ -30,7 +31,6 @@ from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRAND
 from mesh.replica.repair.startup_rows import META_FOUND
 from mesh.replica.replica import RESTORED, SNAPSHOT_ENTRIES
 from mesh.replica.write.pending import META_EARLY
-from mesh.worknode.cells import COUNTER, CounterCell
 from tests.mesh.replica.desk import Desk, entries_of, field_of
 from tests.mesh.replica.hand import Hand, create, hand, inc, put
 from tests.mesh.replica.stage import Stage

@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from capability.ids import TRASH
+from crdt.cells import LOG, CellKey
 from mesh.core.effects import Reply
 from mesh.core.errors import LocalError, StorageError
 from mesh.core.inputs import EVENTUAL, LOCAL
@@ -19,7 +20,6 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.worknode.cells import LOG, CellKey
 from tests.mesh.swarm.host import Host
 
 KINDS = ("own", "shared", "move", "archive", "register", "multi", "add", "remove", "count", "log")

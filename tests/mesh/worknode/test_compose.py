@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from capability.ids import CLASS_OWN, own_key, worknode_id
 from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
 from capability.values import check_value
+from crdt.cells import REGISTER, SET, DotCell, RegisterCell
 from mesh.core.errors import NotFound, UsageError
 from mesh.core.writes import (
     AddToSet,
@@ -19,7 +20,6 @@ from mesh.core.writes import (
     SetMulti,
     SetRegister,
 )
-from mesh.worknode.cells import REGISTER, SET, DotCell, RegisterCell
 from mesh.worknode.compose import create_writes, field_of, shared_key, update_writes
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.kinds import KindRegistry

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from capability.ops import NS_PLAIN
-from mesh.worknode.cells import MULTI, dot
+from crdt.cells import MULTI, dot
 from mesh.worknode.contention import CHANGES_MAX, TALLY_PREFIX, Tally, counted, tally_of
 from mesh.worknode.store import Store
 

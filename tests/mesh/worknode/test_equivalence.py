@@ -18,6 +18,7 @@ from attrs import define, field, frozen
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, CellKey, DotCell, dot
 from crdt.codec import Value, encode
 from crdt.counters import Counter
 from crdt.logs import AppendLog
@@ -25,7 +26,6 @@ from crdt.maps import ORMap
 from crdt.registers import LWWRegister, MVRegister
 from crdt.sets import AWSet
 from mesh.worknode import reading, statehash
-from mesh.worknode.cells import COUNTER, LOG, MULTI, REGISTER, SET, CellKey, DotCell, dot
 from mesh.worknode.store import Store
 from tests.crdt.lattices import Case, Event, World, keys, ops
 from tests.crdt.strategies import BOUNDED, REPLICAS, Act, Step, few_values, histories

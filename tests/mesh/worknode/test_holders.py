@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from capability.ops import OP_CLAIM
-from mesh.worknode.cells import dot
+from crdt.cells import dot
 from mesh.worknode.holders import Holders
 from mesh.worknode.task_state import Step
 

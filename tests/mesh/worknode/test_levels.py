@@ -6,8 +6,8 @@ from capability.decision import Decision, register_id, statement
 from capability.keys import SeedSigner
 from capability.ops import NS_CONFIG, NS_PLAIN
 from capability.permit import Voters
+from crdt.cells import REGISTER, dot
 from crdt.codec import encode
-from mesh.worknode.cells import REGISTER, dot
 from mesh.worknode.levels import (
     DECISIONS,
     LEVEL_PREFIX,

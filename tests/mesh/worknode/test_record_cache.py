@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from crdt.cells import CounterCell, DotCell, RegisterCell
 from crdt.tree import Move
 from mesh.core.errors import DamagedRecord
 from mesh.worknode import pages, record_cache
-from mesh.worknode.cells import CounterCell, DotCell, RegisterCell
 from mesh.worknode.record import (
     Creation,
     Worknode,

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from capability.ids import CLASS_SHARED, worknode_id
+from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, dot
 from crdt.tree import Move
-from mesh.worknode.cells import COUNTER, LOG, MULTI, REGISTER, SET, dot
 from mesh.worknode.statehash import StateHash
 from mesh.worknode.store import Birth, Creation, Store
 from tests.vectors.naive import pack, to_json

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from capability.ops import OP_CLAIM, OP_REGISTER, OP_RELEASE, OP_RESULT
-from mesh.worknode.cells import dot
+from crdt.cells import dot
 from mesh.worknode.record import Worknode, pack_record, unpack_record
 from mesh.worknode.task_state import ATTEMPTS_SKIPPED_MAX, Course, Step, token_of
 

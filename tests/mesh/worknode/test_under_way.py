@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from crdt.cells import RegisterCell
 from crdt.hlc import COUNTER_BITS
-from mesh.worknode.cells import RegisterCell
 from mesh.worknode.task import UNDER_WAY_MS, _under_way_ms
 from mesh.worknode.task_state import Course
 

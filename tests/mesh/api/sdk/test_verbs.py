@@ -8,7 +8,7 @@ import pytest
 
 from mesh.api.sdk.verbs import Verbs
 from mesh.operations.specs import OPERATIONS
-from tests import blocking
+from tools import blocking_sdk
 
 METHODS = {
     name: method
@@ -32,4 +32,6 @@ def test_a_method_takes_what_its_operation_takes(name: str) -> None:
 
 
 def test_the_synchronous_twin_is_up_to_date() -> None:
-    assert blocking.TWIN.read_text() == blocking.twin(), "write it: python -m tests.blocking"
+    assert blocking_sdk.TWIN.read_text() == blocking_sdk.twin(), (
+        "write it: python -m tools.blocking_sdk"
+    )

@@ -10,6 +10,7 @@ from capability.data_body import decode_data, parse_op
 from capability.entry import KIND_DATA, Entry
 from capability.ids import session_id
 from capability.ops import Op
+from crdt.cells import DotCell
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.core.effects import Effect, Log, Persist
@@ -26,7 +27,6 @@ from mesh.replica.repair.reissue import (
     progress,
 )
 from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed
-from mesh.worknode.cells import DotCell
 from tests.mesh.replica.desk import Desk, entries_of
 from tests.mesh.replica.hand import Hand, add, append, create, hand, inc, put, rem
 

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from capability.entry import KIND_DATA, KIND_ENCRYPTED, Entry
+from crdt.cells import COUNTER, LOG, REGISTER
 from crdt.codec import encode
 from mesh.core.errors import StorageError
 from mesh.core.inputs import LOCAL, Now
@@ -16,7 +17,6 @@ from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.repair.startup_rows import META_FOUND, FoundRows, Sealed, load_rows
 from mesh.replica.state.entry_store import Held
 from mesh.replica.write.pending import META_EARLY, LocalWrite, PendingRows, Row
-from mesh.worknode.cells import COUNTER, LOG, REGISTER
 from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import put
 from tests.mesh.replica.world import node_of

@@ -11,9 +11,9 @@ from capability.entry import LANE_DATA, Entry
 from capability.ids import CLASS_SHARED
 from capability.notary import data_of
 from capability.ops import OP_REGISTER, Op, Register
+from crdt.cells import REGISTER, SET, DotCell, RegisterCell
 from mesh.replica.state import fold as module
 from mesh.replica.state.authorize import Judgement, judge
-from mesh.worknode.cells import REGISTER, SET, DotCell, RegisterCell
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.hand import add, create, hand, inc, put, rem
 from tests.mesh.replica.stage import Stage

@@ -10,6 +10,7 @@ from capability import permissions
 from capability.bodies import Scope
 from capability.entry import Entry
 from capability.ids import CLASS_SHARED, worknode_id
+from crdt.cells import REGISTER, RegisterCell
 from crdt.codec import Value, decode, encode
 from crdt.hlc import Clock, pack
 from mesh.core.limits import SKEW_MS_MAX
@@ -18,7 +19,6 @@ from mesh.replica.state import snapshot
 from mesh.replica.state.entry_store import Held
 from mesh.replica.state.snapshot import FOLD_VERSION, Basis, Unreadable
 from mesh.worknode import origin_index as born_pages
-from mesh.worknode.cells import REGISTER, RegisterCell
 from mesh.worknode.store import Store
 from tests.mesh.replica.checks import observer, situation
 from tests.mesh.replica.hand import create, hand, move, put

@@ -11,11 +11,11 @@ from capability.entry import KIND_DATA, KIND_GRANT, LANE_AUTHORITY, LANE_DATA, H
 from capability.ids import ZERO_ID
 from capability.limits import REFS_MAX
 from capability.verdict import Verdict
+from crdt.cells import dot
 from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import Facts
 from mesh.replica.write.group import Group
-from mesh.worknode.cells import dot
 from tests.mesh.replica.hand import put
 from tests.mesh.replica.stage import Stage
 

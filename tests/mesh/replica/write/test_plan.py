@@ -10,6 +10,7 @@ from capability import ops
 from capability.ids import CLASS_OWN, CLASS_SHARED, TRASH, own_key, worknode_id
 from capability.limits import KEY_BYTES_MAX, KILLS_MAX, NAME_BYTES_MAX, POSITION_BYTES_MAX
 from capability.ops import Op, WireDot
+from crdt.cells import Dot
 from crdt.codec import INT_MAX, encode
 from mesh.core.errors import BackPressure, NotFound, Precondition, UsageError
 from mesh.core.limits import TEXT_BYTES_MAX, TREE_DEPTH_MAX
@@ -25,7 +26,6 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.plan import Planner, check_text
-from mesh.worknode.cells import Dot
 from mesh.worknode.store import Birth
 from tests.mesh.replica.desk import Desk
 

@@ -1,7 +1,7 @@
 """
 The part of docs/cli.md that follows from the table of operations.
 
-`python -m tests.reference` writes it; a test holds the page to it.
+`python -m tools.cli_reference` writes it; a test holds the page to it.
 """
 
 from __future__ import annotations

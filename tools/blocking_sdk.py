@@ -1,5 +1,5 @@
 """
-Writes the verbs of the synchronous twin: `python -m tests.blocking`.
+Writes the verbs of the synchronous twin: `python -m tools.blocking_sdk`.
 
 They are those of `mesh/api/sdk/verbs.py` without `async` and `await`, so nobody writes them twice.
 """
@@ -17,7 +17,7 @@ TWIN = SDK / "blocking_verbs.py"
 HEAD = '''"""
 Operations of the table as methods that block.
 
-Made of `verbs.py` by `python -m tests.blocking`: change it there.
+Made of `verbs.py` by `python -m tools.blocking_sdk`: change it there.
 """
 '''
 
