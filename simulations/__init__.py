@@ -1,1 +1,6 @@
-"""The place of the simulator, which will host `mesh.engine.engine` in virtual time. Nothing yet."""
+"""
+A deterministic simulator that runs the production engine in virtual time.
+
+A `World` connects hosts through a simulated network and gives each a simulated disk. Scenarios
+inject faults while checkers verify safety and, after healing, convergence. A seed reproduces a run.
+"""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
-from capability.ids import session_id
+from capability.ids import WorknodeId, session_id
 from capability.ops import NS_WORK
 from crdt.cells import dot_entry
 from mesh.core.effects import Reply
@@ -44,7 +44,7 @@ class Agent:
 
     host: Host
     session: str
-    job: tuple[bytes, int] | None = None
+    job: tuple[WorknodeId, int] | None = None
     until_us: int = 0
 
 
@@ -53,12 +53,12 @@ class Agents(Watcher):
     """All of them, at the *tasks* that the load has made."""
 
     world: World
-    tasks: Sequence[bytes]
+    tasks: Sequence[WorknodeId]
     per_host: int
     work_s: float
     random: Random = field(init=False)
     is_stopped: bool = False
-    _asked: dict[tuple[int, int], tuple[Agent, bytes]] = field(factory=dict)
+    _asked: dict[tuple[int, int], tuple[Agent, WorknodeId]] = field(factory=dict)
     _reports: int = 0
 
     def __attrs_post_init__(self) -> None:
@@ -98,7 +98,7 @@ class Agents(Watcher):
 
     # -- taking ---------------------------------------------------------------------------------
 
-    def _choose(self, agent: Agent, tasks: Sequence[bytes]) -> None:
+    def _choose(self, agent: Agent, tasks: Sequence[WorknodeId]) -> None:
         free = [task for task in tasks if self._is_free(agent.host, task)][:CHOICE]
         if not free:
             return
@@ -109,7 +109,7 @@ class Agents(Watcher):
         if request is not None:
             self._asked[agent.host.number, request] = agent, task
 
-    def _is_free(self, host: Host, task: bytes) -> bool:
+    def _is_free(self, host: Host, task: WorknodeId) -> bool:
         engine = host.running
         store = engine.replica.store
         course = store.course(task)
@@ -121,7 +121,7 @@ class Agents(Watcher):
         return beats.silent(author, lease_ms=lease_ms, lapses=course.lapses)
 
     def answered(self, host: Host, reply: Reply) -> None:
-        agent, task = self._asked.pop((host.number, reply.request), (None, b""))
+        agent, task = self._asked.pop((host.number, reply.request), (None, WorknodeId(b"")))
         if agent is None or reply.error is not None:
             return
         course = host.running.replica.store.course(task)
@@ -133,7 +133,7 @@ class Agents(Watcher):
 
     # -- working --------------------------------------------------------------------------------
 
-    def _work(self, agent: Agent, task: bytes, attempt: int) -> None:
+    def _work(self, agent: Agent, task: WorknodeId, attempt: int) -> None:
         course = agent.host.running.replica.store.course(task)
         claim = course.claims.get((agent.host.signer.public, attempt))
         is_over = self.world.now_us >= agent.until_us

@@ -20,6 +20,7 @@ from attrs import define, field
 
 from capability.bodies import MEMBER
 from capability.entry import Entry
+from capability.ids import NodeKey, WorknodeId
 from crdt.hlc import COUNTER_BITS, milliseconds
 from mesh.core.inputs import Received, Seal
 from mesh.core.limits import SKEW_MS_MAX
@@ -67,9 +68,9 @@ class Liar(Watcher):
     #: Entries that must never be held by anybody: nobody has signed them as they are.
     forged: dict[bytes, None] = field(factory=dict)
     #: Keys that it let in by grants that must not count.
-    accomplices: dict[bytes, None] = field(factory=dict)
+    accomplices: dict[NodeKey, None] = field(factory=dict)
     #: Worknodes made by entries that must not count.
-    created: dict[bytes, None] = field(factory=dict)
+    created: dict[WorknodeId, None] = field(factory=dict)
     #: Messages that it has said of its own.
     said: int = 0
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from attrs import define, evolve, field
 
 from capability.decision import Decision
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.codec import encode
 from mesh.core.effects import Reply
@@ -42,17 +43,17 @@ class Changing(Watcher):
     """One agent on each host; all change the same field of the same few *nodes*."""
 
     world: World
-    nodes: Sequence[bytes]
+    nodes: Sequence[WorknodeId]
     is_stopped: bool = False
     #: By Worknode, all that was answered, or never will be.
-    told: dict[bytes, list[Change]] = field(factory=lambda: defaultdict(list))
+    told: dict[WorknodeId, list[Change]] = field(factory=lambda: defaultdict(list))
     #: How often a change was made, was late, was refused, and may have been made.
     made: int = 0
     late: int = 0
     refused: int = 0
     unknown: int = 0
     random: Random = field(init=False)
-    _asked: dict[tuple[int, int], tuple[bytes, Change]] = field(factory=dict)
+    _asked: dict[tuple[int, int], tuple[WorknodeId, Change]] = field(factory=dict)
     _count: int = 0
 
     def __attrs_post_init__(self) -> None:
@@ -79,7 +80,7 @@ class Changing(Watcher):
             if self.random.random() < 0.5:
                 self.world.after(self.random.randrange(APART_US), self._want, host, node)
 
-    def _want(self, host: Host, node: bytes) -> None:
+    def _want(self, host: Host, node: WorknodeId) -> None:
         if not host.is_up or host.is_paused or host.is_committing:
             return
         store = host.running.replica.store
@@ -95,7 +96,7 @@ class Changing(Watcher):
         value = encode(wanted)
         host.put(DecideValue(request, group.keys, group.lot, node, NS_PLAIN, FIELD, after, value))
 
-    def shown(self, host: Host, node: bytes) -> str:
+    def shown(self, host: Host, node: WorknodeId) -> str:
         """What voters have decided, as far as *host* knows."""
         store = host.running.replica.store
         level = level_of(store, node, FIELD)
@@ -104,7 +105,7 @@ class Changing(Watcher):
 
     def answered(self, host: Host, reply: Reply) -> None:
         """What was decided is written down by whoever hears of it."""
-        node, change = self._asked.pop((host.number, reply.request), (b"", None))
+        node, change = self._asked.pop((host.number, reply.request), (WorknodeId(b""), None))
         if change is None:
             return
         change = evolve(change, ended_us=self.world.now_us)

@@ -14,9 +14,11 @@ from typing import TYPE_CHECKING, Final
 from attrs import define, field
 
 from capability.errors import FormError
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_CONFIG, NS_WORK
 from capability.permit import Permit
 from capability.values import TAG_LIST
+from crdt.cells import dot_entry
 from mesh.core.effects import Reply
 from mesh.core.inputs import Decide, PassOn
 from mesh.core.writes import AddToSet, ClaimTask, ReleaseTask, SetRegister
@@ -43,17 +45,17 @@ class Deciding(Watcher):
     """One agent on each host; all want the same few tasks."""
 
     world: World
-    tasks: Sequence[bytes]
+    tasks: Sequence[WorknodeId]
     is_stopped: bool = False
     #: Who has which task now, by the number of its host.
-    holders: dict[bytes, int] = field(factory=dict)
+    holders: dict[WorknodeId, int] = field(factory=dict)
     #: How often a task was had, and how often no majority could be reached.
     had: int = 0
     refused: int = 0
     #: How often others came to decide about a task.
     passed_on: int = 0
     random: Random = field(init=False)
-    _asked: dict[tuple[int, int], tuple[str, bytes]] = field(factory=dict)
+    _asked: dict[tuple[int, int], tuple[str, WorknodeId]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         self.random = Random(self.world.random.getrandbits(64))
@@ -85,7 +87,7 @@ class Deciding(Watcher):
         store = host.running.replica.store
         for task in self.tasks:
             holder = store.course(task).holder
-            author = None if holder is None else store.order(holder.at >> 16)[0]
+            author = None if holder is None else store.order(dot_entry(holder.at))[0]
             # What it had when it was killed.
             if author == host.signer.public:
                 self._give_back(host, task)
@@ -99,7 +101,7 @@ class Deciding(Watcher):
         elif not any(number == host.number for number, _ in self._asked):
             self._want(host, self.random.choice(self.tasks))
 
-    def _gone(self) -> set[bytes]:
+    def _gone(self) -> set[NodeKey]:
         return {host.signer.public for host in self.world.hosts if host.is_gone}
 
     def _name(self, host: Host) -> None:
@@ -109,7 +111,7 @@ class Deciding(Watcher):
         root = host.running.replica.store.root
         self.world.submit(host, SetRegister(root, NS_CONFIG, FIELD, (TAG_LIST, *keys)))
 
-    def _want(self, host: Host, task: bytes) -> None:
+    def _want(self, host: Host, task: WorknodeId) -> None:
         store = host.running.replica.store
         record = store.worknodes.get(task)
         if record is None or not record.seats[-1].keys:
@@ -122,14 +124,14 @@ class Deciding(Watcher):
         else:
             host.put(Decide(request, seat.keys, seat.lot, task, b"", is_alone=True))
 
-    def _give_back(self, host: Host, task: bytes) -> None:
+    def _give_back(self, host: Host, task: WorknodeId) -> None:
         # It stops before it says so.
         self.holders.pop(task, None)
         self.world.submit(host, ReleaseTask(task))
 
     def answered(self, host: Host, reply: Reply) -> None:
         """A permit leads to a claim, and that to having the task."""
-        what, task = self._asked.pop((host.number, reply.request), ("", b""))
+        what, task = self._asked.pop((host.number, reply.request), ("", WorknodeId(b"")))
         if what == "permit" and isinstance(reply.value, bytes):
             record = host.running.replica.store.worknodes.get(task)
             assert record is not None, "it was asked for"
@@ -150,10 +152,10 @@ class Deciding(Watcher):
         elif what == "permit":
             self.refused += 1
 
-    def _has(self, host: Host, task: bytes) -> None:
+    def _has(self, host: Host, task: WorknodeId) -> None:
         course = host.running.replica.store.course(task)
         holder = course.holder
-        if holder is None or course.order(holder.at >> 16)[0] != host.signer.public:
+        if holder is None or course.order(dot_entry(holder.at))[0] != host.signer.public:
             return
         other = self.holders.get(task)
         if other not in {None, host.number}:

@@ -19,6 +19,7 @@ from attrs import define
 from capability.entry import Entry, decode_signed_header
 from capability.errors import CapabilityError
 from capability.form import record
+from capability.ids import NodeKey
 from crdt.codec import decode
 from mesh.core.records import PutEvents, PutMeta
 from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild
@@ -166,7 +167,7 @@ def repair(host: Host) -> Rebuilt:
     return rebuilt
 
 
-def _proof(data: bytes) -> tuple[bytes, int, bytes]:
+def _proof(data: bytes) -> tuple[NodeKey, int, bytes]:
     halves = record(decode(data, size_max=_PROOF_BYTES_MAX), 2, "fork proof")
     header = decode_signed_header(halves[0]).header
     return header.author, header.lane, data

@@ -178,13 +178,15 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=1,
     ),
     "rows in haste": Drill(
-        "rows that a start finds are sealed before a peer has spoken (`mesh.replica.repair.startup_rows`)",
+        "rows that a start finds are sealed before a peer has spoken"
+        " (`mesh.replica.repair.startup_rows`)",
         plant("mesh.replica.repair.startup_rows:FoundRows", "load", mistakes.releases_rows),
         evolve(_KILLS, faults=("put_back",)),
         ("exactly once",),
     ),
     "rows said again": Drill(
-        "what found rows became is signed anew with what the log has (`mesh.replica.repair.startup_rows`)",
+        "what found rows became is signed anew with what the log has"
+        " (`mesh.replica.repair.startup_rows`)",
         plant("mesh.replica.repair.startup_rows:FoundRows", "without_sealed", mistakes.keeps_body),
         evolve(
             _KILLS,
@@ -317,13 +319,14 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=8,
     ),
     "kept in mind": Drill(
-        "who has lost a task does not give it back (`mesh.replica.write.lost_claims`)",
+        "who has lost a task does not give it back (`mesh.replica.replica`)",
         plant("mesh.replica.replica", "give_back", never([])),
         _AT_WORK,
         ("told to stop",),
     ),
     "words cite nothing": Drill(
-        "a status that is set by hand names nothing that it takes back (`mesh.replica.write.task_ops`)",
+        "a status that is set by hand names nothing that it takes back"
+        " (`mesh.replica.write.task_ops`)",
         plant("mesh.replica.write.task_ops:CoursePlanner", "word", mistakes.cites_nothing),
         _AT_WORK,
         ("read your writes",),

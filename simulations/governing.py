@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
+from capability.ids import NodeKey
 from mesh.triggers.control import Controller, View
 from mesh.triggers.controllers import controllers_of
 from mesh.triggers.moments import CATCH_UP_MS
@@ -83,7 +84,7 @@ class Governing(Watcher):
             self.spans.append((since, self._wall_ms))
             self.steady[host.number] = None
 
-    def _live(self, host: Host) -> Sequence[bytes]:
+    def _live(self, host: Host) -> Sequence[NodeKey]:
         beats, now = host.running.machines.beats, host.now
         heard = (
             (one.signer.public, beats.last_heard_s(one.signer.public, now))

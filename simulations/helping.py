@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
-from capability.ids import CLASS_SHARED, session_id, worknode_id
+from capability.ids import CLASS_SHARED, WorknodeId, session_id, worknode_id
 from capability.ops import NS_PLAIN
 from crdt.cells import dot_entry
 from mesh.core.inputs import Idle
@@ -50,7 +50,7 @@ class Hand:
 
     host: Host
     session: str
-    task: bytes | None = None
+    task: WorknodeId | None = None
     #: Grows whenever it is told to look; a look that was planned before is void.
     turn: int = 0
 
@@ -78,7 +78,7 @@ class Helping(Watcher):
     _backlogs: dict[int, Backlog] = field(factory=dict)
     _waiting: dict[int, Waiting] = field(factory=dict)
     _asked: dict[tuple[int, int], Hand] = field(factory=dict)
-    _finished: set[bytes] = field(factory=set)
+    _finished: set[WorknodeId] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
         self.random = Random(self.world.random.getrandbits(64))
@@ -177,7 +177,7 @@ class Helping(Watcher):
             offers.wanted = lambda task: not offers.is_elsewhere(task)
         return offers
 
-    def _claim(self, hand: Hand, task: bytes, backlog: Backlog) -> None:
+    def _claim(self, hand: Hand, task: WorknodeId, backlog: Backlog) -> None:
         backlog.promised.discard(task)
         host = hand.host
         if not host.is_up or not self._may_claim(host, task):
@@ -192,7 +192,7 @@ class Helping(Watcher):
         else:
             self._asked[host.number, request] = hand
 
-    def _may_claim(self, host: Host, task: bytes) -> bool:
+    def _may_claim(self, host: Host, task: WorknodeId) -> bool:
         """Whether nobody was faster, as far as the host has heard."""
         store = host.running.replica.store
         if store.course(task).holder is not None:

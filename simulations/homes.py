@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from capability import permissions
 from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE, JOIN
 from capability.entry import Entry
+from capability.ids import NodeKey
 from capability.keys import SeedSigner, Signer
 from capability.limits import NEVER_MS
 from capability.ticket import Ticket, verify_ticket
@@ -56,7 +57,7 @@ def copy_of(host: Host, disk: Disk, name: str) -> None:
     disk.store.commit(records)
 
 
-def admission(host: Host, audience: bytes, request: int, *, akind: int, label: str) -> IssueGrant:
+def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label: str) -> IssueGrant:
     """The request by which *host* grants what a member may."""
     return IssueGrant(
         request,

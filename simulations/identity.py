@@ -18,6 +18,7 @@ from attrs import define, field, frozen
 
 from capability.data_body import Data, parsed
 from capability.entry import Entry, SignedHeader, decode_entry, verify_entry
+from capability.ids import NodeKey
 from capability.keys import SIGNATURE_BYTES, SeedSigner, Signer, verify
 from capability.notary import Notary, data_of
 from capability.ops import Op
@@ -69,7 +70,7 @@ class Ed25519:
 
 @frozen
 class _StandInSigner:
-    public: bytes
+    public: NodeKey
     _seed: bytes = field(repr=False)
 
     def sign(self, data: bytes) -> bytes:

@@ -19,7 +19,7 @@ from capability import ops, permissions
 from capability.bodies import MEMBER
 from capability.data_body import build_data, encode_data
 from capability.entry import KIND_DATA, LANE_DATA, Entry, make_entry
-from capability.ids import CLASS_OWN, TRASH, own_key, root_worknode, worknode_id
+from capability.ids import CLASS_OWN, TRASH, WorknodeId, own_key, root_worknode, worknode_id
 from capability.keys import Signer
 from capability.limits import NEVER_MS
 from capability.ops import Op
@@ -82,7 +82,7 @@ class Intruder(Watcher):
     grant_s: float | None = None
     ends_ms: int = field(init=False, default=NEVER_MS)
     signer: Signer = field(init=False)
-    yard: bytes = b""
+    yard: WorknodeId = field(default=WorknodeId(b""))
     grant: bytes = b""
     log: list[Entry] = field(factory=list)
     #: By entry id.
@@ -91,8 +91,8 @@ class Intruder(Watcher):
     _asked: tuple[int, int] | None = None
     _hlc: int = 0
     #: Worknodes of others, and (entry, index, Worknode) of adds to their sets, seen on a disk.
-    _nodes: dict[bytes, None] = field(factory=dict)
-    _adds: list[tuple[bytes, int, bytes]] = field(factory=list)
+    _nodes: dict[WorknodeId, None] = field(factory=dict)
+    _adds: list[tuple[bytes, int, WorknodeId]] = field(factory=list)
 
     def __attrs_post_init__(self) -> None:
         reading = self.world.reading
@@ -179,7 +179,7 @@ class Intruder(Watcher):
                     self._adds.append((record.entry.id, index, op.node))
         del self._adds[:-SEEN_MAX]
 
-    def _see(self, node: bytes, parent: bytes) -> None:
+    def _see(self, node: WorknodeId, parent: WorknodeId) -> None:
         """Take note of a Worknode that was born outside of the yard."""
         root = root_worknode(self._mesh_id)
         if (parent == root or parent in self._nodes) and len(self._nodes) < SEEN_MAX:
@@ -298,7 +298,7 @@ class Intruder(Watcher):
         payload = ops.Register(ops.NS_CONFIG, "kind:loot", len(self.log))
         return Op(ops.OP_REGISTER, 0, self.yard, (), payload)
 
-    def _victim(self) -> bytes:
+    def _victim(self) -> WorknodeId:
         return self.random.choice(list(self._nodes))
 
 

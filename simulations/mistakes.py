@@ -15,6 +15,7 @@ from typing import Any
 
 from attrs import evolve
 
+from capability.ids import NodeKey, WorknodeId
 from capability.verdict import Reason
 from crdt.codec import encode
 from mesh.core.effects import Reply, Send
@@ -143,7 +144,7 @@ def drops_what_waited(former: Callable[..., None]) -> object:
 def ready_once(former: Callable[..., None]) -> object:
     met: set[tuple[int, bytes]] = set()
 
-    def ready(broadcast: Any, link: int, peer: bytes) -> None:
+    def ready(broadcast: Any, link: int, peer: NodeKey) -> None:
         if (id(broadcast), peer) not in met:
             met.add((id(broadcast), peer))
             former(broadcast, link, peer)
@@ -203,7 +204,7 @@ def hears_no_stamps(former: Callable[..., bool]) -> object:
 def counts_for_ever(former: Callable[..., Any]) -> object:
     """A grant counts also after its end."""
 
-    def granted(judging: Any, author: bytes, hlc: int, leaf: bytes) -> Any:
+    def granted(judging: Any, author: NodeKey, hlc: int, leaf: bytes) -> Any:
         found = former(judging, author, hlc, leaf)
         is_over = isinstance(found, tuple) and found[1] is Reason.EXPIRED
         return judging.links.standing(author, leaf) if is_over else found
@@ -224,7 +225,7 @@ def takes_back_in_silence(former: Callable[..., None]) -> object:
 def wakes_in_silence(former: Callable[..., None]) -> object:
     """What waited for a birth is folded as if it had been told before."""
 
-    def wake(fold: Any, node: bytes) -> None:
+    def wake(fold: Any, node: WorknodeId) -> None:
         was_quiet, fold.is_quiet = fold.is_quiet, True
         former(fold, node)
         fold.is_quiet = was_quiet
@@ -259,7 +260,7 @@ def cites_nothing(former: Callable[..., Any]) -> object:
 
 
 def stays_at_home(_former: Callable[..., Any]) -> object:
-    def best(offers: Any, **_options: Any) -> tuple[bytes | None, float]:
+    def best(offers: Any, **_options: Any) -> tuple[WorknodeId | None, float]:
         return next(offers.at_home(), None), 0.0
 
     return best

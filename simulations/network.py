@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
+from capability.ids import NodeKey
 from mesh.core.inputs import (
     Address,
     DialFailed,
@@ -67,7 +68,7 @@ class Network:
 
     # -- dials ----------------------------------------------------------------------------------
 
-    def dial(self, host: Host, address: Address, node: bytes | None) -> None:
+    def dial(self, host: Host, address: Address, node: NodeKey | None) -> None:
         """`Connect`: a link opens at both ends, or the dial fails."""
         target = self.world.by_name.get(address[0])
         args = (host, host.incarnation, address)
@@ -80,7 +81,7 @@ class Network:
         delay = sum(self._delay(host, target) for _ in range(DIAL_TRIPS))
         self.world.after(delay, self._answer, *args, node)
 
-    def _answer(self, host: Host, incarnation: int, address: Address, node: bytes | None) -> None:
+    def _answer(self, host: Host, incarnation: int, address: Address, node: NodeKey | None) -> None:
         target = self.world.by_name[address[0]]
         if incarnation != host.incarnation:
             return

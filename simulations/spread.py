@@ -18,6 +18,7 @@ from typing import Final
 
 from attrs import define, frozen
 
+from capability.ids import NodeKey
 from mesh.core.limits import BEAT_MS
 from mesh.core.records import PutEntry, Record
 from mesh.core.writes import Create
@@ -108,7 +109,7 @@ def large(nodes: int, regions: int, *, is_full: bool = False, seed: int = 7) -> 
     return world
 
 
-def links_of(host: Host) -> set[bytes]:
+def links_of(host: Host) -> set[NodeKey]:
     """The peers that it is linked with."""
     return {state.peer for state in host.running.links.values() if state.hello is not None}
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, evolve, field, frozen
 
+from capability.ids import WorknodeId
 from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.replica.write.writer import Submitted
@@ -107,11 +108,11 @@ class Workload(Watcher):
     world: World
     load: Load = field(factory=Load)
     random: Random = field(init=False)
-    nodes: list[bytes] = field(factory=list)
+    nodes: list[WorknodeId] = field(factory=list)
     submitted_kinds: dict[str, int] = field(factory=dict)
     refused: int = 0
     is_stopped: bool = False
-    _known: set[bytes] = field(factory=set)
+    _known: set[WorknodeId] = field(factory=set)
     _pencil: Pencil = field(init=False)
     _intruders: list[Intruder] = field(factory=list)
     _agents: Agents | None = None

@@ -15,7 +15,7 @@ from typing import Final
 
 from attrs import define, field
 
-from capability.ids import CLASS_SHARED, TRASH, worknode_id
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from mesh.core.writes import (
     AddToSet,
     Append,
@@ -45,7 +45,7 @@ class Pencil:
     random: Random
     _number: count[int] = field(factory=lambda: count(1))
 
-    def write(self, kind: str, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def write(self, kind: str, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         """
         The writes of one submit.
 
@@ -56,56 +56,56 @@ class Pencil:
         """
         return _KINDS[kind](self, root, nodes)
 
-    def popular(self, root: bytes, nodes: Sequence[bytes]) -> bytes:
+    def popular(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> WorknodeId:
         """One Worknode: the k-th is chosen about 1/k as often as the first."""
         if not nodes:
             return root
         return nodes[int((len(nodes) + 1) ** self.random.random()) - 1]
 
-    def _create(self, root: bytes, _nodes: Sequence[bytes]) -> Writes:
+    def _create(self, root: WorknodeId, _nodes: Sequence[WorknodeId]) -> Writes:
         return (Create(root, "task", nonce=self.random.randbytes(16)),)
 
-    def _deep(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _deep(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         # Under one of the youngest, so that the tree grows downwards.
         parent = self.random.choice(nodes[-8:]) if nodes else root
         return (Create(parent, "subtask", nonce=self.random.randbytes(16)),)
 
-    def _register(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _register(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         name = self.random.choice(("status", "title"))
         return (SetRegister(self.popular(root, nodes), 0, name, next(self._number)),)
 
-    def _multi(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _multi(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         return (SetMulti(self.popular(root, nodes), 0, "assignee", next(self._number)),)
 
-    def _add(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _add(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         stays = self.random.random() < 0.3
         value = f"kept-{next(self._number)}" if stays else f"tag-{self.random.randrange(TAGS)}"
         return (AddToSet(self.popular(root, nodes), 0, "labels", value),)
 
-    def _remove(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _remove(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         value = f"tag-{self.random.randrange(TAGS)}"
         return (RemoveFromSet(self.popular(root, nodes), 0, "labels", value),)
 
-    def _increment(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _increment(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         amount = self.random.choice((1, 1, 2, 3, 5, -1))
         return (Increment(self.popular(root, nodes), 1, "progress", amount),)
 
-    def _append(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _append(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         return (Append(self.popular(root, nodes), 2, "notes", next(self._number)),)
 
-    def _move(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _move(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         if not nodes:
             return self._create(root, nodes)
         parent = root if self.random.random() < 0.2 else self.popular(root, nodes)
         position = self.random.randbytes(2)
         return (Move(self.random.choice(nodes), parent, position),)
 
-    def _archive(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _archive(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         if not nodes:
             return self._create(root, nodes)
         return (Move(self.random.choice(nodes), TRASH),)
 
-    def _bulk(self, root: bytes, _nodes: Sequence[bytes]) -> Writes:
+    def _bulk(self, root: WorknodeId, _nodes: Sequence[WorknodeId]) -> Writes:
         """A list that several import: each of its rows is one Worknode, whoever brings it."""
         which, rows = self.random.randrange(IMPORTS), self.random.randint(10, IMPORTED_MAX)
         found: list[Write] = []
@@ -116,7 +116,7 @@ class Pencil:
             found.append(SetRegister(node, 0, "title", next(self._number)))
         return tuple(found)
 
-    def _mixed(self, root: bytes, nodes: Sequence[bytes]) -> Writes:
+    def _mixed(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         """Several writes that stand or fall together, on a Worknode of their own among others."""
         nonce = self.random.randbytes(16)
         return (
@@ -128,7 +128,7 @@ class Pencil:
         )
 
 
-_KINDS: Final[dict[str, Callable[[Pencil, bytes, Sequence[bytes]], Writes]]] = {
+_KINDS: Final[dict[str, Callable[[Pencil, WorknodeId, Sequence[WorknodeId]], Writes]]] = {
     "create": Pencil._create,  # noqa: SLF001 - the table of this class
     "deep": Pencil._deep,  # noqa: SLF001
     "register": Pencil._register,  # noqa: SLF001

@@ -25,6 +25,7 @@ from mesh.channel.errors import FrameError, NoiseError
 from mesh.channel.noise import NOISE_MESSAGE_BYTES_MAX, TAG_BYTES, CipherState
 
 LENGTH_BYTES: Final = 2
+#: A frame holds one Noise message.
 FRAME_BYTES_MAX: Final = NOISE_MESSAGE_BYTES_MAX
 # A transport frame holds at least its flag.
 FRAME_BYTES_MIN: Final = TAG_BYTES + 1

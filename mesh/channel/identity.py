@@ -16,6 +16,7 @@ from typing import Final
 from nacl.exceptions import CryptoError
 from nacl.signing import VerifyKey
 
+from capability.ids import NodeKey
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.channel.channel import PAYLOAD_BYTES_MAX
@@ -37,7 +38,7 @@ def prologue(mesh_id: bytes) -> bytes:
 
 def identity_payload(
     *,
-    node_key: bytes,
+    node_key: NodeKey,
     sign: Callable[[bytes], bytes],
     mesh_id: bytes,
     static_public: bytes,
@@ -60,7 +61,7 @@ def identity_payload(
     return encode([node_key, signature])
 
 
-def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> bytes:
+def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> NodeKey:
     """
     Read the peer's payload.
 
@@ -92,7 +93,7 @@ def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> 
         VerifyKey(node_key).verify(_signed_bytes(mesh_id, static_public), signature)
     except CryptoError as error:
         raise HandshakeFailed(f"identity of {node_key.hex()} has a wrong signature") from error
-    return node_key
+    return NodeKey(node_key)
 
 
 def _signed_bytes(mesh_id: bytes, static_public: bytes) -> bytes:

@@ -30,6 +30,7 @@ from mesh.channel.errors import HandshakeFailed
 
 #: Stands where the id of a mesh does: a newcomer knows none yet.
 PAIRING_ID: Final = hashlib.blake2b(b"worknode-mesh/v1/pairing\0", digest_size=32).digest()
+#: Long enough to be unguessable.
 PAIRING_NONCE_BYTES: Final = 32
 #: A ticket is the longest that is said.
 PAIRING_BYTES_MAX: Final = 32 * 1024

@@ -16,12 +16,13 @@ from attrs import fields, has
 
 from capability.errors import FormError
 from capability.form import array, binary, record, unsigned
+from capability.ids import NodeKey, WorknodeId
 from crdt.codec import Value
 
-#: Bytes of one field, and items of one sequence.
+#: Bytes of one field, and items of one sequence. A peer message cannot hold more.
 FIELD_BYTES_MAX: Final = 1024 * 1024
 ITEMS_MAX: Final = 4_096
-_PLAIN: Final = frozenset({int, bool, bytes})
+_PLAIN: Final = frozenset({int, bool, bytes, NodeKey, WorknodeId})
 
 
 def write(value: Any) -> Value:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from capability.ids import NodeKey
 from crdt.classes import frozen
 from mesh.consensus.log import Entry, Snapshot
 
@@ -99,7 +100,7 @@ class KeepVote:
     """Keep both before anything that follows; they take the place of the last ones."""
 
     term: int
-    vote: bytes
+    vote: NodeKey
 
 
 @frozen
@@ -120,7 +121,7 @@ class KeepSnapshot:
 class Tell:
     """Send it; it may be lost, doubled, late or out of order."""
 
-    to: bytes
+    to: NodeKey
     message: RaftMessage
 
 

@@ -12,9 +12,10 @@ from __future__ import annotations
 
 from random import Random
 
+from capability.ids import NodeKey
 from crdt.classes import define
 from mesh.consensus.effects import AskVote, Tell, Vote
-from mesh.consensus.log import Log
+from mesh.consensus.log import NO_KEY, Log
 from mesh.consensus.timing import ELECTION_MS_MAX, ELECTION_MS_MIN
 
 
@@ -23,7 +24,7 @@ class Ballot:
     """Who would vote for this node, or does."""
 
     is_trial: bool
-    votes: set[bytes]
+    votes: set[NodeKey]
 
 
 class Election:
@@ -32,14 +33,14 @@ class Election:
     __slots__ = ("_led_ms", "_log", "_own", "_rng", "ballot", "due_ms", "leader", "term", "vote")
 
     def __init__(
-        self, own: bytes, log: Log, rng: Random, *, term: int, vote: bytes, now_ms: int
+        self, own: NodeKey, log: Log, rng: Random, *, term: int, vote: NodeKey, now_ms: int
     ) -> None:
         self._own = own
         self._log = log
         self._rng = rng
         self.term = term
         self.vote = vote
-        self.leader: bytes | None = None
+        self.leader: NodeKey | None = None
         self._led_ms = now_ms
         self.ballot: Ballot | None = None
         self.due_ms = 0
@@ -52,10 +53,10 @@ class Election:
     def see(self, term: int) -> None:
         """Nobody is known to lead; in a later term this node has not voted yet."""
         if term > self.term:
-            self.term, self.vote = term, b""
+            self.term, self.vote = term, NO_KEY
         self.leader = self.ballot = None
 
-    def led_by(self, leader: bytes, term: int, now_ms: int) -> None:
+    def led_by(self, leader: NodeKey, term: int, now_ms: int) -> None:
         """The leader of the term has spoken."""
         self.see(term)
         self.leader, self._led_ms = leader, now_ms
@@ -72,13 +73,13 @@ class Election:
         ask = AskVote(self.term + is_trial, log.last, log.last_term, is_trial, is_handed)
         return [Tell(node, ask) for node in log.voters if node != self._own]
 
-    def asked(self, sender: bytes, ask: AskVote, now_ms: int) -> Vote:
+    def asked(self, sender: NodeKey, ask: AskVote, now_ms: int) -> Vote:
         """The answer to who wants to lead."""
         if self._is_led(now_ms) and not ask.is_handed:
             return Vote(self.term, False, ask.is_trial)
         if ask.term > self.term and not ask.is_trial:
             self.see(ask.term)
-        has_vote = ask.term > self.term or (ask.term == self.term and self.vote in {b"", sender})
+        has_vote = ask.term > self.term or (ask.term == self.term and self.vote in {NO_KEY, sender})
         log = self._log
         is_granted = has_vote and (ask.log_term, ask.index) >= (log.last_term, log.last)
         if is_granted and not ask.is_trial:
@@ -91,7 +92,7 @@ class Election:
             return True
         return self.leader is not None and now_ms - self._led_ms < ELECTION_MS_MIN
 
-    def voted(self, sender: bytes, vote: Vote) -> None:
+    def voted(self, sender: NodeKey, vote: Vote) -> None:
         """Count a vote of the ballot that is under way."""
         if not vote.is_granted:
             if vote.term > self.term:

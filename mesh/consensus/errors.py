@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from capability.ids import NodeKey
 from mesh.core.errors import Unavailable
 
 
@@ -12,7 +13,7 @@ class NotLeader(Unavailable):
 
     code: ClassVar[str] = "not_leader"
 
-    def __init__(self, leader: bytes | None) -> None:
+    def __init__(self, leader: NodeKey | None) -> None:
         named = f"{leader.hex()} leads" if leader else "nobody is known to lead now"
         super().__init__(f"this node does not lead the voters: {named}")
         self.leader = leader

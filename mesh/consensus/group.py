@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from typing import Final
 
+from capability.ids import NodeKey
 from capability.keys import Signer, verify
 from crdt.classes import define, field, frozen
 from mesh.consensus import (
@@ -30,6 +31,7 @@ from mesh.consensus import (
 )
 from mesh.consensus.effects import Effect as Step
 from mesh.consensus.holdings import Claim, Ended, Held, Leaving, command_of
+from mesh.consensus.log import NO_KEY
 from mesh.consensus.messages import Answer, Ask, AskChange, AskSuccession, Question, Said, Vouched
 from mesh.consensus.persistence import COMPACTED_AFTER, Kept, Meta
 from mesh.consensus.registers import REGISTERS_MAX, Change, key_of
@@ -40,7 +42,7 @@ from mesh.core.errors import BackPressure
 
 #: Requests of a group that wait for a majority. More are told to try again.
 WAITING_MAX: Final = 256
-#: Lots that one claim lets the voters forget.
+#: Lots that one claim lets the voters forget. The bound keeps a single decision small.
 ENDED_MAX: Final = 16
 #: So many tasks are held before those that ended are looked for.
 TIDY_FROM: Final = 1_024
@@ -63,9 +65,9 @@ class MeshLog:
     """
 
     is_over: Callable[[Held], bool]
-    may_claim: Callable[[bytes, Ask], bool]
+    may_claim: Callable[[NodeKey, Ask], bool]
     may_leave: Callable[[AskSuccession], bool]
-    may_change: Callable[[bytes, AskChange], bool]
+    may_change: Callable[[NodeKey, AskChange], bool]
     decided: Callable[[AskChange], int]
 
 
@@ -73,7 +75,7 @@ class MeshLog:
 class Says:
     """To be told to a node: by its link, or to this one itself."""
 
-    to: bytes
+    to: NodeKey
     said: Said
 
 
@@ -81,14 +83,14 @@ class Says:
 class _Request:
     """What was proposed here, what came of it, and the signatures under that."""
 
-    asker: bytes
+    asker: NodeKey
     number: int
     is_change: bool = False
     term: int = 0
     #: What it comes to, as far as the log stands already.
     came: Came | None = None
     is_decided: bool = False
-    signatures: dict[bytes, bytes] = field(factory=dict)
+    signatures: dict[NodeKey, bytes] = field(factory=dict)
 
 
 @define
@@ -100,7 +102,7 @@ class Group:
     """
 
     signer: Signer
-    voters: tuple[bytes, ...]
+    voters: tuple[NodeKey, ...]
     log: MeshLog
     raft: Raft
     kept: Kept
@@ -119,7 +121,7 @@ class Group:
     def load(
         cls,
         signer: Signer,
-        voters: tuple[bytes, ...],
+        voters: tuple[NodeKey, ...],
         *,
         log: MeshLog,
         kept: Kept,
@@ -137,7 +139,7 @@ class Group:
 
     # -- requests -------------------------------------------------------------------------------
 
-    def asked(self, asker: bytes, ask: Question, now_ms: int) -> list[Effect | Says]:
+    def asked(self, asker: NodeKey, ask: Question, now_ms: int) -> list[Effect | Says]:
         """A node wants something to be decided."""
         match ask:
             case Ask():
@@ -147,7 +149,7 @@ class Group:
             case AskSuccession():
                 return self.leave_to(asker, ask, now_ms)
 
-    def ask(self, asker: bytes, ask: Ask, now_ms: int) -> list[Effect | Says]:
+    def ask(self, asker: NodeKey, ask: Ask, now_ms: int) -> list[Effect | Says]:
         """A node wants a task for one of its sessions, or takes that back."""
         if ask.wants and not self.log.may_claim(asker, ask):
             # Its claim would not count, and nobody shall wait for it.
@@ -167,7 +169,7 @@ class Group:
         )
         return self._propose(command_of(claim), _Request(asker, ask.number), now_ms)
 
-    def leave_to(self, asker: bytes, ask: AskSuccession, now_ms: int) -> list[Effect | Says]:
+    def leave_to(self, asker: NodeKey, ask: AskSuccession, now_ms: int) -> list[Effect | Says]:
         """A node wants others to decide about a task from now on."""
         if not self.log.may_leave(ask):
             return []
@@ -176,11 +178,11 @@ class Group:
         leaving = Leaving(ask.lot, self._over(ask.lot), ask.keys)
         return self._propose(command_of(leaving), _Request(asker, ask.number), now_ms)
 
-    def _cannot(self, asker: bytes, ask: Question, now_ms: int) -> list[Effect | Says] | None:
+    def _cannot(self, asker: NodeKey, ask: Question, now_ms: int) -> list[Effect | Says] | None:
         """What is said at once to who asks what cannot be proposed here; None if it can."""
         self.used_ms = now_ms
         if not self.raft.is_leader or len(self.requests) >= WAITING_MAX:
-            return [Says(asker, Answer(ask.number, leader=self.raft.leader or b""))]
+            return [Says(asker, Answer(ask.number, leader=self.raft.leader or NO_KEY))]
         return [] if self._is_under_way(asker, ask.number) else None
 
     def _over(self, lot: bytes) -> int:
@@ -188,7 +190,7 @@ class Group:
         known = self.state.holdings.held.get(lot)
         return known.index if known is not None and self.log.is_over(known) else 0
 
-    def change(self, asker: bytes, ask: AskChange, now_ms: int) -> list[Effect | Says]:
+    def change(self, asker: NodeKey, ask: AskChange, now_ms: int) -> list[Effect | Says]:
         """A node wants a field to hold something else."""
         if not self.log.may_change(asker, ask):
             return []
@@ -218,7 +220,7 @@ class Group:
         )
         yield from islice(found, ENDED_MAX)
 
-    def _is_under_way(self, asker: bytes, number: int) -> bool:
+    def _is_under_way(self, asker: NodeKey, number: int) -> bool:
         """Whether it was asked before, and is not decided yet, as on a slow disk."""
         for index, known in self.requests.items():
             if (known.asker, known.number) == (asker, number):
@@ -232,7 +234,7 @@ class Group:
         try:
             index, steps = self.raft.propose(command, now_ms)
         except NotLeader as other:
-            return [Says(request.asker, Answer(request.number, leader=other.leader or b""))]
+            return [Says(request.asker, Answer(request.number, leader=other.leader or NO_KEY))]
         except BackPressure:
             return [Says(request.asker, Answer(request.number))]
         self.requests[index], request.term = request, self.raft.term
@@ -249,7 +251,7 @@ class Group:
             if count == ENDED_MAX:
                 return
 
-    def vouched(self, voter: bytes, said: Vouched) -> list[Effect | Says]:
+    def vouched(self, voter: NodeKey, said: Vouched) -> list[Effect | Says]:
         """Another voter has come to the same, and signed it."""
         own = None if said.index in self.requests else self.own.get(said.index)
         request = own or self.requests.get(said.index)
@@ -262,7 +264,7 @@ class Group:
         request.is_decided |= own is not None
         return self._answer(said.index, request)
 
-    def leave(self, reachable: Collection[bytes], now_ms: int) -> list[Effect | Says]:
+    def leave(self, reachable: Collection[NodeKey], now_ms: int) -> list[Effect | Says]:
         """Let one of those who can be reached lead, if this voter does."""
         gone = {self.signer.public, *self.raft.missing(now_ms)}
         heirs = [key for key in self.voters if key in reachable and key not in gone]
@@ -272,7 +274,7 @@ class Group:
 
     # -- raft -----------------------------------------------------------------------------------
 
-    def hear(self, sender: bytes, message: RaftMessage, now_ms: int) -> list[Effect | Says]:
+    def hear(self, sender: NodeKey, message: RaftMessage, now_ms: int) -> list[Effect | Says]:
         """What another voter has said."""
         return self._do(self.raft.handle(sender, message, now_ms))
 
@@ -365,6 +367,6 @@ class Group:
         self.requests.pop(index, None)
         self.own.pop(index, None)
         permit = request.came.permit(tuple(sorted(request.signatures.items())))
-        leader = b"" if self.raft.is_leader else self.raft.leader or b""
+        leader = NO_KEY if self.raft.is_leader else self.raft.leader or NO_KEY
         answer = Answer(request.number, permit, request.came.holder, leader)
         return [Says(request.asker, answer)]

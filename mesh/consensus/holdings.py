@@ -12,6 +12,7 @@ from typing import Final
 
 from attrs import evolve
 
+from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
 from crdt.codec import Value, encode
 from mesh.consensus.codec import ITEMS_MAX, read, write
@@ -27,9 +28,9 @@ class Held:
     """A task, and who has it since which decision; `number` is that of his last request for it."""
 
     lot: bytes
-    node: bytes
+    node: WorknodeId
     index: int
-    holder: bytes
+    holder: NodeKey
     session: bytes
     number: int
 
@@ -46,8 +47,8 @@ class Claim:
     """
 
     lot: bytes
-    node: bytes
-    holder: bytes
+    node: WorknodeId
+    holder: NodeKey
     session: bytes
     number: int
     over: int = 0
@@ -70,7 +71,7 @@ class Leaving:
 
     lot: bytes
     over: int
-    keys: tuple[bytes, ...]
+    keys: tuple[NodeKey, ...]
 
 
 @frozen
@@ -79,7 +80,7 @@ class Left:
 
     lot: bytes
     index: int
-    keys: tuple[bytes, ...]
+    keys: tuple[NodeKey, ...]
 
 
 @define

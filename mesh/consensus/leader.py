@@ -14,6 +14,7 @@ from typing import Final
 
 from attrs import Factory
 
+from capability.ids import NodeKey
 from crdt.classes import define
 from mesh.consensus.effects import Append, Appended, Install, Installed, RaftMessage, Tell
 from mesh.consensus.log import Log, Snapshot
@@ -21,8 +22,9 @@ from mesh.consensus.log import Log, Snapshot
 #: Entries of one `Append`, in bytes, if it has more than one. A guess: some ms of a slow link.
 APPEND_BYTES_MAX: Final = 64 * 1024
 #: `Append`s with entries that one follower has not answered; more wait, and go together.
+#: The bound avoids flooding a slow follower.
 FLIGHTS_MAX: Final = 8
-#: A piece of a snapshot; the next one follows the answer.
+#: A piece of a snapshot; the next one follows the answer. A few milliseconds on a slow link.
 PIECE_BYTES_MAX: Final = 64 * 1024
 
 
@@ -46,7 +48,7 @@ class Leading:
 
     __slots__ = ("_log", "_own", "_term", "first", "followers", "number")
 
-    def __init__(self, own: bytes, term: int, log: Log) -> None:
+    def __init__(self, own: NodeKey, term: int, log: Log) -> None:
         self._own = own
         self._term = term
         self._log = log
@@ -100,7 +102,7 @@ class Leading:
 
     # What is answered
 
-    def appended(self, sender: bytes, answer: Appended) -> list[Tell]:
+    def appended(self, sender: NodeKey, answer: Appended) -> list[Tell]:
         """A follower's log agrees up to somewhere, or does not."""
         follower = self.followers.get(sender)
         if follower is None:
@@ -122,7 +124,7 @@ class Leading:
         follower.next = max(follower.match, min(agreeing, self._log.last)) + 1
         return [Tell(sender, self._next(follower))]
 
-    def installed(self, sender: bytes, answer: Installed) -> list[Tell]:
+    def installed(self, sender: NodeKey, answer: Installed) -> list[Tell]:
         """A piece of the snapshot has come: the next one."""
         follower = self.followers.get(sender)
         if follower is None:
@@ -144,7 +146,7 @@ class Leading:
         index = self._majority(matches, own=self._log.last)
         return max(index, self._log.commit) if index >= self.first else self._log.commit
 
-    def _majority(self, reached: dict[bytes, int], *, own: int) -> int:
+    def _majority(self, reached: dict[NodeKey, int], *, own: int) -> int:
         """What a majority of the voters has reached; this node is one of them, or not any more."""
         order = sorted((reached.get(node, own) for node in self._log.voters), reverse=True)
         return order[len(order) // 2]

@@ -14,9 +14,12 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Final
 
+from capability.ids import NodeKey
 from crdt.classes import frozen
 from mesh.core.errors import StorageError
 
+#: Encodes "no vote", "no leader" or "no holder" in messages and on disk.
+NO_KEY: Final = NodeKey(b"")
 #: What an entry takes beside its command, where bytes are counted. A guess.
 ENTRY_BYTES: Final = 64
 #: Entries that a snapshot stands for and that are still told to who is a little behind. A guess:
@@ -43,7 +46,7 @@ class Snapshot:
 
     index: int
     term: int
-    voters: tuple[bytes, ...]
+    voters: tuple[NodeKey, ...]
     state: bytes
 
 
@@ -53,7 +56,7 @@ class Saved:
 
     snapshot: Snapshot
     term: int = 0
-    vote: bytes = b""
+    vote: NodeKey = NO_KEY
     entries: tuple[Entry, ...] = ()
 
 
@@ -109,7 +112,7 @@ class Log:
         return self._entries[-1].term if self._entries else self._start_term
 
     @property
-    def voters(self) -> tuple[bytes, ...]:
+    def voters(self) -> tuple[NodeKey, ...]:
         return self.snapshot.voters
 
     def term_at(self, index: int) -> int | None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import Final, TypeAlias, get_args
 
 from capability.form import Value, array
+from capability.ids import NodeKey, WorknodeId
 from capability.succession import read_voters
 from crdt.classes import frozen
 from mesh.consensus.codec import read_one, write_one
 from mesh.consensus.effects import RaftMessage
+from mesh.consensus.log import NO_KEY
 
 #: Of one `Ballot`; more go in several. Each is work for whoever hears it. A guess.
 SAID_MAX: Final = 16
@@ -20,7 +22,7 @@ class Ask:
 
     number: int
     lot: bytes
-    node: bytes
+    node: WorknodeId
     session: bytes
     #: No other session of its node has the task, or may still get it.
     is_alone: bool
@@ -38,7 +40,7 @@ class AskChange:
 
     number: int
     lot: bytes
-    node: bytes
+    node: WorknodeId
     ns: int
     name: bytes
     after: int
@@ -52,8 +54,8 @@ class AskSuccession:
 
     number: int
     lot: bytes
-    node: bytes
-    keys: tuple[bytes, ...]
+    node: WorknodeId
+    keys: tuple[NodeKey, ...]
 
 
 @frozen
@@ -68,8 +70,8 @@ class Answer:
 
     number: int
     permit: bytes = b""
-    holder: bytes = b""
-    leader: bytes = b""
+    holder: NodeKey = NO_KEY
+    leader: NodeKey = NO_KEY
 
 
 @frozen
@@ -90,8 +92,8 @@ class Rest:
 class Passed:
     """What *origin* has *said* to *to*: a voter passes it on, where these two have no link."""
 
-    origin: bytes
-    to: bytes
+    origin: NodeKey
+    to: NodeKey
     said: bytes
 
 
@@ -109,7 +111,7 @@ KINDS: Final[tuple[type, ...]] = (
 class Ballot:
     """All that is said at once within, or to, the group of these voters."""
 
-    voters: tuple[bytes, ...]
+    voters: tuple[NodeKey, ...]
     said: tuple[Said, ...]
 
 

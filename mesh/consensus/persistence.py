@@ -7,10 +7,12 @@ from typing import Final
 
 from capability.errors import FormError
 from capability.form import array, fixed, record, unsigned
+from capability.ids import NodeKey
 from crdt.classes import define, field
 from crdt.codec import decode, encode
 from mesh.consensus import Entry, KeepLog, KeepSnapshot, KeepVote, Saved, Snapshot
 from mesh.consensus.codec import FIELD_BYTES_MAX, read, write
+from mesh.consensus.log import NO_KEY
 from mesh.core.records import PutMeta
 
 #: Entries of a group's log that are kept; a snapshot makes room long before.
@@ -27,7 +29,7 @@ class Kept:
 
     name: str
     term: int = 0
-    vote: bytes = b""
+    vote: NodeKey = NO_KEY
     last: int = 0
     #: What was to be written, which binds this voter before it is on disk. At most `SLOTS` and 2.
     written: dict[str, bytes] = field(factory=dict, repr=False)
@@ -48,7 +50,7 @@ class Kept:
         self.written |= {record.key: record.value for record in found}
         return tuple(found)
 
-    def load(self, meta: Meta, voters: tuple[bytes, ...]) -> Saved:
+    def load(self, meta: Meta, voters: tuple[NodeKey, ...]) -> Saved:
         """What was kept; of a group that this node is new to, that it is *voters*."""
 
         def now(name: str) -> bytes | None:
@@ -60,7 +62,7 @@ class Kept:
             return Saved(snapshot=snapshot)
         term, vote, last = record(decode(head, size_max=FIELD_BYTES_MAX), 3, "vote")
         self.term, self.last = unsigned(term, "term"), unsigned(last, "last")
-        self.vote = b"" if vote == b"" else fixed(vote, 32, "vote")
+        self.vote = NO_KEY if vote == NO_KEY else NodeKey(fixed(vote, 32, "vote"))
         if (state := now(f"{self.name}:state")) is not None:
             snapshot = read(decode(state, size_max=2 * FIELD_BYTES_MAX), Snapshot)
         entries = [self._entry(now, index) for index in range(snapshot.index + 1, self.last + 1)]
@@ -77,11 +79,12 @@ class Kept:
         return found
 
 
-def names(value: bytes | None) -> tuple[tuple[bytes, ...], ...]:
+def names(value: bytes | None) -> tuple[tuple[NodeKey, ...], ...]:
     """The groups that a home votes in, as `named` wrote them."""
     if not value:
         return ()
     groups = array(decode(value, size_max=FIELD_BYTES_MAX), "groups", most=FIELD_BYTES_MAX)
     return tuple(
-        tuple(fixed(key, 32, "voter") for key in array(g, "voters", most=16)) for g in groups
+        tuple(NodeKey(fixed(key, 32, "voter")) for key in array(g, "voters", most=16))
+        for g in groups
     )

@@ -19,6 +19,9 @@ from __future__ import annotations
 from random import Random
 from typing import assert_never
 
+from attrs import evolve
+
+from capability.ids import NodeKey
 from mesh.consensus.effects import (
     Append,
     Appended,
@@ -39,11 +42,36 @@ from mesh.consensus.effects import (
 from mesh.consensus.election import Election
 from mesh.consensus.errors import NotLeader
 from mesh.consensus.leader import Leading
-from mesh.consensus.log import Entry, Log, Saved
-from mesh.consensus.snapshot_chunks import Pieces
+from mesh.consensus.log import Entry, Log, Saved, Snapshot
 from mesh.consensus.timing import BEAT_MS, ELECTION_MS_MAX
 from mesh.consensus.validation import STATE_BYTES_MAX, check, check_command
 from mesh.core.errors import UsageError
+
+
+class Pieces:
+    """One snapshot of one leader, as far as it has come."""
+
+    __slots__ = ("_of", "_state")
+
+    def __init__(self) -> None:
+        self._of = (0, 0)
+        self._state = bytearray()
+
+    def add(self, piece: Install) -> tuple[int, Snapshot | None]:
+        """How many bytes are here with this piece, and the snapshot if they are all."""
+        # Two leaders may write the same state in other bytes.
+        of = piece.term, piece.snapshot.index
+        if of != self._of:
+            self._of, self._state = of, bytearray()
+        if piece.offset != len(self._state):
+            return len(self._state), None
+        self._state += piece.snapshot.state
+        here = len(self._state)
+        if not piece.is_last:
+            return here, None
+        whole = evolve(piece.snapshot, state=bytes(self._state))
+        self._of, self._state = (0, 0), bytearray()
+        return here, whole
 
 
 class Raft:
@@ -61,7 +89,7 @@ class Raft:
         "_pieces",
     )
 
-    def __init__(self, own: bytes, saved: Saved, rng: Random, now_ms: int) -> None:
+    def __init__(self, own: NodeKey, saved: Saved, rng: Random, now_ms: int) -> None:
         self._own = own
         self._log = Log(saved.snapshot, saved.entries)
         self._kept = saved.term, saved.vote
@@ -71,20 +99,20 @@ class Raft:
         self._leading: Leading | None = None
         self._pieces = Pieces()
         #: To whom the leadership goes, and until when that is tried.
-        self._heir: tuple[bytes, int] | None = None
+        self._heir: tuple[NodeKey, int] | None = None
         #: When each voter was last heard.
-        self._heard: dict[bytes, int] = {}
+        self._heard: dict[NodeKey, int] = {}
         self._effects: list[Effect] = []
 
     @classmethod
-    def load(cls, own: bytes, saved: Saved, rng: Random, now_ms: int) -> Raft:
+    def load(cls, own: NodeKey, saved: Saved, rng: Random, now_ms: int) -> Raft:
         """Go on from what is on disk. What is decided is decided again, from the snapshot on."""
         return cls(own, saved, rng, now_ms)
 
     # Views
 
     @property
-    def leader(self) -> bytes | None:
+    def leader(self) -> NodeKey | None:
         return self._election.leader
 
     @property
@@ -92,7 +120,7 @@ class Raft:
         return self._election.term
 
     @property
-    def voters(self) -> tuple[bytes, ...]:
+    def voters(self) -> tuple[NodeKey, ...]:
         return self._log.voters
 
     @property
@@ -112,7 +140,7 @@ class Raft:
         """When `tick` is due, in monotonic ms."""
         return self._election.due_ms
 
-    def missing(self, now_ms: int) -> tuple[bytes, ...]:
+    def missing(self, now_ms: int) -> tuple[NodeKey, ...]:
         """
         Voters that the leader has not heard within an election time.
 
@@ -157,7 +185,7 @@ class Raft:
             return []
         return [KeepSnapshot(self._log.compact(index, state))]
 
-    def hand_over(self, to: bytes, now_ms: int) -> list[Effect]:
+    def hand_over(self, to: NodeKey, now_ms: int) -> list[Effect]:
         """
         Let another voter lead. Nothing is proposed until it does, or an election time has passed.
 
@@ -179,7 +207,7 @@ class Raft:
 
     # What others say
 
-    def handle(self, sender: bytes, message: RaftMessage, now_ms: int) -> list[Effect]:
+    def handle(self, sender: NodeKey, message: RaftMessage, now_ms: int) -> list[Effect]:
         """
         Take one message of a node that may belong to the group.
 
@@ -237,7 +265,7 @@ class Raft:
             self._advance(self._leading)
         return self._done(now_ms)
 
-    def _tell(self, to: bytes, message: RaftMessage) -> None:
+    def _tell(self, to: NodeKey, message: RaftMessage) -> None:
         self._effects.append(Tell(to, message))
 
     def _done(self, now_ms: int) -> list[Effect]:
@@ -253,7 +281,7 @@ class Raft:
 
     # Followers
 
-    def _follow(self, sender: bytes, message: Append) -> None:
+    def _follow(self, sender: NodeKey, message: Append) -> None:
         log, upto = self._log, message.index + len(message.entries)
         if not log.holds(message.index, message.log_term):
             index = log.agreeing(message.index, message.log_term)
@@ -267,7 +295,7 @@ class Raft:
         self._tell(sender, Appended(self.term, message.number, True, upto, 0))
         self._decide(min(message.commit, upto))
 
-    def _install(self, sender: bytes, message: Install) -> None:
+    def _install(self, sender: NodeKey, message: Install) -> None:
         log, index = self._log, message.snapshot.index
         if log.holds(index, message.snapshot.term):
             self._tell(sender, Appended(self.term, message.number, True, index, 0))
@@ -307,7 +335,7 @@ class Raft:
         self._leading = Leading(self._own, self.term, self._log)
         self._add(self._leading, b"")
 
-    def _answered(self, sender: bytes, answer: Appended | Installed) -> None:
+    def _answered(self, sender: NodeKey, answer: Appended | Installed) -> None:
         if answer.term > self.term:
             self._election.see(answer.term)
         elif self._leading is not None and answer.term == self.term:

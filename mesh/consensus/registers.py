@@ -15,7 +15,7 @@ from attrs import evolve
 from capability.decision import NS_MAX, VALUE_BYTES_MAX, register_id
 from capability.errors import FormError
 from capability.form import Value, fixed, unsigned
-from capability.ids import WORKNODE_BYTES, digest
+from capability.ids import WORKNODE_BYTES, NodeKey, digest
 from capability.keys import PUBLIC_BYTES
 from capability.values import check_value
 from crdt.classes import define, field, frozen
@@ -50,7 +50,7 @@ class Register:
     """What stands in a field since decision *index*: what *author* has asked for."""
 
     index: int
-    author: bytes
+    author: NodeKey
     ask: AskChange
     marks: tuple[Mark, ...] = ()
 
@@ -69,7 +69,7 @@ class Change:
     knows who proposes it. `ended` are fields whose decisions are there, and need not be remembered.
     """
 
-    author: bytes
+    author: NodeKey
     ask: AskChange
     is_last: bool = False
     ended: tuple[Ended, ...] = ()

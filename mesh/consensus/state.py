@@ -12,7 +12,7 @@ from capability.decision import VALUE_BYTES_MAX, Decision
 from capability.decision import statement as decision_statement
 from capability.errors import FormError
 from capability.form import array, fixed, unsigned
-from capability.ids import WORKNODE_BYTES
+from capability.ids import WORKNODE_BYTES, NodeKey
 from capability.permit import Permit, statement
 from capability.succession import Succession
 from capability.succession import statement as succession_statement
@@ -30,6 +30,7 @@ from mesh.consensus.holdings import (
     Left,
     claim_of,
 )
+from mesh.consensus.log import NO_KEY
 from mesh.consensus.registers import (
     FADED_MAX,
     REGISTERS_MAX,
@@ -46,7 +47,7 @@ STATE_ITEMS_MAX: Final = HELD_MAX + LEFT_MAX + REGISTERS_MAX + FADED_MAX
 #: Commands that are not read anew when they are decided: each was read as it was kept.
 COMMANDS_MAX: Final = 64
 
-Signatures: TypeAlias = tuple[tuple[bytes, bytes], ...]
+Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
 
 
 @frozen
@@ -59,14 +60,14 @@ class Came:
 
     signed: bytes
     permit: Callable[[Signatures], bytes]
-    holder: bytes = b""
+    holder: NodeKey = NO_KEY
 
 
 @frozen
 class Refused:
     """What nobody signs. *holder* has the task."""
 
-    holder: bytes
+    holder: NodeKey
 
 
 @lru_cache(maxsize=COMMANDS_MAX)
@@ -84,14 +85,14 @@ def _read(command: bytes) -> Claim | Leaving | Change | None:
         return None
 
 
-def asker_of(command: bytes) -> tuple[bytes, int]:
+def asker_of(command: bytes) -> tuple[NodeKey, int]:
     """Which node has asked for it, and the number of its request; nobody if it does not say."""
     match _read(command):
         case Claim(holder=holder, number=number):
             return holder, number
         case Change(author=author, ask=ask):
             return author, ask.number
-    return b"", 0
+    return NO_KEY, 0
 
 
 @define
@@ -124,7 +125,7 @@ class State:
         held = self.holdings.apply(index, claim)
         if held is None:
             # Who takes something back hears that it is done by its own name.
-            return Refused(b"" if claim.wants else claim.holder)
+            return Refused(NO_KEY if claim.wants else claim.holder)
         if (held.holder, held.session) != (claim.holder, claim.session):
             return Refused(held.holder)
         signed = statement(held.lot, held.holder, held.session, held.index)
@@ -139,7 +140,7 @@ class State:
         return Came(
             decision_statement(stands.key, stands.index, stands.ask.value),
             lambda signed: Decision(ask.ns, name, value, stands.index, signed).encode(),
-            b"" if outcome.is_made else stands.author,
+            NO_KEY if outcome.is_made else stands.author,
         )
 
     def copy(self) -> State:

@@ -14,6 +14,7 @@ STATE_BYTES_MAX: Final = 64 * 1024 * 1024
 #: A command of one entry: some batches of commands fit into a message of peers.
 COMMAND_BYTES_MAX: Final = 64 * 1024
 #: Entries that no snapshot stands for yet, as `Log.bytes` counts them; then none is proposed.
+#: Bounded because the log is kept in memory.
 LOG_BYTES_MAX: Final = 64 * 1024 * 1024
 #: Entries that are not decided yet. A guess: a second's work, in which a majority should answer.
 UNDECIDED_MAX: Final = 512

@@ -16,14 +16,17 @@ from typing import Final, TypeAlias
 from attrs import evolve
 
 from capability.errors import FormError
-from capability.ids import digest
+from capability.ids import NodeKey, digest
 from capability.keys import Signer
 from crdt.classes import define, field
+from crdt.codec import decode, encode
 from crdt.errors import CodecError
+from mesh.consensus.codec import read_one, write_one
 from mesh.consensus.effects import Append
-from mesh.consensus.forwarding import Passing
 from mesh.consensus.group import Group, MeshLog, Says
+from mesh.consensus.log import NO_KEY
 from mesh.consensus.messages import (
+    KINDS,
     SAID_MAX,
     Answer,
     Ask,
@@ -41,22 +44,26 @@ from mesh.consensus.timing import ELECTION_MS_MAX
 from mesh.core.effects import Disconnect, Effect, Reply, Send
 from mesh.core.errors import Conflict, MeshError, ProtocolViolation, Unavailable, Unknown
 from mesh.core.inputs import Decide, DecideValue, Now, PassOn, Stands
+from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.ports import Peer
 
 #: How long a majority may take. Then the caller is told, within a second, and goes on with other
 #: work.
 DECIDE_MS: Final = 850
-#: Until a voter that has not answered is asked again.
+#: Until a voter that has not answered is asked again. A leader has usually been elected by then.
 AGAIN_MS: Final = 100
 #: The same of one that had no leader: voters that rested have one in a moment. Doubles up to that.
 AGAIN_MS_MIN: Final = 5
 #: A group without requests for so long rests. A guess.
 REST_MS: Final = 60_000
 #: What came too late is taken back for so long; each try after `REGRET_MS`.
+#: A guess: most machines are back within this time.
 REGRETTED_MS: Final = 600_000
 REGRET_MS: Final = 1_000
 #: Requests of this node, and groups in which it votes.
+#: Bounded because each request is retried until it is answered.
 ASKS_MAX: Final = 256
+#: Bounded because the persisted state of each group is also kept in memory.
 GROUPS_MAX: Final = 128
 _GROUP: Final = b"worknode-mesh group of voters"
 #: Of a home that was restored: its key. What that had voted may be forgotten, so it votes no more.
@@ -64,12 +71,56 @@ META_VOTING: Final = "voting"
 
 Wanted: TypeAlias = Decide | DecideValue | PassOn
 
+#: Askers of whom it is remembered by whom they have asked.
+#: Equal to the number of nodes that a mesh can know.
+ROUTES_MAX: Final = 1_024
+
+
+@define
+class Passing:
+    """
+    Routes for questions and answers between nodes that have no direct link.
+
+    In a large mesh the leader cannot keep a link to every node that asks it. A node therefore
+    asks through any voter among its *links*, which forwards the message one hop and no further.
+    """
+
+    own: NodeKey
+    links: dict[int, NodeKey]
+    routes: dict[NodeKey, NodeKey] = field(factory=dict)
+
+    def route(self, voters: tuple[NodeKey, ...], to: NodeKey, said: Said) -> tuple[NodeKey, Said]:
+        """To whom it goes: to a voter that may have a link with *to*, if this node has none."""
+        near = self.links.values()
+        if to in near or not isinstance(said, Question | Answer):
+            return to, said
+        known = self.routes.get(to)
+        way = known if known in near else next((key for key in voters if key in near), None)
+        return (to, said) if way is None else (way, self.wrap(to, said))
+
+    def wrap(self, to: NodeKey, said: Said) -> Passed:
+        return Passed(self.own, to, encode(write_one(said, KINDS)))
+
+    def unwrap(self, sender: NodeKey, passed: Passed) -> Question | Answer | None:
+        """What was said to this node by way of the voter *sender*; None if nobody says it so."""
+        try:
+            said = read_one(decode(passed.said, size_max=MESSAGE_BYTES_MAX), KINDS)
+        except (FormError, CodecError):
+            return None
+        if not isinstance(said, Question | Answer):
+            return None
+        self.routes.pop(passed.origin, None)
+        self.routes[passed.origin] = sender
+        if len(self.routes) > ROUTES_MAX:
+            del self.routes[next(iter(self.routes))]
+        return said
+
 
 @define
 class _Request:
     """What a session of this node waits for; without an `item` what it took back."""
 
-    voters: tuple[bytes, ...]
+    voters: tuple[NodeKey, ...]
     ask: Question
     item: Wanted | None
     due_ms: int
@@ -89,13 +140,13 @@ class Voting:
     encode: Callable[[Ballot], bytes]
     random: random.Random
     #: Have a link with a node for a while.
-    reach: Callable[[bytes, Now], list[Effect]]
-    links: dict[int, bytes] = field(factory=dict)
-    groups: dict[tuple[bytes, ...], Group] = field(factory=dict)
+    reach: Callable[[NodeKey, Now], list[Effect]]
+    links: dict[int, NodeKey] = field(factory=dict)
+    groups: dict[tuple[NodeKey, ...], Group] = field(factory=dict)
     #: What each group has on disk, or is about to: one that wakes has forgotten no vote.
-    kept: dict[tuple[bytes, ...], Kept] = field(factory=dict)
+    kept: dict[tuple[NodeKey, ...], Kept] = field(factory=dict)
     #: Who is thought to lead each group that was asked, the last one at the end. ≤ `GROUPS_MAX`.
-    leaders: dict[tuple[bytes, ...], bytes] = field(factory=dict)
+    leaders: dict[tuple[NodeKey, ...], NodeKey] = field(factory=dict)
     requests: dict[int, _Request] = field(factory=dict)
     #: The number of the last request.
     last: int = 0
@@ -147,7 +198,7 @@ class Voting:
         return effects + self._spread(message.voters, heard, now)
 
     def _spread(
-        self, voters: tuple[bytes, ...], said: list[Effect | Says], now: Now
+        self, voters: tuple[NodeKey, ...], said: list[Effect | Says], now: Now
     ) -> list[Effect]:
         """Send what is for others, to each at once, and hear what this node says to itself."""
         effects: list[Effect] = []
@@ -172,11 +223,11 @@ class Voting:
                 effects.append(Send(link, self.encode(ballot), is_ahead))
         return effects
 
-    def _link(self, to: bytes) -> int | None:
+    def _link(self, to: NodeKey) -> int | None:
         return next((link for link, key in self.links.items() if key == to), None)
 
     def _passed(
-        self, sender: bytes, voters: tuple[bytes, ...], passed: Passed, now: Now
+        self, sender: NodeKey, voters: tuple[NodeKey, ...], passed: Passed, now: Now
     ) -> list[Effect | Says]:
         if passed.to != self.signer.public:
             may_pass = self.signer.public in voters and sender in {passed.origin, *voters}
@@ -184,12 +235,12 @@ class Voting:
         said = self.passing.unwrap(sender, passed) if sender in voters else None
         return [] if said is None else self._hear(passed.origin, voters, said, now)
 
-    def _send(self, to: bytes, voters: tuple[bytes, ...], said: Said) -> list[Effect]:
+    def _send(self, to: NodeKey, voters: tuple[NodeKey, ...], said: Said) -> list[Effect]:
         link = self._link(to)
         return [] if link is None else [Send(link, self.encode(Ballot(voters, (said,))))]
 
     def _hear(
-        self, sender: bytes, voters: tuple[bytes, ...], said: Said, now: Now
+        self, sender: NodeKey, voters: tuple[NodeKey, ...], said: Said, now: Now
     ) -> list[Effect | Says]:
         if isinstance(said, Answer):
             return self._answered(sender, voters, said, now)
@@ -211,7 +262,7 @@ class Voting:
             return group.vouched(sender, said)
         return group.hear(sender, said, now.mono_ms)
 
-    def _wake(self, voters: tuple[bytes, ...], now: Now) -> Group | None:
+    def _wake(self, voters: tuple[NodeKey, ...], now: Now) -> Group | None:
         """The group as it was left; None if this node has no vote there, or may not use it."""
         if self.signer.public not in voters or self.meta(META_VOTING) == self.signer.public:
             return None
@@ -264,17 +315,17 @@ class Voting:
         return Ask(number, item.lot, item.node, item.session, is_alone=is_alone)
 
     def _answered(
-        self, sender: bytes, voters: tuple[bytes, ...], answer: Answer, now: Now
+        self, sender: NodeKey, voters: tuple[NodeKey, ...], answer: Answer, now: Now
     ) -> list[Effect | Says]:
         leads = bool(answer.permit or answer.holder)
-        leader = answer.leader or (sender if leads else b"")
+        leader = answer.leader or (sender if leads else NO_KEY)
         self._led_by(leader, voters)
         request = self.requests.get(answer.number)
         if request is None:
             return []
         if not leads:
             request.unanswered -= 1
-            return self._ask_on(b"" if leader == sender else leader, request, now)
+            return self._ask_on(NO_KEY if leader == sender else leader, request, now)
         if request.item is None:
             if not answer.permit:
                 del self.requests[answer.number]
@@ -287,20 +338,20 @@ class Voting:
         error = Conflict("somebody else holds the task", hint="mesh ready")
         return [Reply(request.item.request, error=error)]
 
-    def _leader(self, voters: tuple[bytes, ...]) -> bytes:
+    def _leader(self, voters: tuple[NodeKey, ...]) -> NodeKey:
         """Who leads them, as far as this node knows."""
         group = self.groups.get(voters)
         known = None if group is None else group.raft.leader
-        return known or self.leaders.get(voters, b"")
+        return known or self.leaders.get(voters, NO_KEY)
 
-    def _led_by(self, leader: bytes, voters: tuple[bytes, ...]) -> None:
+    def _led_by(self, leader: NodeKey, voters: tuple[NodeKey, ...]) -> None:
         if leader:
             self.leaders.pop(voters, None)
             self.leaders[voters] = leader
             if len(self.leaders) > GROUPS_MAX:
                 del self.leaders[next(iter(self.leaders))]
 
-    def _ask_on(self, leader: bytes, request: _Request, now: Now) -> list[Effect | Says]:
+    def _ask_on(self, leader: NodeKey, request: _Request, now: Now) -> list[Effect | Says]:
         """Ask whoever was named at once; where nobody was, again after a while."""
         if leader:
             return [self._say(leader, request, now)]
@@ -309,10 +360,10 @@ class Voting:
             request.again_ms = now.mono_ms + pause_ms
         return []
 
-    def _reachable(self) -> set[bytes]:
+    def _reachable(self) -> set[NodeKey]:
         return {self.signer.public, *self.links.values()}
 
-    def _say(self, voter: bytes, request: _Request, now: Now) -> Says:
+    def _say(self, voter: NodeKey, request: _Request, now: Now) -> Says:
         """Ask *voter*."""
         request.again_ms = now.mono_ms + (REGRET_MS if request.item is None else AGAIN_MS)
         if isinstance(request.ask, AskChange) and request.tries:
@@ -380,7 +431,7 @@ class Voting:
         request.due_ms = now.mono_ms + REGRETTED_MS
         return [Reply(item.request, error=_late(request))]
 
-    def _rest(self, voters: tuple[bytes, ...], group: Group) -> list[Effect]:
+    def _rest(self, voters: tuple[NodeKey, ...], group: Group) -> list[Effect]:
         """Nobody has asked for long. Who follows a leader waits for its word."""
         if not group.raft.is_leader and group.raft.leader is not None:
             return []

@@ -13,6 +13,7 @@ import random
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
+from capability.ids import NodeKey
 from capability.keys import Signer
 from capability.notary import ED25519, Notary
 from crdt.classes import define, field
@@ -77,7 +78,7 @@ class Engine:
     links: dict[int, LinkState] = field(factory=dict)
     unheard: hellos.Unheard = field(factory=hellos.Unheard)
     #: (peer, code, text) of the last goodbyes of peers whose hello was accepted.
-    farewells: list[tuple[bytes, int, str]] = field(factory=list)
+    farewells: list[tuple[NodeKey, int, str]] = field(factory=list)
     sent: tuple[int, int] = (0, 0)
     #: The frontier's version at the last flush.
     version: int = 0
@@ -345,8 +346,8 @@ class Engine:
 
     def _forks(self, link: int, forks: Sequence[ForkFound], now: Now) -> list[Effect]:
         effects: list[Effect] = []
-        settled: set[tuple[bytes, int]] = set()
-        parted: list[tuple[tuple[int, bytes], int]] = []
+        settled: set[tuple[NodeKey, int]] = set()
+        parted: list[tuple[tuple[int, NodeKey], int]] = []
         for fork in forks:
             outcome, more, offence = self.replica.receive_proof(fork.first, fork.second, now)
             effects += more
@@ -373,7 +374,7 @@ class Engine:
             effects += self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, offence)
         return outcome, effects + self._let_go(outcome.settled, now)
 
-    def _let_go(self, settled: Collection[tuple[bytes, int]], now: Now) -> list[Effect]:
+    def _let_go(self, settled: Collection[tuple[NodeKey, int]], now: Now) -> list[Effect]:
         """A fork of an authority log, a revocation, or time has ended memberships: refuse those."""
         effects: list[Effect] = []
         for link, void in peer_exchange.departed(self.links, self.replica, settled, now):

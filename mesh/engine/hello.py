@@ -31,6 +31,7 @@ from capability.entry import (
     Entry,
 )
 from capability.errors import CapabilityError
+from capability.ids import NodeKey
 from capability.keys import SeedSigner
 from capability.permissions import READ
 from capability.ticket import join_proof, verify_join_proof
@@ -119,7 +120,7 @@ class EngineConfig:
 class Caller:
     """Who speaks on a link: the key that the channel has shown, and on which handshake."""
 
-    key: bytes
+    key: NodeKey
     handshake_hash: bytes
 
 
@@ -225,7 +226,7 @@ def check(hello: Hello, *, replica: Replica, caller: Caller, now: Now) -> tuple[
     return tuple(entry.encode() for entry in evidence.entries if entry.header.kind == KIND_GRANT)
 
 
-def is_member(replica: Replica, key: bytes, now: Now) -> bool:
+def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
     """
     Whether a grant that counts lets *key* replicate this mesh now.
 
@@ -235,7 +236,7 @@ def is_member(replica: Replica, key: bytes, now: Now) -> bool:
     return ledger.leads(key) or ledger.member_until(key) > now.wall_ms
 
 
-def check_heads(hello: Hello, replica: Replica, key: bytes) -> None:
+def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     """
     What the caller, *key*, states of this node's own logs.
 
@@ -250,7 +251,7 @@ def check_heads(hello: Hello, replica: Replica, key: bytes) -> None:
         raise Refused(GoodbyeCode.PROTOCOL_VIOLATION, text)
 
 
-def why_void(hello: Hello, replica: Replica, key: bytes, now: Now) -> str:
+def why_void(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
     """Why somebody who has been let in is no member any more; empty while it is one."""
     if is_member(replica, key, now):
         return ""
@@ -284,7 +285,7 @@ def _void_link(entries: tuple[Entry, ...], replica: Replica) -> str:
     return ""
 
 
-def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: bytes) -> Evidence:
+def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evidence:
     """
     Check a chain by its bytes: signatures, attenuation, audience. Cost: 55 µs for each entry.
 
@@ -301,7 +302,7 @@ def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: bytes) -> Evide
         raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your chain is not in order: {error}") from None
 
 
-def _follow(entries: tuple[Entry, ...], mesh_id: bytes, peer: bytes) -> Evidence:
+def _follow(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> Evidence:
     if not entries or entries[0].id != mesh_id:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain is of another mesh")
     genesis = decode_genesis(entries[0].body)

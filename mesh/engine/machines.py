@@ -1,7 +1,8 @@
 """
 The machines beside the flow of entries: a list of them, told the same by the engine.
 
-A new one is a `LinkMachine` that `Machines.of` makes, and a row for its messages in `mesh.engine.wire`.
+A new one is a `LinkMachine` that `Machines.of` makes, and a row for its messages in
+`mesh.engine.wire`.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from functools import partial
 
 from capability.errors import FormError
+from capability.ids import NodeKey
 from capability.ops import OP_CLAIM, OP_REGISTER, Claim, Op, Register
 from capability.succession import read_voters
 from crdt.classes import frozen
@@ -105,7 +107,7 @@ class Machines:
             case _:
                 return self.voting.decide(item, now)
 
-    def ready(self, link: int, key: bytes, hello: Hello, now: Now) -> list[Effect]:
+    def ready(self, link: int, key: NodeKey, hello: Hello, now: Now) -> list[Effect]:
         """The hello of *key* was accepted."""
         peer = Peer(key, hello.features, hello.addresses, hello.region)
         return [effect for machine in self.all for effect in machine.ready(link, peer, now)]
@@ -148,7 +150,7 @@ def _is_over(replica: Replica, held: Held) -> bool:
     return not (course.is_ended and claim.at in course.late)
 
 
-def _may_claim(replica: Replica, author: bytes, ask: Ask) -> bool:
+def _may_claim(replica: Replica, author: NodeKey, ask: Ask) -> bool:
     """Whether a claim of *author* would count, and the lot is that of the task which he names."""
     claim = Op(OP_CLAIM, 0, ask.node, (), Claim(1, 0))
     return _is_its_lot(replica, ask) and _would_count(replica, author, claim)
@@ -169,7 +171,7 @@ def _may_leave(replica: Replica, ask: AskSuccession) -> bool:
     return _is_its_lot(replica, ask) and named(replica.store, ask.node)[1] == ask.keys
 
 
-def _may_change(replica: Replica, author: bytes, ask: AskChange) -> bool:
+def _may_change(replica: Replica, author: NodeKey, ask: AskChange) -> bool:
     """Whether the field is for these voters to decide, and a write of *author* would count."""
     try:
         check_change(ask)
@@ -194,7 +196,7 @@ def _decided(replica: Replica, ask: AskChange) -> int:
     return seen(store, ask.node, level, ask.ns, name)
 
 
-def _would_count(replica: Replica, author: bytes, op: Op) -> bool:
+def _would_count(replica: Replica, author: NodeKey, op: Op) -> bool:
     births, ledger = replica.store.judging_births(), replica.held.ledger
     # Who has founded the mesh has no grant.
     root = ledger.authority(b"", author) if ledger.leads(author) else None

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from capability.entry import LANE_AUTHORITY
+from capability.ids import NodeKey
 from capability.lane import LaneKey
 from crdt.classes import define, field
 from mesh.core.effects import Disconnect, Effect, Log, Send
@@ -42,7 +43,7 @@ class Acquaintance:
     told: int = 0
     told_ms: int = 0
     #: Where those listen who are not known to be members yet, or were too many; ≤ PEERS_TOLD_MAX.
-    unmet: dict[bytes, tuple[Address, ...]] = field(factory=dict)
+    unmet: dict[NodeKey, tuple[Address, ...]] = field(factory=dict)
     #: When it is looked at again whether they are.
     recall_ms: int = 0
 

@@ -13,6 +13,7 @@ from typing import Final
 from attrs import evolve
 
 from capability.bodies import JOIN
+from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
 from capability.links import Act
 from capability.verdict import Verdict
@@ -44,7 +45,7 @@ CLOCK_SET_MS_MIN: Final = 1_000
 class LinkState:
     """One authenticated channel; `hello` is None until the peer has said it and was believed."""
 
-    peer: bytes
+    peer: NodeKey
     outbound: bool
     address: Address | None
     handshake_hash: bytes
@@ -104,7 +105,7 @@ def heard_at(links: Mapping[int, LinkState], heard_ms: Mapping[int, int]) -> dic
     }
 
 
-def able_alone(syncs: Iterable[LinkSync], owed: Collection[bytes]) -> tuple[LinkSync, ...]:
+def able_alone(syncs: Iterable[LinkSync], owed: Collection[NodeKey]) -> tuple[LinkSync, ...]:
     """The same: who is *owed* the log holds everything by its own word, and could not go on."""
     return tuple(evolve(each, in_sync=each.in_sync and each.peer not in owed) for each in syncs)
 
@@ -115,7 +116,7 @@ def status_of(
     syncs: Iterable[LinkSync],
     peers: Sequence[PeerView],
     *,
-    farewells: Sequence[tuple[bytes, int, str]],
+    farewells: Sequence[tuple[NodeKey, int, str]],
     now: Now,
 ) -> dict[str, object]:
     """The node's own view of itself and of its peers; keys as users and scripts rely on them."""
@@ -178,7 +179,7 @@ def _lent(replica: Replica) -> dict[str, object]:
     return {"lent": held.lent_n, "lent_by": (said or b"")[:PUBLIC_BYTES].hex()}
 
 
-def _revocations(replica: Replica, members: Collection[bytes]) -> list[dict[str, object]]:
+def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[str, object]]:
     """Whom the last revocations put out, the latest first."""
     ledger = replica.held.ledger
     links, named = ledger.links, {}
@@ -203,7 +204,7 @@ def _revocations(replica: Replica, members: Collection[bytes]) -> list[dict[str,
 
 
 def _put_out(
-    replica: Replica, whom: bytes, act: Act, name: str, *, is_agent: bool = False
+    replica: Replica, whom: NodeKey, act: Act, name: str, *, is_agent: bool = False
 ) -> dict[str, object]:
     by = replica.label(act.header.author)
     return {
@@ -225,7 +226,7 @@ def _median(values: list[int]) -> int | None:
     return round((ordered[middle] + ordered[~middle]) / 2)
 
 
-def _fork(replica: Replica, author: bytes, lane: int) -> dict[str, object]:
+def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
     """Who forked which log where, and what does not count for it. Cost: O(entries behind it)."""
     held, table = replica.held.ledger.lane(author, lane), replica.table
     assert held is not None and held.fork_seq is not None, "a lane that has forked"
@@ -247,7 +248,7 @@ def _peers(
     peers: Iterable[PeerView],
     now: Now,
 ) -> list[dict[str, object]]:
-    rows: dict[bytes, dict[str, object]] = {}
+    rows: dict[NodeKey, dict[str, object]] = {}
     for view in peers:
         rows[view.node] = _known(replica, view)
     for link, state in links.items():
@@ -300,7 +301,7 @@ def _dials(peers: Iterable[PeerView]) -> list[dict[str, object]]:
     ]
 
 
-def _blank(replica: Replica, node: bytes) -> dict[str, object]:
+def _blank(replica: Replica, node: NodeKey) -> dict[str, object]:
     return {
         "node_id": node.hex(),
         "name": replica.label(node),

@@ -17,7 +17,7 @@ from capability.entry import SignedHeader, decode_signed_header
 from capability.errors import FormError
 from capability.form import array, ascending, binary, fixed, record, text, unsigned
 from capability.frontier import FrontierRow
-from capability.ids import ID_BYTES
+from capability.ids import ID_BYTES, NodeKey
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from capability.limits import ENTRY_BYTES_MAX
 from crdt.classes import frozen
@@ -201,7 +201,7 @@ def _row(value: Value) -> FrontierRow:
     lane, author, seq, head, proof = record(value, 5, "row")
     number = read_lane(lane)
     return FrontierRow(
-        author=fixed(author, PUBLIC_BYTES, "author"),
+        author=NodeKey(fixed(author, PUBLIC_BYTES, "author")),
         lane=number,
         seq=unsigned(seq, "seq", most=seq_max(number)),
         head=_optional(head, ID_BYTES, "head"),
@@ -237,7 +237,7 @@ def _range(value: Value) -> Range:
     number = read_lane(lane)
     start = unsigned(first, "from", least=1, most=seq_max(number))
     return Range(
-        fixed(author, PUBLIC_BYTES, "author"),
+        NodeKey(fixed(author, PUBLIC_BYTES, "author")),
         number,
         start,
         unsigned(last, "to", least=start, most=seq_max(number)),
@@ -279,7 +279,7 @@ def _read_get_headers(fields: Fields) -> GetHeaders:
     read = tuple(unsigned(item, "seq", least=1, most=seq_max(number)) for item in items)
     ascending(read, "seqs")
     return GetHeaders(
-        unsigned(request, "request"), fixed(author, PUBLIC_BYTES, "author"), number, read
+        unsigned(request, "request"), NodeKey(fixed(author, PUBLIC_BYTES, "author")), number, read
     )
 
 
@@ -292,7 +292,7 @@ def _read_headers(fields: Fields) -> Headers:
     items = array(headers, "headers", most=limits.HEADERS_MAX)
     return Headers(
         unsigned(request, "request"),
-        fixed(author, PUBLIC_BYTES, "author"),
+        NodeKey(fixed(author, PUBLIC_BYTES, "author")),
         read_lane(lane),
         tuple(map(_signed_header, items)),
     )
@@ -321,7 +321,7 @@ def _read_peers(fields: Fields) -> Peers:
     read = []
     for item in array(listed, "peers", most=limits.PEERS_TOLD_MAX):
         node, addresses = record(item, 2, "peer")
-        read.append(Told(fixed(node, PUBLIC_BYTES, "peer"), _addresses(addresses)))
+        read.append(Told(NodeKey(fixed(node, PUBLIC_BYTES, "peer")), _addresses(addresses)))
     ascending((told.node for told in read), "peers")
     return Peers(tuple(read))
 
@@ -334,7 +334,7 @@ def _read_clock(fields: Fields) -> Clock:
 def _read_beat(fields: Fields) -> Beat:
     author, wall, region, idle, beat, signature = record(fields, 6, "beat")
     return Beat(
-        fixed(author, PUBLIC_BYTES, "author"),
+        NodeKey(fixed(author, PUBLIC_BYTES, "author")),
         unsigned(wall, "wall_ms"),
         text(region, "region", most=limits.TEXT_BYTES_MAX),
         unsigned(idle, "idle"),

@@ -37,6 +37,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TypeAlias
 
 from capability.entry import Entry
+from capability.ids import NodeKey
 from crdt.classes import frozen
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
@@ -44,6 +45,7 @@ from mesh.core.ports import ReplicaPort
 from mesh.gossip.announcements import Ask, Awaited
 from mesh.gossip.limits import (
     BARREN_MAX,
+    ENTRIES_MAX,
     GRAFT_BYTES_MAX,
     GRAFTS_MAX,
     HAVE_DELAY_MS,
@@ -51,16 +53,19 @@ from mesh.gossip.limits import (
     KNOWN_LANES_MAX,
     OPTIMIZE_HOPS_MIN,
     PRUNES_MAX,
+    PUSH_BYTES_MAX,
     TREES_MAX,
     UNANSWERED_MAX,
 )
 from mesh.gossip.messages import Graft, Have, Message, Missed, Prune, Push
-from mesh.gossip.push_batches import Place, batches, place
 from mesh.gossip.tree import Lane, Link, LinkPush, haves, put
 
 __all__ = ["Broadcast", "LinkPush", "TreeMessage"]
 
 TreeMessage: TypeAlias = Have | Graft | Prune
+
+#: author, lane, seq
+Place: TypeAlias = tuple[NodeKey, int, int]
 
 
 @frozen
@@ -86,7 +91,7 @@ class Broadcast:
     )
 
     def __init__(
-        self, node: bytes, replica: ReplicaPort, encode: Callable[[Message], bytes]
+        self, node: NodeKey, replica: ReplicaPort, encode: Callable[[Message], bytes]
     ) -> None:
         self._node = node
         self._replica = replica
@@ -94,7 +99,7 @@ class Broadcast:
         # At most LINKS_MAX, which membership sees to.
         self._links: dict[int, Link] = {}
         # At most TREES_MAX.
-        self._origins: dict[bytes, _Origin] = {}
+        self._origins: dict[NodeKey, _Origin] = {}
         self._awaited = Awaited()
         # When announcements leave; None: there are none.
         self._announce_ms: int | None = None
@@ -105,7 +110,7 @@ class Broadcast:
     def opened(self, link: int) -> None:
         self._links[link] = Link()
 
-    def ready(self, link: int, peer: bytes) -> None:
+    def ready(self, link: int, peer: NodeKey) -> None:
         """From now on *link* is a neighbour; one that was not opened is opened by this."""
         state = self._links.setdefault(link, Link())
         state.peer = peer
@@ -195,7 +200,7 @@ class Broadcast:
             if not state.blocked:
                 self._announce_soon(now)
 
-    def _hops_of(self, author: bytes) -> int:
+    def _hops_of(self, author: NodeKey) -> int:
         """Over how many links the author's entries have come when they leave here."""
         if author == self._node:
             return 0
@@ -204,7 +209,7 @@ class Broadcast:
 
     def _arrived(self, places: Sequence[Place], source: int, hops: int | None) -> list[Effect]:
         """No timer runs for what is here; a much nearer announcer takes the pusher's place."""
-        nearer: dict[bytes, Ask] = {}
+        nearer: dict[NodeKey, Ask] = {}
         for author, lane, seq in places:
             nearest = self._awaited.arrived((author, lane), seq)
             if hops is None:
@@ -261,7 +266,7 @@ class Broadcast:
                 effects += self._prune(loser, [author])
         return effects + self._prune(link, spare, rest=state.barren >= BARREN_MAX)
 
-    def _loser(self, link: int, peer: bytes, author: bytes) -> int | None:
+    def _loser(self, link: int, peer: NodeKey, author: NodeKey) -> int | None:
         """Which of two links is pruned: *link* brought what another had brought before."""
         origin = self._origins.get(author)
         first = self._links.get(origin.link) if origin is not None else None
@@ -270,7 +275,7 @@ class Broadcast:
             return None
         return origin.link if author == peer else link
 
-    def _prune(self, link: int, authors: Sequence[bytes], *, rest: bool = False) -> list[Effect]:
+    def _prune(self, link: int, authors: Sequence[NodeKey], *, rest: bool = False) -> list[Effect]:
         state = self._links.get(link)
         if state is None or not authors:
             return []
@@ -326,7 +331,7 @@ class Broadcast:
                 alone = not state.unanswered and self._is_alone(link, named)
                 self._awaited.announced(link, lane, item.seq, item.hops, now.mono_ms, at_once=alone)
 
-    def _is_alone(self, link: int, author: bytes) -> bool:
+    def _is_alone(self, link: int, author: NodeKey) -> bool:
         """Whether nobody else is expected to push the author."""
         origin = self._origins.get(author)
         if origin is None or origin.link == link or origin.link not in self._links:
@@ -396,3 +401,23 @@ class Broadcast:
     def status(self) -> tuple[LinkPush, ...]:
         """One line per link, ascending."""
         return tuple(self._links[link].status(link) for link in sorted(self._links))
+
+
+def place(entry: Entry) -> Place:
+    return entry.header.author, entry.header.lane, entry.header.seq
+
+
+def batches(items: Sequence[bytes]) -> Iterable[tuple[bytes, ...]]:
+    """*items* in order, as much at a time as fits into one message."""
+    batch: list[bytes] = []
+    size = 0
+    for item in items:
+        # Five bytes of framing at most stand before each entry.
+        cost = len(item) + 5
+        if batch and (size + cost > PUSH_BYTES_MAX or len(batch) == ENTRIES_MAX):
+            yield tuple(batch)
+            batch, size = [], 0
+        batch.append(item)
+        size += cost
+    if batch:
+        yield tuple(batch)

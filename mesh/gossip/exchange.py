@@ -13,13 +13,14 @@ from collections.abc import Iterator, Sequence
 from typing import Final, TypeVar
 
 from capability.frontier import FrontierRow
-from capability.ids import digest
+from capability.ids import NodeKey, digest
 from crdt.classes import define, frozen
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.limits import COMMON_ROOTS_MAX, ROWS_MAX
 from mesh.gossip.messages import Rows
 from mesh.gossip.ranges import LaneKey
 
+_K = TypeVar("_K")
 _V = TypeVar("_V")
 _DOMAIN_COMMON: Final = b"worknode-mesh/v1/common\0"
 
@@ -79,7 +80,7 @@ class Parts:
 
     exchange: int
     _next: int = 0
-    _last: LaneKey = (-1, b"")
+    _last: LaneKey = (-1, NodeKey(b""))
 
     def accept(self, rows: Rows) -> bool:
         """Whether *rows* is the next part."""
@@ -106,7 +107,7 @@ class Answer:
     def beside(self, rows: Rows, replica: ReplicaPort) -> list[FrontierRow]:
         """My rows up to the end of this part in which the peer lacks something, ascending."""
         theirs = {key_of(row): row for row in rows.rows}
-        end = max(theirs, default=(-1, b""))
+        end = max(theirs, default=(-1, NodeKey(b"")))
         offered = {}
         while self.at < len(self.mine) and (rows.last or key_of(self.mine[self.at]) <= end):
             row = self.mine[self.at]
@@ -143,15 +144,15 @@ class CommonRoots:
 
     def __init__(self) -> None:
         self._versions: dict[bytes, int] = {}
-        self._by_peer: dict[bytes, bytes] = {}
+        self._by_peer: dict[NodeKey, bytes] = {}
 
-    def remember(self, peer: bytes, roots: tuple[bytes, bytes], version: int) -> None:
+    def remember(self, peer: NodeKey, roots: tuple[bytes, bytes], version: int) -> None:
         """*peer* holds *roots* too, as this node did at *version*."""
         base = digest(_DOMAIN_COMMON, roots[0] + roots[1])
         _put(self._versions, base, version)
         _put(self._by_peer, peer, base)
 
-    def of_peer(self, peer: bytes) -> tuple[bytes, int] | None:
+    def of_peer(self, peer: NodeKey) -> tuple[bytes, int] | None:
         """The last common root with *peer* and my version then, if both are still known."""
         base = self._by_peer.get(peer, b"")
         version = self._versions.get(base)
@@ -162,7 +163,7 @@ class CommonRoots:
         return self._versions.get(base)
 
 
-def _put(table: dict[bytes, _V], key: bytes, value: _V) -> None:
+def _put(table: dict[_K, _V], key: _K, value: _V) -> None:
     table.pop(key, None)
     table[key] = value
     if len(table) > COMMON_ROOTS_MAX:

@@ -15,7 +15,7 @@ HOST_BYTES_MAX: Final = 253
 #: Addresses of one node in a message; the first `mesh.core.limits.ADDRESSES_MAX` are remembered,
 #: and as many are told, since older versions take no more.
 ADDRESSES_HEARD_MAX: Final = 64
-#: Extension pairs of a hello.
+#: Extension pairs of a hello. Leaves room for later versions.
 EXT_PAIRS_MAX: Final = 16
 #: Entries that a joiner shows: its ticket's chain and its own member grant.
 JOIN_CHAIN_MAX: Final = TICKET_CHAIN_MAX + 1
@@ -54,6 +54,7 @@ AWAITED_MAX: Final = 1024
 GRAFT_BYTES_MAX: Final = WINDOW_BYTES
 #: Lanes of one graft, authors of one prune.
 GRAFTS_MAX: Final = 256
+#: Keeps a prune message within 34 KiB.
 PRUNES_MAX: Final = 1024
 #: Links on which one entry is announced; the next entry's turn begins with others. The paper tells
 #: all, which on a full mesh is everybody by everybody; gossipsub's D_lazy is 6.
@@ -77,7 +78,7 @@ OPTIMIZE_HOPS_MIN: Final = 3
 #: authors that it has not brought yet. With 2 the first entry of a new author often waits for a
 #: graft, with 5 a mesh of 15 sends twice as many duplicates while it forms.
 BARREN_MAX: Final = 3
-#: Lanes that one link wants at once; the next exchange brings the rest.
+#: Lanes that one link wants at once; the next exchange brings the rest. Bounds memory use.
 WANTS_MAX: Final = 8192
 #: Times that a want which does not move is tried again after others moved. An authority lane is
 #: introduced by another one, `capability.limits.CHAIN_DEPTH_MAX` deep; this is twice as often.
@@ -94,9 +95,9 @@ BRANCH_WALK_MS_MIN: Final = 30_000
 BRANCH_WALK_MS_MAX: Final = 3_600_000
 #: Questions of one bisection: log₂ of the longest lane, though a question halves it four times.
 BISECTION_STEPS_MAX: Final = 64
-#: Fork proofs of which a link remembers that its peer has them.
+#: Fork proofs of which a link remembers that its peer has them. Bounds memory use.
 PROOFS_KNOWN_MAX: Final = 1024
-#: Common roots that are remembered, all peers together.
+#: Common roots that are remembered, all peers together. Bounds memory use.
 COMMON_ROOTS_MAX: Final = 1024
 #: A lane asked of one link is not asked of another for this long, in ms. A guess: a window takes
 #: 2 s at 1 Mbit/s.
@@ -114,7 +115,7 @@ PEERS_TOLD_MAX: Final = 64
 #: One link's telling is heard up to PEERS_TOLD_MAX nodes in this time, in ms: each may be dialled,
 #: so that a member could otherwise aim this node's dials wherever and as often as it likes.
 TOLD_INTERVAL_MS: Final = 60_000
-#: Dials under way at once.
+#: Dials under way at once. A node that knows a thousand peers must not dial them all together.
 DIALS_MAX: Final = 16
 #: A dial of which nothing was heard for this long counts as failed, in ms. A guess: the driver
 #: gives up earlier; this bound keeps a lost answer from stopping the redialling.
@@ -142,6 +143,7 @@ VIEW_MAX: Final = 8
 #: than not, and nothing has to be waited for.
 GATEWAYS: Final = 3
 #: Where a region has fewer nodes, one of them may have up to so many links to other regions.
+#: Leaves room for links within the region.
 GATEWAY_LINKS_MAX: Final = 8
 #: Up to so many regions each two are linked; of more each with those a power of two apart.
 REGIONS_ALL_MAX: Final = 8

@@ -22,6 +22,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from random import Random
 
+from capability.ids import NodeKey
+from crdt.classes import frozen
 from mesh.core.effects import Connect, Disconnect, Effect, Persist, Reply
 from mesh.core.inputs import (
     MDNS,
@@ -37,8 +39,8 @@ from mesh.core.inputs import (
 )
 from mesh.core.limits import LINKS_MAX, PEERS_MAX
 from mesh.core.records import PutPeer
-from mesh.gossip.duplicate_links import HeldLink, newer_wins
 from mesh.gossip.limits import (
+    CROSSING_MS_MAX,
     DIAL_MS_MAX,
     DIALS_MAX,
     HINTS_MAX,
@@ -54,7 +56,16 @@ DUPLICATE_LINK = "duplicate link"
 TOO_MANY_LINKS = "too many links"
 
 #: A peer's key, or an address of which no peer is known yet.
-_Key = bytes | Address
+_Key = NodeKey | Address
+
+
+@frozen
+class HeldLink:
+    """A link to *peer*, and when it came up, in monotonic ms."""
+
+    peer: NodeKey
+    outbound: bool
+    opened_ms: int
 
 
 class Membership:
@@ -74,7 +85,9 @@ class Membership:
         "targets",
     )
 
-    def __init__(self, node: bytes, peers: Iterable[tuple[bytes, bytes]], random: Random) -> None:
+    def __init__(
+        self, node: NodeKey, peers: Iterable[tuple[NodeKey, bytes]], random: Random
+    ) -> None:
         """Start from the remembered *peers* (node, data); *random* gives the jitter."""
         self._node = node
         self.random = random
@@ -87,7 +100,7 @@ class Membership:
         # At most PEERS_MAX remembered ones, HINTS_MAX others, and one per link.
         self.targets: dict[_Key, Target] = {}
         self._links: dict[int, HeldLink] = {}
-        self._by_peer: dict[bytes, int] = {}
+        self._by_peer: dict[NodeKey, int] = {}
         # Address → whom it is dialled for, and since when. At most DIALS_MAX.
         self._dials: dict[Address, tuple[_Key, int]] = {}
         # A dict for its order: the oldest goes first. At most OWN_ADDRESSES_MAX.
@@ -154,7 +167,7 @@ class Membership:
             target = self.targets[held.peer]
             target.accepted, target.refused = False, True
 
-    def learned(self, node: bytes, addresses: Iterable[Address], now: Now) -> list[Effect]:
+    def learned(self, node: NodeKey, addresses: Iterable[Address], now: Now) -> list[Effect]:
         """Somebody names addresses of a peer."""
         self._has_moved, is_new = True, node not in self.targets
         for address in addresses:
@@ -169,7 +182,7 @@ class Membership:
         is_due = target is not None and target.idle and target.next_ms <= now.mono_ms
         return self._dial_due(now) if is_due else []
 
-    def forget(self, node: bytes) -> list[Effect]:
+    def forget(self, node: NodeKey) -> list[Effect]:
         """Do not dial this peer again; a link that it has stays."""
         self._has_moved = True
         target = self.targets.get(node)
@@ -198,7 +211,7 @@ class Membership:
         """Whether the link is one of this node's; a duplicate that lost is not."""
         return link in self._links
 
-    def link_of(self, node: bytes) -> int | None:
+    def link_of(self, node: NodeKey) -> int | None:
         """The one link to a peer."""
         return self._by_peer.get(node)
 
@@ -297,7 +310,7 @@ class Membership:
             # A stranger can announce any number; what a person or a ticket names is said once.
             rank = {o: (bool(self.targets[o].named), self.targets[o].order) for o in hints}
             del self.targets[min(rank, key=rank.__getitem__)]
-        node = key if isinstance(key, bytes) else b""
+        node = key if isinstance(key, bytes) else NodeKey(b"")
         self.targets[key] = Target(node, self._next_order())
         return self.targets[key]
 
@@ -329,7 +342,7 @@ class Membership:
         del self.targets[oldest.node]
         return [PutPeer(oldest.node, b"")]
 
-    def _found(self, address: Address, node: bytes | None, now: Now, source: str = MDNS) -> None:
+    def _found(self, address: Address, node: NodeKey | None, now: Now, source: str = MDNS) -> None:
         if node == self._node:
             self._is_own(address)
         if address in self._own:
@@ -397,3 +410,17 @@ class Membership:
         for address, (_, since) in list(self._dials.items()):
             if now.mono_ms >= since + DIAL_MS_MAX:
                 self._dial_failed(address, "no answer", now)
+
+
+def newer_wins(old: HeldLink, new: LinkOpened, *, node: NodeKey, now: Now) -> bool:
+    """
+    Of two links keep that of the lower initiator; of two by the same initiator, the newer.
+
+    Both sides see the same two initiators, so they keep the same link. Of two by one side the older
+    is the one that its initiator has given up, or else it would not have dialled. The same holds of
+    one that stood before the newer can have been dialled; or else a copy of the peer's home calls,
+    and that learns of the other only by being heard.
+    """
+    if old.outbound == new.outbound or now.mono_ms >= old.opened_ms + CROSSING_MS_MAX:
+        return True
+    return new.outbound == (node < new.peer)

@@ -11,6 +11,7 @@ from typing import Final
 
 from capability.entry import SignedHeader
 from capability.frontier import FrontierRow
+from capability.ids import NodeKey
 from crdt.classes import frozen
 from crdt.codec import Value
 from mesh.core.inputs import Address
@@ -129,7 +130,7 @@ class NeedFull:
 class Range:
     """Entries *first* to *last* of one lane."""
 
-    author: bytes
+    author: NodeKey
     lane: int
     first: int
     last: int
@@ -166,7 +167,7 @@ class GetHeaders:
     """Send the signed headers at these numbers of a lane."""
 
     request: int
-    author: bytes
+    author: NodeKey
     lane: int
     seqs: tuple[int, ...]
 
@@ -176,7 +177,7 @@ class Headers:
     """The answer, in the order asked; None where nothing is held."""
 
     request: int
-    author: bytes
+    author: NodeKey
     lane: int
     headers: tuple[SignedHeader | None, ...]
 
@@ -222,7 +223,7 @@ class Have:
     """
 
     first: int
-    authors: tuple[bytes, ...]
+    authors: tuple[NodeKey, ...]
     held: tuple[Held, ...]
 
 
@@ -230,7 +231,7 @@ class Have:
 class Missed:
     """The speaker holds a lane up to *after*, and wants what comes then."""
 
-    author: bytes
+    author: NodeKey
     lane: int
     after: int
 
@@ -251,7 +252,7 @@ class Prune:
     excepted.
     """
 
-    authors: tuple[bytes, ...]
+    authors: tuple[NodeKey, ...]
     rest: bool = False
 
 
@@ -259,7 +260,7 @@ class Prune:
 class Told:
     """Where a node has said that it listens."""
 
-    node: bytes
+    node: NodeKey
     addresses: tuple[Address, ...]
 
 

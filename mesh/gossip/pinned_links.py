@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from capability.ids import NodeKey
 from mesh.core.effects import Effect
 from mesh.core.inputs import Now, Tick
 from mesh.gossip.membership import Membership
@@ -13,7 +14,7 @@ from mesh.gossip.membership import Membership
 NEEDED_MS: Final = 5_000
 
 
-def need(membership: Membership, node: bytes, now: Now) -> list[Effect]:
+def need(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
     """Keep the link with *node*; dial it, if there is none because there are enough others."""
     target = membership.targets.get(node)
     if target is None:
@@ -25,7 +26,7 @@ def need(membership: Membership, node: bytes, now: Now) -> list[Effect]:
     return membership.handle(Tick(), now)
 
 
-def is_needed(membership: Membership, node: bytes, now: Now) -> bool:
+def is_needed(membership: Membership, node: NodeKey, now: Now) -> bool:
     """Whether it was asked for lately."""
     target = membership.targets.get(node)
     return target is not None and target.needed_ms > now.mono_ms

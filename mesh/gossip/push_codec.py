@@ -1,8 +1,8 @@
 """
 The form of the messages that `Broadcast` speaks: their fields, and what a well-formed one is.
 
-`mesh.engine.wire` has the table and the encoding. An announcement is flat, since it is said most often:
-three small integers for each lane, once its author has a number on the link.
+`mesh.engine.wire` has the table and the encoding. An announcement is flat, since it is said most
+often: three small integers for each lane, once its author has a number on the link.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import TypeAlias
 
 from capability.errors import FormError
 from capability.form import array, ascending, binary, fixed, record, unsigned
+from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
 from capability.limits import AUTHORITY_SEQ_MAX, ENTRY_BYTES_MAX, INT_MAX
 from crdt.codec import Value
@@ -70,7 +71,7 @@ def write_have(have: Have) -> Fields:
 def read_have(fields: Fields) -> Have:
     first, authors, flat = record(fields, 3, "have")
     named = tuple(
-        fixed(author, PUBLIC_BYTES, "author")
+        NodeKey(fixed(author, PUBLIC_BYTES, "author"))
         for author in array(authors, "authors", most=HAVE_AUTHORS_MAX)
     )
     most = HAVE_AUTHORS_MAX - len(named) if named else 0
@@ -107,7 +108,7 @@ def _missed(value: Value) -> Missed:
     author, lane, after = record(value, 3, "missed")
     number = read_lane(lane)
     return Missed(
-        fixed(author, PUBLIC_BYTES, "author"),
+        NodeKey(fixed(author, PUBLIC_BYTES, "author")),
         number,
         unsigned(after, "after", most=seq_max(number)),
     )
@@ -121,6 +122,6 @@ def read_prune(fields: Fields) -> Prune:
     authors, rest = record(fields, 2, "prune")
     all_others = read_flag(rest, "rest")
     named = array(authors, "authors", least=0 if all_others else 1, most=PRUNES_MAX)
-    read = tuple(fixed(author, PUBLIC_BYTES, "author") for author in named)
+    read = tuple(NodeKey(fixed(author, PUBLIC_BYTES, "author")) for author in named)
     ascending(read, "authors")
     return Prune(read, all_others)

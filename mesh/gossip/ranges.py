@@ -10,12 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.gossip.limits import IN_FLIGHT_MS_MAX, PASSES_MAX, RANGES_MAX, WANTS_MAX
 from mesh.gossip.messages import Range
 
 #: (lane, author): ascending order puts authority before data, as rows and repair have it.
-LaneKey = tuple[int, bytes]
+LaneKey = tuple[int, NodeKey]
 
 
 class InFlight:

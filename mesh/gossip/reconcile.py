@@ -32,6 +32,7 @@ from collections.abc import Callable, Sequence
 
 from capability.entry import SignedHeader
 from capability.frontier import proof_digest
+from capability.ids import NodeKey
 from crdt.classes import frozen
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
@@ -84,7 +85,7 @@ class Reconcile:
     )
 
     def __init__(
-        self, node: bytes, replica: ReplicaPort, encode: Callable[[Message], bytes]
+        self, node: NodeKey, replica: ReplicaPort, encode: Callable[[Message], bytes]
     ) -> None:
         self._node = node
         self._replica = replica
@@ -106,7 +107,7 @@ class Reconcile:
     # Links
 
     def link_ready(
-        self, link: int, peer: bytes, auth_root: bytes, data_root: bytes, now: Now
+        self, link: int, peer: NodeKey, auth_root: bytes, data_root: bytes, now: Now
     ) -> list[Effect]:
         """
         Begin with a peer whose hello was accepted; the roots are those of its hello.
@@ -207,7 +208,7 @@ class Reconcile:
         self,
         link: int,
         message: Entries | Push,
-        held: Sequence[tuple[bytes, int, int]],
+        held: Sequence[tuple[NodeKey, int, int]],
         mismatches: Sequence[tuple[LaneKey, int]],
         now: Now,
     ) -> list[Effect]:
@@ -246,7 +247,7 @@ class Reconcile:
     def forks_done(
         self,
         link: int,
-        held: Sequence[tuple[bytes, int]],
+        held: Sequence[tuple[NodeKey, int]],
         now: Now,
         *,
         mismatches: Sequence[tuple[LaneKey, int]] = (),
@@ -271,7 +272,7 @@ class Reconcile:
             effects += self.proof_held(author, lane)
         return effects + (self._go_on(session, now) if session is not None else [])
 
-    def gap(self, link: int, author: bytes, lane: int, seq: int, now: Now) -> list[Effect]:
+    def gap(self, link: int, author: NodeKey, lane: int, seq: int, now: Now) -> list[Effect]:
         """A pushed entry at *seq* has to wait for earlier ones: ask its sender for them."""
         session = self._session(link)
         if session is None or now.mono_ms < session.trust_ms:
@@ -281,7 +282,7 @@ class Reconcile:
             session.work(now.mono_ms)
         return self._go_on(session, now)
 
-    def proof_held(self, author: bytes, lane: int) -> list[Effect]:
+    def proof_held(self, author: NodeKey, lane: int) -> list[Effect]:
         """
         This node holds a new fork proof: tell every link whose peer does not have it.
 
@@ -350,7 +351,7 @@ class Reconcile:
             if not session.busy:
                 session.has_moved(now.mono_ms)
 
-    def equal_peers(self) -> list[bytes]:
+    def equal_peers(self) -> list[NodeKey]:
         """Peers who were found to hold what this node holds, and nothing has moved here since."""
         return [sync.peer for sync in self.status() if sync.in_sync]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from mesh.core.limits import REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
 from mesh.gossip.bisect import Bisection
@@ -44,7 +45,7 @@ class LinkSync:
     """One link for `status`: only what was measured."""
 
     link: int
-    peer: bytes
+    peer: NodeKey
     #: The last comparison said "equal", and nothing moved here since.
     in_sync: bool
     #: Wall clock of the last comparison, None before the first one.
@@ -60,7 +61,7 @@ class Session:
     """The state of repair on one ready link."""
 
     link: int
-    peer: bytes
+    peer: NodeKey
     #: The low bit of the exchange numbers that this side gives, so that the two never clash.
     parity: int
     #: When roots are compared next.

@@ -12,6 +12,7 @@ from typing import Final
 
 from capability.errors import FormError
 from capability.form import array, record, text, unsigned
+from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
@@ -26,7 +27,7 @@ _FORMAT: Final = 1
 class PeerView:
     """One line of `status`: what is known of a peer, or of an address if `node` is empty."""
 
-    node: bytes
+    node: NodeKey
     name: str
     addresses: tuple[Address, ...]
     #: connected (its hello is accepted), dialing (or shaking hands), waiting, spare (not needed)
@@ -46,7 +47,7 @@ class PeerView:
 class Target:
     """One peer or address, and where its redialling stands."""
 
-    node: bytes
+    node: NodeKey
     #: Order of arrival: breaks ties among targets that are due at once.
     order: int
     name: str = ""
@@ -179,7 +180,7 @@ class Target:
         )
 
 
-def decode_target(node: bytes, data: bytes, order: int) -> Target | None:
+def decode_target(node: NodeKey, data: bytes, order: int) -> Target | None:
     """The remembered peer; None if the bytes are of another format or damaged."""
     try:
         value = decode(data, size_max=PEER_BYTES_MAX)

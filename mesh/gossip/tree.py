@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 
+from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from mesh.gossip.limits import (
     ANNOUNCED_MAX,
@@ -25,7 +26,7 @@ from mesh.gossip.messages import Have, Held
 K = TypeVar("K")
 V = TypeVar("V")
 #: (author, lane)
-Lane = tuple[bytes, int]
+Lane = tuple[NodeKey, int]
 
 
 def put(table: dict[K, V], key: K, value: V, most: int) -> None:
@@ -59,7 +60,7 @@ class Announcements:
     #: Lane → (seq, hops), the oldest first; at most ANNOUNCED_MAX.
     waiting: dict[Lane, tuple[int, int]] = field(factory=dict)
     #: Author → number; at most HAVE_AUTHORS_MAX.
-    _numbers: dict[bytes, int] = field(factory=dict)
+    _numbers: dict[NodeKey, int] = field(factory=dict)
 
     def add(self, lane: Lane, seq: int, hops: int) -> None:
         put(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
@@ -70,7 +71,7 @@ class Announcements:
 
     def number(
         self, lanes: list[tuple[Lane, tuple[int, int]]]
-    ) -> tuple[int, tuple[bytes, ...], tuple[Held, ...]]:
+    ) -> tuple[int, tuple[NodeKey, ...], tuple[Held, ...]]:
         """The fields of one message; at most HAVES_MAX lanes."""
         if len(self._numbers) + len(lanes) > HAVE_AUTHORS_MAX:
             # Not while numbers are given: the peer learns those of a message before its lanes.
@@ -88,49 +89,49 @@ class Announcements:
 class Link:
     """One link of the push."""
 
-    peer: bytes = b""
+    peer: NodeKey = NodeKey(b"")
     ready: bool = False
     blocked: bool = False
     #: (author, lane) → what the peer has at least, the last learnt last; ≤ KNOWN_LANES_MAX.
     known: dict[Lane, int] = field(factory=dict)
     #: Author → whether his entries are pushed to the peer; ≤ TREES_MAX.
-    eager: dict[bytes, bool] = field(factory=dict)
+    eager: dict[NodeKey, bool] = field(factory=dict)
     #: What holds for all other authors. (The paper: a new neighbour is eager.)
     eager_by_default: bool = True
     #: Authors that the peer was asked not to push; ≤ TREES_MAX.
-    refused: dict[bytes, None] = field(factory=dict)
+    refused: dict[NodeKey, None] = field(factory=dict)
     #: Pushes of the peer in a row that relayed nothing new.
     barren: int = 0
     #: Grafts in a row that the peer has not answered.
     unanswered: int = 0
     announcements: Announcements = field(factory=Announcements)
     #: Number → author, as the peer has given them; ≤ HAVE_AUTHORS_MAX.
-    numbered: dict[int, bytes] = field(factory=dict)
+    numbered: dict[int, NodeKey] = field(factory=dict)
     pushed: int = 0
     dropped: int = 0
     announced: int = 0
     grafted: int = 0
     pruned: int = 0
 
-    def learn(self, author: bytes, lane: int, seq: int) -> None:
+    def learn(self, author: NodeKey, lane: int, seq: int) -> None:
         """The peer has the lane up to *seq* at least."""
         key = (author, lane)
         put(self.known, key, max(seq, self.known.get(key, 0)), KNOWN_LANES_MAX)
 
-    def lacks(self, author: bytes, lane: int, seq: int) -> bool:
+    def lacks(self, author: NodeKey, lane: int, seq: int) -> bool:
         """Whether the peer may lack the entry; of what it wrote itself it lacks nothing."""
         return author != self.peer and self.known.get((author, lane), 0) < seq
 
-    def set_eager(self, author: bytes, *, to: bool) -> None:
+    def set_eager(self, author: NodeKey, *, to: bool) -> None:
         put(self.eager, author, to, TREES_MAX)
 
-    def refuse(self, author: bytes) -> None:
+    def refuse(self, author: NodeKey) -> None:
         """The peer is asked not to push the author, and is not pushed him either."""
         put(self.refused, author, None, TREES_MAX)
         self.set_eager(author, to=False)
         self.pruned += 1
 
-    def want(self, author: bytes) -> None:
+    def want(self, author: NodeKey) -> None:
         """The peer is asked to push the author, and is pushed him too."""
         self.refused.pop(author, None)
         self.set_eager(author, to=True)

@@ -9,7 +9,7 @@ Up to `ALL_PAIRS_MAX` nodes every pair is linked. Above, and in each region that
 - Between two regions a few pairs of nodes are linked, the *gateways*. Rendezvous hashing tells
   everybody the same ones among those that are alive, so that nobody has to choose, and the next
   ones take over when one dies.
-- No node keeps more than `LINKS_KEPT_MAX`: see `mesh.gossip.eviction`.
+- No node keeps more than `LINKS_KEPT_MAX`: see `surplus`.
 - Who is not heard any more is looked for, one at a time: two sides that were parted and have enough
   links each would never meet again otherwise.
 
@@ -23,16 +23,16 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from random import Random
 from typing import Final
 
-from crdt.classes import define, field
+from capability.ids import NodeKey
+from crdt.classes import define, field, frozen
 from mesh.core.effects import Disconnect, Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.limits import ADDRESSES_MAX, REDIAL_MS_MAX
 from mesh.core.ports import Peer
-from mesh.gossip.eviction import Held, surplus
 from mesh.gossip.limits import (
     ALL_PAIRS_MAX,
     DENSE_MIN,
@@ -53,19 +53,33 @@ from mesh.gossip.pinned_links import is_needed
 from mesh.gossip.targets import Target
 
 #: Who is alive is looked up so often at most, in ms.
+#: Cached because many dials may need the result together.
 PLACES_MS: Final = 1_000
 NOT_NEEDED: Final = "not needed: there are links enough"
+
+
+@frozen
+class Held:
+    """A link of a node that chooses its links."""
+
+    key: NodeKey
+    region: str
+    since_ms: int
+    #: Whether its peer can do without it.
+    may_end: bool
+    #: Its peer may know nobody else, or has called again soon after it was let go.
+    is_urgent: bool = False
 
 
 @define
 class Views:
     """The taste of one node's `Membership`, and a machine that tells peers of others."""
 
-    own: bytes
+    own: NodeKey
     region: str
     membership: Membership
     #: Who is alive, and in which region.
-    alive: Callable[[Now], Mapping[bytes, str]]
+    alive: Callable[[Now], Mapping[NodeKey, str]]
     encode: Callable[[Message], bytes]
     random: Random
     #: In this time everybody has said that he is alive.
@@ -81,7 +95,7 @@ class Views:
     is_large: bool = False
     #: When it has last looked for somebody who is away.
     _sought_ms: int = -REDIAL_MS_MAX
-    _heard: Mapping[bytes, str] = field(factory=dict)
+    _heard: Mapping[NodeKey, str] = field(factory=dict)
     _heard_ms: int = -PLACES_MS
 
     hears: tuple[type, ...] = ()
@@ -151,7 +165,7 @@ class Views:
         self,
         due: Iterable[Target],
         wanted: Sequence[Target],
-        places: Mapping[bytes, str],
+        places: Mapping[NodeKey, str],
         now: Now,
     ) -> list[Target]:
         orders = {target.order for target in wanted}
@@ -163,12 +177,12 @@ class Views:
                 target.next_ms = max(self.look_ms, now.mono_ms + LOOK_MS // 2)
         return list(wanted)
 
-    def _linked(self) -> list[bytes]:
+    def _linked(self) -> list[NodeKey]:
         """Peers that have a link, or will have one before long."""
         targets = self.membership.targets.values()
         return [t.node for t in targets if t.link is not None or t.dialing is not None]
 
-    def _places(self, now: Now) -> dict[bytes, str]:
+    def _places(self, now: Now) -> dict[NodeKey, str]:
         """Everybody who is alive, this node too, with his region."""
         linked = {held.key: held.region for held in self.links.values()}
         if now.mono_ms >= self._heard_ms + PLACES_MS:
@@ -179,7 +193,7 @@ class Views:
             self._heard = {key: alive[key] for key in alive if key not in failing}
         return {**self._heard, **linked, self.own: self.region}
 
-    def _is_large(self, places: Mapping[bytes, str]) -> bool:
+    def _is_large(self, places: Mapping[NodeKey, str]) -> bool:
         return sum(region == self.region for region in places.values()) > ALL_PAIRS_MAX
 
     # -- gateways -------------------------------------------------------------------------------
@@ -188,7 +202,7 @@ class Views:
         self,
         region: str,
         targets: Sequence[Target],
-        places: Mapping[bytes, str],
+        places: Mapping[NodeKey, str],
         now: Now,
         *,
         has_link: bool,
@@ -203,7 +217,7 @@ class Views:
         rank = {one.order: (one.failures, _share(one.node, region)) for one in free}
         return [min(free, key=lambda target: rank[target.order])] if free else []
 
-    def _is_needed(self, held: Held, places: Mapping[bytes, str]) -> bool:
+    def _is_needed(self, held: Held, places: Mapping[NodeKey, str]) -> bool:
         """Whether a link to another region is one of its gateways', as both sides see it."""
         if held.region == self.region:
             return True
@@ -275,7 +289,7 @@ class Views:
             effects = self._tell(self.random.choice(list(self.links)), now)
         return effects + self._let_go(self._surplus(places, now))
 
-    def _surplus(self, places: Mapping[bytes, str], now: Now) -> list[int]:
+    def _surplus(self, places: Mapping[NodeKey, str], now: Now) -> list[int]:
         settled_ms = now.mono_ms - FAR_SETTLE_MS
         links = self._dispensable(now)
         found = [
@@ -300,7 +314,7 @@ class Views:
         return [Send(link, self.encode(Peers(told)))] if told else []
 
 
-def gateways(node: bytes, here: str, there: str, places: Mapping[bytes, str]) -> set[bytes]:
+def gateways(node: NodeKey, here: str, there: str, places: Mapping[NodeKey, str]) -> set[NodeKey]:
     """
     The nodes of the region *there* that *node*, which is *here*, is to be linked with.
 
@@ -322,7 +336,7 @@ def gateways(node: bytes, here: str, there: str, places: Mapping[bytes, str]) ->
     return {theirs[n % len(theirs)] for n in turns if ours[n % len(ours)] == node}
 
 
-def _beside(here: str, places: Mapping[bytes, str]) -> set[str]:
+def _beside(here: str, places: Mapping[NodeKey, str]) -> set[str]:
     """The regions that one is linked with: all of a few, of many those a power of two apart."""
     names = sorted({*places.values(), here})
     if len(names) <= REGIONS_ALL_MAX:
@@ -331,5 +345,54 @@ def _beside(here: str, places: Mapping[bytes, str]) -> set[str]:
     return {names[(at + way * step) % len(names)] for step in steps for way in (1, -1)}
 
 
-def _share(node: bytes, pair: str) -> bytes:
+def _share(node: NodeKey, pair: str) -> bytes:
     return hashlib.blake2b(node + pair.encode(), digest_size=8).digest()
+
+
+def surplus(
+    links: Mapping[int, Held], needed: Collection[int], *, here: str, now_ms: int
+) -> list[int]:
+    """
+    Choose the links to close so that at most `LINKS_KEPT_MAX` remain.
+
+    The least valuable link is closed first, and the newest among equals. Evicting an established
+    peer would make it dial others in turn, whereas the newcomer has already received other
+    addresses. Urgent peers are admitted regardless: those unknown to the mesh, such as a member
+    that has just joined, and those that dial again after being evicted.
+
+    Args:
+        links: All that may end; of those that came up at once the last one is the newest.
+        needed: Those to other regions that a gateway needs.
+        here: The region of this node.
+        now_ms: On the monotonic clock.
+    """
+    left = dict(links)
+    found = []
+    while len(left) > LINKS_KEPT_MAX:
+        counts = Counter(held.region for held in left.values())
+        newest = max(left)
+        rank = {
+            link: (
+                link == newest and held.is_urgent,
+                _worth(held, counts, is_needed=link in needed, here=here, now_ms=now_ms),
+                link if held.is_urgent else -link,
+            )
+            for link, held in left.items()
+        }
+        found.append(min(left, key=rank.__getitem__))
+        del left[found[-1]]
+    return found
+
+
+def _worth(
+    held: Held, counts: Mapping[str, int], *, is_needed: bool, here: str, now_ms: int
+) -> int:
+    is_near = held.region == here
+    if held.is_urgent and now_ms < held.since_ms + FAR_SETTLE_MS:
+        # It must first hear of others, or say what it has to say.
+        return 2
+    if is_near:
+        return 1 if counts[here] > VIEW_MIN else 4
+    if not is_needed:
+        return 0
+    return 3 if counts[held.region] > 1 else 5

@@ -41,7 +41,7 @@ _CHUNK_BYTES: Final = 1024 * 1024
 #: Most of it is hashes and signatures: a higher level takes longer and gains little.
 _LEVEL: Final = 1
 
-#: Of a passphrase; a longer line is cut.
+#: Of a passphrase; a longer line is cut. Longer than any sentence.
 PASSPHRASE_BYTES_MAX: Final = 1024
 
 #: Two at a time would take the disk twice; the process that has the home's lock makes them all.

@@ -2,8 +2,8 @@
 Borrowing: a new member of a large mesh has the state of a member before it starts.
 
 It dials the members that its ticket names, says hello as it would on any link, and asks for the
-state or the whole log, part by part (`mesh.replica.bootstrap.sender`). Whatever goes wrong, the home is as
-it was, and the log comes by repair. What was lent is looked at while the node works
+state or the whole log, part by part (`mesh.replica.bootstrap.sender`). Whatever goes wrong, the
+home is as it was, and the log comes by repair. What was lent is looked at while the node works
 (`mesh.node.bootstrap_verify`).
 """
 

@@ -18,6 +18,7 @@ from typing import Final
 
 from capability.entry import Entry, SignedHeader, verify_entry
 from capability.errors import CapabilityError
+from capability.ids import NodeKey, WorknodeId
 from capability.notary import data_of
 from mesh.core.errors import MeshError
 from mesh.core.records import PutSnapshot
@@ -65,7 +66,12 @@ def problems(copy: Path, what: str) -> dict[str, str]:
 def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
     """Raises what comes of a false log."""
     load = partial(
-        load_held, store, mesh_id=mesh_id, author=b"", wall_ms=wall_ms(), rules=RULES_VERSION
+        load_held,
+        store,
+        mesh_id=mesh_id,
+        author=NodeKey(b""),
+        wall_ms=wall_ms(),
+        rules=RULES_VERSION,
     )
     lent = store.snapshot() or (0, b"")
     store.commit([PutSnapshot(0, b"")])
@@ -95,7 +101,7 @@ def _vouching(held: Held) -> Iterator[Entry | SignedHeader]:
 
 def _problem_of_log(store: SqliteStore, mesh_id: bytes) -> str:
     """What is false of entries or index."""
-    touching: dict[bytes, list[int]] = {}
+    touching: dict[WorknodeId, list[int]] = {}
     for stored in store.entries():
         try:
             verify_entry(stored.entry, mesh_id)

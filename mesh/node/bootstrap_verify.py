@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar
 import trio
 
 from capability.entry import decode_entry
+from capability.ids import NodeKey
 from mesh.core.chunks import META_BEHIND
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, StorageError
@@ -115,7 +116,7 @@ def _copied(store: SqliteStore, folder: Path) -> Path:
     return copy
 
 
-def load_lent(store: SqliteStore, author: bytes, load: Callable[[], E]) -> E:
+def load_lent(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
     """*load* from a log that was lent; from what is this node's own, if the rest is no good."""
     if store.meta(META_FALSE) is None:
         try:
@@ -127,7 +128,7 @@ def load_lent(store: SqliteStore, author: bytes, load: Callable[[], E]) -> E:
     return load()
 
 
-def give_back(store: SqliteStore, author: bytes) -> None:
+def give_back(store: SqliteStore, author: NodeKey) -> None:
     """
     Throw away what was lent, and keep what *author*, this node, has written since.
 

@@ -21,6 +21,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar, assert_never
 
 import trio
 
+from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.core.effects import Connect, Disconnect, Effect, Emit, Log, Persist, Reply, Send
 from mesh.core.errors import UNREADABLE, MeshError, StorageError, Unavailable, Unknown
@@ -68,7 +69,7 @@ class LinkTable(Protocol):
     def next_number(self) -> int:
         """Links opened from now on have this number or a greater one."""
 
-    def connect(self, address: Address, node: bytes | None) -> None: ...
+    def connect(self, address: Address, node: NodeKey | None) -> None: ...
 
     def send(self, number: int, data: bytes) -> bool: ...
 

@@ -12,6 +12,7 @@ from typing import Final
 
 import trio
 
+from capability.ids import NodeKey
 from capability.keys import Signer
 from crdt.classes import field, frozen
 from mesh.channel import (
@@ -41,7 +42,7 @@ class ChannelKeys:
     """What this process proves itself with; the static key lives as long as the process."""
 
     mesh_id: bytes
-    node_key: bytes
+    node_key: NodeKey
     payload: bytes = field(repr=False)
     static_public: bytes
     _static_key: bytes = field(repr=False)
@@ -74,7 +75,7 @@ class ChannelKeys:
 class Authenticated:
     """A finished handshake; *early* came with its last message and has to be delivered."""
 
-    peer: bytes
+    peer: NodeKey
     handshake_hash: bytes
     early: tuple[ChannelEvent, ...]
 
@@ -84,7 +85,7 @@ async def shake_hands(
     channel: Channel,
     keys: ChannelKeys,
     *,
-    expected: bytes | None,
+    expected: NodeKey | None,
     message_s_max: float = HANDSHAKE_S_MAX,
 ) -> Authenticated:
     """
@@ -122,7 +123,7 @@ async def shake_hands(
 
 
 def _judge(
-    events: Sequence[ChannelEvent], keys: ChannelKeys, expected: bytes | None
+    events: Sequence[ChannelEvent], keys: ChannelKeys, expected: NodeKey | None
 ) -> Authenticated:
     done = events[0]
     assert isinstance(done, HandshakeDone), done

@@ -1,7 +1,8 @@
 """
 One connection after its handshake: a reader and a writer around one channel.
 
-It asks whether the other side is there when `mesh.node.keepalive` looks at it, as at all links at once.
+It asks whether the other side is there when `mesh.node.keepalive` looks at it, as at all links at
+once.
 
 Nothing that happens here leaves it except as inputs: bad bytes, a dead socket or a mistake of ours
 end this link with a reason, and touch no other.
@@ -18,6 +19,7 @@ from typing import Final, TypeAlias, assert_never
 
 import trio
 
+from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.channel import (
     CLOSE_REASON_BYTES_MAX,
@@ -74,7 +76,7 @@ class Link:
     """
 
     number: int
-    peer: bytes
+    peer: NodeKey
     _stream: trio.abc.Stream
     _channel: Channel = field(repr=False)
     _put: Put = field(repr=False)

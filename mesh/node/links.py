@@ -14,6 +14,7 @@ from typing import Final
 import trio
 from attrs import Factory
 
+from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.channel import Channel, ChannelError, OtherNode, OwnNode
 from mesh.core.effects import Log
@@ -106,7 +107,7 @@ class Links:
             else:
                 await trio.sleep_forever()
 
-    def connect(self, address: Address, node: bytes | None) -> None:
+    def connect(self, address: Address, node: NodeKey | None) -> None:
         """Dial in the background; ends in `LinkOpened` or `DialFailed`."""
         assert self._nursery is not None, "links are not running"
         self._nursery.start_soon(self._dial, address, node)
@@ -187,7 +188,7 @@ class Links:
         if ready is not None:
             await self._serve(stream, channel, ready, outbound=False, address=address)
 
-    async def _dial(self, address: Address, node: bytes | None) -> None:
+    async def _dial(self, address: Address, node: NodeKey | None) -> None:
         with trio.CancelScope() as scope:
             self._unborn.add(scope)
             self._dials += 1
@@ -211,7 +212,7 @@ class Links:
             await self._serve(stream, channel, ready, outbound=True, address=address)
 
     async def _try_dial(
-        self, address: Address, node: bytes | None
+        self, address: Address, node: NodeKey | None
     ) -> tuple[trio.SocketStream, Channel, Authenticated]:
         if self.is_offline or self.is_paused or self._dials > DIALS_MAX:
             raise DialError("this node dials nobody now")

@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from capability.ids import NodeKey, WorknodeId
 from capability.keys import SeedSigner, self_test
 from crdt.classes import define, field
 from mesh.consensus.raft import Raft
@@ -43,6 +44,7 @@ from mesh.node.clock import system_now
 from mesh.node.pairing import Offered
 from mesh.node.parts import Options, Parts, assemble, open_log
 from mesh.node.requests import REQUEST_S_MAX
+from mesh.node.services import Services
 from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
 from mesh.replica.replica import Replica
@@ -69,6 +71,7 @@ class Node:
     _parts: Parts = field(repr=False)
     _tasks: Backlog | None = field(default=None, repr=False)
     _astray: Astray | None = field(default=None, repr=False)
+    services: Services = field(factory=Services, repr=False, kw_only=True)
     waiting: Waiting = field(factory=Waiting, repr=False)
     #: The newcomer whose code people are comparing.
     offered: Offered | None = field(default=None, repr=False)
@@ -88,7 +91,7 @@ class Node:
         return self._parts.mesh_id
 
     @property
-    def node_key(self) -> bytes:
+    def node_key(self) -> NodeKey:
         """The public key of this node: its identity."""
         return self._parts.signer.public
 
@@ -185,15 +188,15 @@ class Node:
         discovery = self._parts.discovery
         return () if discovery is None else tuple(discovery.requests.values())
 
-    def peer_names(self) -> dict[bytes, str]:
+    def peer_names(self) -> dict[NodeKey, str]:
         """What the known peers call themselves. Cost: O(peers), where `status` looks at all."""
         return {view.node: view.name for view in self.known_peers() if view.node}
 
-    def peers_gone(self) -> list[bytes]:
+    def peers_gone(self) -> list[NodeKey]:
         """Known peers with whom there is no link. Cost: O(peers)."""
         return [view.node for view in self.known_peers() if view.node and view.state != "connected"]
 
-    def hellos(self) -> dict[bytes, Hello]:
+    def hellos(self) -> dict[NodeKey, Hello]:
         """What each connected member has said of itself."""
         states = self._parts.driver.engine.links.values()
         return {state.peer: state.hello for state in states if state.hello is not None}
@@ -234,10 +237,10 @@ class Node:
 
     async def issue_grant(
         self,
-        audience: bytes,
+        audience: NodeKey,
         *,
         akind: int,
-        scopes: Sequence[bytes],
+        scopes: Sequence[WorknodeId],
         perms: int,
         max_depth: int,
         exp_ms: int,
@@ -271,7 +274,7 @@ class Node:
         """Begin to compare with every connected peer; what comes of it is in `status`."""
         return await self.request(SyncNow)
 
-    async def forget(self, peer: bytes) -> None:
+    async def forget(self, peer: NodeKey) -> None:
         """Take *peer* off the list of whom this node knows and dials, until it calls."""
         await self.request(lambda number: Forget(number, peer))
 
@@ -279,7 +282,7 @@ class Node:
         """Seal all pending rows, so that they can spread."""
         return await self.request(Seal, timeout_s=timeout_s)
 
-    def voting(self, voters: tuple[bytes, ...]) -> Raft | None:
+    def voting(self, voters: tuple[NodeKey, ...]) -> Raft | None:
         """What this node knows of a group in which it votes; None while that rests."""
         group = self._parts.driver.engine.machines.voting.groups.get(voters)
         return None if group is None else group.raft
@@ -289,7 +292,7 @@ class Node:
         if agents != self.beats.idle:
             await self._parts.driver.inbox.put(Idle(agents))
 
-    async def find(self, address: Address, source: str, node: bytes | None = None) -> None:
+    async def find(self, address: Address, source: str, node: NodeKey | None = None) -> None:
         """Name an address where a member may listen."""
         await self._parts.driver.inbox.put(Found(address, source, node))
 

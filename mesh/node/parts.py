@@ -17,6 +17,7 @@ from typing import Final
 
 import trio
 
+from capability.ids import NodeKey
 from capability.keys import SeedSigner
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
@@ -177,7 +178,7 @@ async def assemble(
 
 
 def _announcement(
-    mesh_id: bytes, node_key: bytes, bound: Sequence[Address], mesh_name: str, own: Sequence[str]
+    mesh_id: bytes, node_key: NodeKey, bound: Sequence[Address], mesh_name: str, own: Sequence[str]
 ) -> Announcement:
     return Announcement(mesh_id, node_key, reachable_at(bound, own), mesh_name)
 

@@ -14,6 +14,7 @@ import sqlite3
 from collections.abc import Iterable
 from pathlib import Path
 
+from capability.ids import NodeKey
 from capability.keys import SeedSigner
 from crdt.classes import frozen
 from crdt.codec import encode
@@ -39,7 +40,7 @@ class Rekeyed:
     aside: Path
     old_key: Path
     #: The new identity.
-    node_key: bytes
+    node_key: NodeKey
     #: Entries in the new log, and those of the old key that wait until it is known what counts.
     entries: int
     stranded: int

@@ -3,9 +3,9 @@ Repair: a home whose database is damaged, or whose pen was stopped, is led back 
 
 `repair_home` keeps the old files aside as they are, and puts a new database in their place with
 everything that could be read: each entry is checked by its hash and its signature before it is
-believed (`mesh.replica.repair.rebuild`). The rest comes back from the peers. Until they have said what
-they hold of this node's own log it writes nothing (`mesh.replica.repair.recovery`), so a repaired home
-cannot fork it.
+believed (`mesh.replica.repair.rebuild`). The rest comes back from the peers. Until they have said
+what they hold of this node's own log it writes nothing (`mesh.replica.repair.recovery`), so a
+repaired home cannot fork it.
 """
 
 from __future__ import annotations

@@ -20,6 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
+from capability.ids import NodeKey
 from capability.keys import SeedSigner
 from capability.passphrase import SEALED, WrongPassphrase, opened
 from crdt.classes import frozen
@@ -54,7 +55,7 @@ class Restored:
     """What a restored home is."""
 
     home: Path
-    node_key: bytes
+    node_key: NodeKey
     entries: int
     #: When the back-up was made.
     made_ms: int
@@ -166,7 +167,7 @@ def _refused(source: Path, why: str) -> Precondition:
     return Precondition(f"{source} is damaged, or no back-up: {why}", hint=_OTHER_COPY)
 
 
-def _made(stage: Home, told: dict[str, Any], wall_ms: int) -> tuple[bytes, int, int, bool]:
+def _made(stage: Home, told: dict[str, Any], wall_ms: int) -> tuple[NodeKey, int, int, bool]:
     """Lead the home in *stage* to where it may run: key, entries, time of the back-up, waits."""
     key = SeedSigner(stage.seed()).public
     made_ms = int(told["made_ms"])

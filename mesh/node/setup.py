@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from capability.errors import CapabilityError
-from capability.ids import NONCE_BYTES
+from capability.ids import NONCE_BYTES, NodeKey
 from capability.keys import SeedSigner
 from capability.limits import ENTRY_BYTES_MAX, LABEL_BYTES_MAX, TICKET_BYTES_MAX
 from capability.recovery import SECRET_BYTES, recovery_code, recovery_key, recovery_of
@@ -53,7 +53,7 @@ class Made:
 
     home: Path
     mesh_id: bytes
-    node_key: bytes
+    node_key: NodeKey
     name: str
     replaced: str = ""
     #: Of a new mesh: with it another member takes over when this node's key is lost or stolen.

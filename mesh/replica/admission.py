@@ -19,6 +19,7 @@ from typing import Final
 
 from capability.entry import Entry, SignedHeader
 from capability.errors import CapabilityError, FormError
+from capability.ids import NodeKey
 from capability.lane import Place
 from capability.ledger import Change
 from capability.notary import ED25519, Notary
@@ -46,7 +47,7 @@ _REFUSED: Final = {
 class Refusal:
     """An entry that is refused for good, and why."""
 
-    author: bytes
+    author: NodeKey
     lane: int
     seq: int
     reason: str
@@ -63,8 +64,8 @@ class Outcome:
     #: Lanes in which the sender has another entry where I hold one, and the number of that place.
     mismatches: dict[LaneKey, int] = field(factory=dict)
     #: Authors for whom no chain is held.
-    unknown: set[bytes] = field(factory=set)
-    introduced: list[bytes] = field(factory=list)
+    unknown: set[NodeKey] = field(factory=set)
+    introduced: list[NodeKey] = field(factory=list)
     forked: list[LaneKey] = field(factory=list)
     #: Forked lanes of which the proof or the branch that stands may be another now.
     settled: set[LaneKey] = field(factory=set)
@@ -72,14 +73,14 @@ class Outcome:
     ended: set[LaneKey] = field(factory=set)
     refused: list[Refusal] = field(factory=list)
     #: (author, lane, seq) of each good entry of the batch that was held before or waited already.
-    shown: list[tuple[bytes, int, int]] = field(factory=list)
+    shown: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: The same of those that were not, and are held or wait now.
-    brought: list[tuple[bytes, int, int]] = field(factory=list)
+    brought: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: A peer holds entries of this node's own log that this node has not written.
     own_branch: bool = False
 
     @property
-    def parted(self) -> list[tuple[tuple[int, bytes], int]]:
+    def parted(self) -> list[tuple[tuple[int, NodeKey], int]]:
         """Where a peer holds other entries than this node, as reconciliation names lanes."""
         return sorted(((lane, author), seq) for (author, lane), seq in self.mismatches.items())
 
@@ -98,7 +99,7 @@ class Admission:
     held: Held
     mesh_id: bytes
     #: This node's own key: nobody else may bring a second branch of its log.
-    own: bytes
+    own: NodeKey
     notary: Notary = ED25519
     deferred: Room = field(factory=lambda: Room(DEFERRED_ENTRIES_MAX, DEFERRED_BYTES_MAX))
     waiting: Room = field(factory=lambda: Room(WAITING_ENTRIES_MAX, WAITING_BYTES_MAX))

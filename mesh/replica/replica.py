@@ -14,12 +14,16 @@ from typing import Final
 from capability.bodies import PinRow
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, SignedHeader
 from capability.errors import CapabilityError
+from capability.ids import NodeKey, WorknodeId
 from capability.keys import Signer
 from capability.notary import ED25519, Notary
+from capability.ops import OP_RELEASE, Op, Release
+from capability.permissions import WRITE
+from crdt.cells import Dot, dot_entry
 from crdt.classes import define
 from crdt.codec import encode
 from mesh.core.effects import Effect, Emit, Log, Persist
-from mesh.core.errors import StorageError
+from mesh.core.errors import Denied, StorageError
 from mesh.core.events import Event
 from mesh.core.inputs import IssueGrant, Now, Submit
 from mesh.core.ports import LogReader
@@ -34,23 +38,29 @@ from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.entry_store import Held, LaneKey
 from mesh.replica.state.load import load_held
 from mesh.replica.write.grants import label_of
-from mesh.replica.write.lost_claims import give_back
 from mesh.replica.write.pending import PendingRows
+from mesh.replica.write.task_ops import CoursePlanner
 from mesh.replica.write.writer import Writer
 from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.store import Store
+from mesh.worknode.task_state import Step
 
 #: The rules of verdicts and fold that this program follows.
 RULES_VERSION = 1
 #: Why a node stops writing; its log would fork.
+#: Stored under `META_BLOCKED` and compared later: this text is part of the storage format.
 RESTORED = (
     "this home is older than what its peers hold of it: it was restored from a copy, or the same "
     "home runs twice"
 )
 #: A snapshot is worth its cost when this many entries came since the last one.
 SNAPSHOT_ENTRIES = 256
+_UNKNOWN_PEER: Final = NodeKey(b"")
 # Past the Python code of a named tuple's constructor: 0.1 µs against 0.3 µs.
 _new_event: Final[Callable[[Iterable[object]], Event]] = partial(tuple.__new__, Event)
+
+#: Of a release and its echo, encoded, at most.
+_RELEASE_BYTES: Final = 256
 
 
 @define
@@ -122,8 +132,12 @@ class Replica:
 
     # -- reading --------------------------------------------------------------------------------
 
+    def author_of(self, dot: Dot) -> NodeKey:
+        """Return the key of the node that wrote the operation at *dot*."""
+        return self.table.authors[dot_entry(dot)]
+
     @property
-    def author(self) -> bytes:
+    def author(self) -> NodeKey:
         return self.signer.public
 
     @property
@@ -172,7 +186,7 @@ class Replica:
         lanes = ((key, ledger.lane(*key)) for key in ledger.lanes())
         return [key for key, lane in lanes if lane is not None and lane.fork_seq is not None]
 
-    def label(self, author: bytes) -> str:
+    def label(self, author: NodeKey) -> str:
         """What an author calls itself, else the name that its member grant gives it; or empty."""
         return name_on_card(self.store, author) or label_of(self.held.ledger, author)
 
@@ -313,7 +327,7 @@ class Replica:
         grant_id = self.writer.standing.membership()
         return self.port.chain_of(grant_id) + self.port.pin_of(grant_id) if grant_id else ()
 
-    def lowest_deferred(self, author: bytes, lane: int) -> int:
+    def lowest_deferred(self, author: NodeKey, lane: int) -> int:
         """The least seq that waits behind a gap in this lane."""
         return self.admission.deferred.least(author, lane)
 
@@ -359,7 +373,7 @@ class Replica:
         self.pending.due_ms = 0 if self.pending.rows else None
         return effects + more + ([Persist(tuple(dropped))] if dropped else [])
 
-    def say_again(self, equal: Callable[[], Iterable[bytes]], now: Now) -> list[Effect]:
+    def say_again(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
         """Give back lost claims; once enough are *equal*, say found rows and an old key's rest."""
         if self.found.waits and not self.writer.blocked and any(equal()):
             self.found.release()
@@ -367,7 +381,9 @@ class Replica:
             return give_back(self.writer, now)
         return self.seal() + self.reissue.run(now) + self.finish()
 
-    def check_heads(self, heads: Sequence[SignedHeader | None], peer: bytes = b"") -> str:
+    def check_heads(
+        self, heads: Sequence[SignedHeader | None], peer: NodeKey = _UNKNOWN_PEER
+    ) -> str:
         """
         Compare what a peer states of this node's own lanes; empty if each is an ancestor or equal.
 
@@ -396,3 +412,43 @@ class Replica:
             self.found.heard(heads)
         # Whoever holds less would ask for what others hold otherwise, and so spread the fork.
         return RESTORED if self.writer.blocked == RESTORED else ""
+
+
+def give_back(writer: Writer, now: Now) -> list[Effect]:
+    """
+    Release each own claim that does not hold any more, in the session that has made it.
+
+    The group stays open, as after a submit. Nothing is written before the log has gone on since the
+    start, by a person's hand or by a peer's entries: a copy of a home must not write by itself.
+    """
+    held = writer.held
+    held.claims.look()
+    if not held.claims.over or held.table.last == held.found_n:
+        return []
+    if writer.bar() or writer.standing.has_forked(LANE_DATA):
+        return []
+    effects = writer.seal()
+    for node, claim in held.claims.take_over():
+        effects += _release(writer, node, claim, now)
+    return effects
+
+
+def _release(writer: Writer, node: WorknodeId, claim: Step, now: Now) -> list[Effect]:
+    store, session = writer.held.store, claim.session
+    draft = Op(OP_RELEASE, 0, node, (), Release(((0, 0),)))
+    try:
+        authority = writer.standing.covering(
+            [draft], session, now, births=store.judging_births(), ahead=1
+        )
+    except Denied as error:
+        fields = (("worknode", node.hex()), ("reason", error.message))
+        return [Log("warning", "claim.not_released", fields)]
+    effects = writer.open(authority, session, 2, _RELEASE_BYTES, now)
+    group = writer.group
+    assert group is not None
+    writer.put(group, Op(OP_RELEASE, 0, node, (), Release(group.cite([claim.at]))))
+    if authority.perms & WRITE:
+        planner = CoursePlanner(store, writer.author, session)
+        writer.put(group, planner.echo(node, len(group.ops) - 1))
+    group.size += _RELEASE_BYTES
+    return effects

@@ -12,6 +12,7 @@ from typing import Final
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, SignedHeader
 from capability.errors import CapabilityError
 from capability.frontier import Frontier, FrontierRow, row_of
+from capability.ids import NodeKey
 from capability.notary import ED25519, Notary
 from crdt.classes import define, field
 from mesh.core.errors import NotHereYet
@@ -56,12 +57,12 @@ class Serving:
         moved = self.frontier.rows_since(version)
         return sorted(moved, key=lambda row: (row.lane, row.author))
 
-    def row(self, author: bytes, lane: int) -> FrontierRow:
+    def row(self, author: NodeKey, lane: int) -> FrontierRow:
         """One row; seq 0 when nothing is held."""
         row = self.frontier.row(author, lane)
         return row or FrontierRow(author, lane, 0, self.mesh_id, b"")
 
-    def own_heads(self, author: bytes) -> tuple[int, int]:
+    def own_heads(self, author: NodeKey) -> tuple[int, int]:
         """How far one author has written both lanes, required or not; 0 where nothing is held."""
         # Asked with every input, so without a loop.
         ledger = self.held.ledger
@@ -71,11 +72,11 @@ class Serving:
             data.height if data is not None else 0,
         )
 
-    def _id_at(self, author: bytes, lane: int, seq: int) -> bytes | None:
+    def _id_at(self, author: NodeKey, lane: int, seq: int) -> bytes | None:
         """The id at *seq* on the branch that the row covers, else on the first held one."""
         return self._ids_at(author, lane, (seq,))[0]
 
-    def _ids_at(self, author: bytes, lane: int, seqs: Sequence[int]) -> list[bytes | None]:
+    def _ids_at(self, author: NodeKey, lane: int, seqs: Sequence[int]) -> list[bytes | None]:
         held = self.held.ledger.lane(author, lane)
         if held is None:
             return [None] * len(seqs)
@@ -102,7 +103,7 @@ class Serving:
         return entry
 
     def read_range(
-        self, author: bytes, lane: int, first: int, last: int, bytes_max: int
+        self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
         """Encoded entries first..last as far as the row covers them, within the budget."""
         found: list[bytes] = []
@@ -122,12 +123,12 @@ class Serving:
             size += len(data)
         return found
 
-    def header_at(self, author: bytes, lane: int, seq: int) -> SignedHeader | None:
+    def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
         """The signed header at *seq*."""
         entry_id = self._id_at(author, lane, seq)
         return None if entry_id is None else self.signed_header(author, lane, entry_id)
 
-    def signed_header(self, author: bytes, lane: int, entry_id: bytes) -> SignedHeader | None:
+    def signed_header(self, author: NodeKey, lane: int, entry_id: bytes) -> SignedHeader | None:
         """A held entry's header, or that of one half of a held proof."""
         n = self.held.table.number.get(entry_id)
         if n is not None:
@@ -152,7 +153,7 @@ class Serving:
             size += len(data)
         return found
 
-    def fork_proof(self, author: bytes, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
+    def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
         """The canonical proof that the lane is forked."""
         held = self.held.ledger.lane(author, lane)
         if held is None or not held.proof:
@@ -183,7 +184,7 @@ class Serving:
         n = self.held.table.number.get(pin_id) if pin_id is not None else None
         return () if n is None else (self.held.read(n).encode(),)
 
-    def heads_of(self, author: bytes) -> tuple[SignedHeader | None, SignedHeader | None]:
+    def heads_of(self, author: NodeKey) -> tuple[SignedHeader | None, SignedHeader | None]:
         """What is held of the author's two lanes, by the author's own signed headers."""
         authority, data = (
             self.header_at(author, lane, self.row(author, lane).seq)
@@ -191,11 +192,11 @@ class Serving:
         )
         return authority, data
 
-    def end(self, author: bytes, lane: int) -> int | None:
+    def end(self, author: NodeKey, lane: int) -> int | None:
         """The last number of a lane that takes no more, None while it goes on."""
         return self.held.ledger.end(author, lane)
 
-    def holds(self, author: bytes, lane: int, seq: int, entry_id: bytes) -> bool:
+    def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
         """Whether this very entry is held, on whatever branch; what precedes number 1 is."""
         if seq == 0:
             return entry_id == self.mesh_id

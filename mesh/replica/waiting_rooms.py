@@ -13,9 +13,10 @@ from __future__ import annotations
 from heapq import heappop, heappush
 
 from capability.entry import Entry
+from capability.ids import NodeKey
 from crdt.classes import define, field
 
-LaneKey = tuple[bytes, int]
+LaneKey = tuple[NodeKey, int]
 
 
 @define
@@ -30,10 +31,10 @@ class Room:
     _lanes: dict[LaneKey, dict[int, dict[bytes, None]]] = field(factory=dict)
     #: Of each author, ids in order of arrival and what each is charged: its bytes, at least as many
     #: as there are for each of `entries_max`.
-    _shares: dict[bytes, dict[bytes, int]] = field(factory=dict)
-    _charged: dict[bytes, int] = field(factory=dict)
+    _shares: dict[NodeKey, dict[bytes, int]] = field(factory=dict)
+    _charged: dict[NodeKey, int] = field(factory=dict)
     #: (charge, author), the greatest first; those that are out of date are skipped.
-    _greatest: list[tuple[int, bytes]] = field(factory=list)
+    _greatest: list[tuple[int, NodeKey]] = field(factory=list)
 
     def __len__(self) -> int:
         return len(self.entries)
@@ -55,13 +56,13 @@ class Room:
             self.evicted += 1
         return True
 
-    def _charge(self, author: bytes, charge: int) -> None:
+    def _charge(self, author: NodeKey, charge: int) -> None:
         total = self._charged.pop(author, 0) + charge
         if total:
             self._charged[author] = total
             heappush(self._greatest, (-total, author))
 
-    def _greediest(self) -> bytes:
+    def _greediest(self) -> NodeKey:
         """Whose entries take up the most; of equals the one with the least key."""
         if len(self._greatest) > 4 * len(self.entries) + 4:
             self._greatest = sorted((-total, author) for author, total in self._charged.items())
@@ -92,11 +93,11 @@ class Room:
         """Ids that wait at this place."""
         return list(self._lanes.get(key, {}).get(seq, ()))
 
-    def least(self, author: bytes, lane: int) -> int:
+    def least(self, author: NodeKey, lane: int) -> int:
         """The least seq that waits in a lane, 0 if nothing does."""
         return min(self._lanes.get((author, lane), ()), default=0)
 
-    def of_author(self, author: bytes) -> list[bytes]:
+    def of_author(self, author: NodeKey) -> list[bytes]:
         """Ids that wait of one author, lowest lane and seq first."""
         found: list[bytes] = []
         for lane in (0, 1):

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from capability.entry import Entry, Header
 from capability.errors import FormError
-from capability.ids import body_hash, entry_id
+from capability.ids import NodeKey, body_hash, entry_id
 from capability.limits import BODY_BYTES_MAX
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
@@ -44,7 +44,7 @@ def pack_entries(entries: Sequence[Entry]) -> bytes:
     headers = [entry.header for entry in entries]
     authors = tuple(dict.fromkeys(header.author for header in headers))
     leaves = tuple(dict.fromkeys(header.leaf for header in headers))
-    last: dict[tuple[bytes, int], bytes] = {}
+    last: dict[tuple[NodeKey, int], bytes] = {}
     prevs: list[bytes] = []
     for entry in entries:
         lane = entry.header.author, entry.header.lane
@@ -131,7 +131,7 @@ class Bundle:
     def _built(self) -> Iterator[Entry]:
         authors, by, leaves, under, lanes, kinds, seqs, stamps, prevs, _, bodies = self._columns
         rows = zip(by, under, lanes, kinds, seqs, accumulate(stamps), prevs, strict=True)
-        last: dict[tuple[bytes, int], bytes] = {}
+        last: dict[tuple[NodeKey, int], bytes] = {}
         for number, (author, leaf, lane, kind, seq, hlc, prev) in enumerate(rows):
             body = bodies[self._ends[number] : self._ends[number + 1]]
             key = authors[author], lane

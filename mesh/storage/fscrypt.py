@@ -15,6 +15,7 @@ from typing import Final
 
 from mesh.storage.errors import HomeLocked
 
+#: The longest key that Linux accepts for an encrypted directory.
 KEY_BYTES: Final = 64
 
 _SET_POLICY: Final = 0x800C6613

@@ -12,6 +12,7 @@ from itertools import islice
 from typing import TypeVar, assert_never
 
 from capability.entry import Entry
+from capability.ids import NodeKey, WorknodeId
 from mesh.core.errors import StorageError
 from mesh.core.events import Event
 from mesh.core.ports import StoredEntry
@@ -31,7 +32,7 @@ from mesh.core.records import (
 )
 from mesh.storage.rules import events_kept_from
 
-Key = TypeVar("Key", str, bytes)
+Key = TypeVar("Key", str, NodeKey)
 
 
 class MemoryStore:
@@ -54,12 +55,12 @@ class MemoryStore:
     def __init__(self) -> None:
         self._entries: list[Entry] = []
         self._numbers: dict[bytes, int] = {}
-        self._touching: dict[bytes, list[int]] = {}
+        self._touching: dict[WorknodeId, list[int]] = {}
         self._pending: dict[int, bytes] = {}
         self._events: deque[Event] = deque()
         self._meta: dict[str, bytes] = {}
-        self._peers: dict[bytes, bytes] = {}
-        self._proofs: dict[tuple[bytes, int], bytes] = {}
+        self._peers: dict[NodeKey, bytes] = {}
+        self._proofs: dict[tuple[NodeKey, int], bytes] = {}
         self._snapshot: tuple[int, bytes] | None = None
         self._table_pages: dict[int, bytes] = {}
         self._failure: StorageError | None = None
@@ -199,7 +200,7 @@ class MemoryStore:
         numbers = [self._numbers[key] for key in ids if key in self._numbers]
         return [StoredEntry(n, self._entries[n - 1]) for n in numbers]
 
-    def touching(self, node: bytes) -> list[int]:
+    def touching(self, node: WorknodeId) -> list[int]:
         return list(self._touching.get(node, ()))
 
     def pending(self) -> list[tuple[int, bytes]]:
@@ -211,7 +212,7 @@ class MemoryStore:
     def meta(self, key: str) -> bytes | None:
         return self._meta.get(key)
 
-    def peers(self) -> list[tuple[bytes, bytes]]:
+    def peers(self) -> list[tuple[NodeKey, bytes]]:
         return sorted(self._peers.items())
 
     def snapshot(self) -> tuple[int, bytes] | None:

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from capability.entry import KIND_GENESIS, Entry, decode_entry, decode_header, verify_entry
 from capability.errors import CapabilityError, FormError
-from capability.ids import body_hash, entry_id
+from capability.ids import NodeKey, body_hash, entry_id
 from crdt.classes import define, field
 from crdt.codec import decode
 from crdt.errors import CodecError
@@ -58,8 +58,8 @@ class Salvage:
     entries: list[Entry] = field(factory=list)
     meta: dict[str, bytes] = field(factory=dict)
     pending: list[tuple[int, bytes]] = field(factory=list)
-    peers: list[tuple[bytes, bytes]] = field(factory=list)
-    proofs: list[tuple[bytes, int, bytes]] = field(factory=list)
+    peers: list[tuple[NodeKey, bytes]] = field(factory=list)
+    proofs: list[tuple[NodeKey, int, bytes]] = field(factory=list)
     #: What subscribers may resume from, as rows.
     events: list[tuple[int, int, bytes]] = field(factory=list)
     unreadable: int = 0

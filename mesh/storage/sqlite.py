@@ -24,6 +24,7 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from capability.entry import Entry
+from capability.ids import NodeKey, WorknodeId
 from crdt.errors import CodecError
 from mesh.core.chunks import META_BEHIND
 from mesh.core.compression import expand
@@ -39,7 +40,7 @@ from mesh.storage.rules import is_undamaged
 from mesh.storage.schema import damaged, is_unusable, open_reader, open_writer, storage_error
 from mesh.storage.transaction import LAST_CURSOR, LAST_N, Transaction
 
-#: Problems that `check` reports of one kind.
+#: Problems that `check` reports of one kind. Keeps the report readable.
 PROBLEMS_MAX: Final = 20
 
 
@@ -257,7 +258,7 @@ class SqliteStore:
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
         return self._log.by_id(ids)
 
-    def touching(self, node: bytes) -> list[int]:
+    def touching(self, node: WorknodeId) -> list[int]:
         query = (
             "SELECT n, more FROM touch WHERE k = (SELECT k FROM worknode WHERE id = ?) ORDER BY n"
         )
@@ -281,7 +282,7 @@ class SqliteStore:
         rows = self._typed((bytes,), "SELECT value FROM meta WHERE key = ?", key)
         return rows[0][0] if rows else None
 
-    def peers(self) -> list[tuple[bytes, bytes]]:
+    def peers(self) -> list[tuple[NodeKey, bytes]]:
         return self._typed((bytes, bytes), "SELECT node, data FROM peer ORDER BY node")
 
     def snapshot(self) -> tuple[int, bytes] | None:

@@ -6,6 +6,7 @@ import sqlite3
 from collections.abc import Sequence
 from typing import Final, assert_never
 
+from capability.ids import WorknodeId
 from mesh.core.chunks import META_BEHIND
 from mesh.core.compression import squeeze
 from mesh.core.events import Event
@@ -187,7 +188,7 @@ class Transaction:
             else:
                 numbers.append(record.n)
 
-    def _key(self, node: bytes) -> int:
+    def _key(self, node: WorknodeId) -> int:
         execute = self._connection.execute
         row = execute("SELECT k FROM worknode WHERE id = ?", (node,)).fetchone()
         if row is None:

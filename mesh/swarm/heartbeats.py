@@ -18,7 +18,7 @@ from typing import Final
 from attrs import evolve
 
 from capability.entry import LANE_DATA, Entry
-from capability.ids import DOMAIN_BEAT
+from capability.ids import DOMAIN_BEAT, NodeKey
 from capability.keys import Signer, Verify
 from crdt.classes import define, field, frozen
 from crdt.codec import encode
@@ -45,7 +45,7 @@ _DOUBLINGS_MAX: Final = 32
 class Beat:
     """*author* was alive at *wall_ms* by its own clock, and beats each *beat_ms*."""
 
-    author: bytes
+    author: NodeKey
     wall_ms: int
     region: str
     idle: int
@@ -78,18 +78,18 @@ class Beats:
     mesh_id: bytes
     signer: Signer
     verify: Verify
-    is_member: Callable[[bytes, Now], bool]
+    is_member: Callable[[NodeKey, Now], bool]
     encode: Callable[[Beat | Relay], bytes]
     beat_ms: int = BEAT_MS
     region: str = ""
     #: Local agents that wait for work.
     idle: int = 0
     #: Links whose peers pass beats on.
-    links: dict[int, bytes] = field(factory=dict)
+    links: dict[int, NodeKey] = field(factory=dict)
     #: At most `PEERS_MAX`.
-    heard: dict[bytes, _Heard] = field(factory=dict)
+    heard: dict[NodeKey, _Heard] = field(factory=dict)
     #: Who was heard in this period.
-    near: set[bytes] = field(factory=set)
+    near: set[NodeKey] = field(factory=set)
     #: The periods in which somebody was heard, and those since anybody was.
     counted_ms: int = 0
     alone_ms: int = 0
@@ -101,7 +101,7 @@ class Beats:
 
     # -- reading --------------------------------------------------------------------------------
 
-    def silent(self, author: bytes, *, lease_ms: int, lapses: int = 0) -> bool:
+    def silent(self, author: NodeKey, *, lease_ms: int, lapses: int = 0) -> bool:
         """
         Whether others may be offered what *author* holds.
 
@@ -119,19 +119,19 @@ class Beats:
             max(lease_ms, MISSED_MIN * beat_ms), lapses
         ) or self.alone_ms >= _doubled(max(lease_ms, ALONE_MIN * beat_ms), lapses)
 
-    def last_heard_s(self, author: bytes, now: Now) -> float | None:
+    def last_heard_s(self, author: NodeKey, now: Now) -> float | None:
         """How long ago it was alive; None if it was not heard since this node started."""
         if author == self.signer.public:
             return 0.0
         known = self.heard.get(author)
         return None if known is None else (now.mono_ms - known.heard_ms) / 1000
 
-    def unheard(self, for_ms: int, now: Now) -> set[bytes]:
+    def unheard(self, for_ms: int, now: Now) -> set[NodeKey]:
         """Others that were heard once, and for more than *for_ms* not any more."""
         since_ms = now.mono_ms - for_ms
         return {author for author, known in self.heard.items() if known.heard_ms < since_ms}
 
-    def alive(self, now: Now) -> dict[bytes, str]:
+    def alive(self, now: Now) -> dict[NodeKey, str]:
         """Others that have missed fewer than `MISSED_MIN` beats, with their regions."""
         return {
             author: known.beat.region
@@ -140,7 +140,7 @@ class Beats:
             and now.mono_ms - known.heard_ms <= MISSED_MIN * known.beat.beat_ms
         }
 
-    def last_beat(self, author: bytes) -> Beat | None:
+    def last_beat(self, author: NodeKey) -> Beat | None:
         """Its region and idle agents, as it last said them."""
         if author == self.signer.public:
             return self.own
@@ -220,7 +220,7 @@ class Beats:
             if is_news and header.lane == LANE_DATA and header.author != self.signer.public:
                 self._hear(header.author, now, now.wall_ms - milliseconds(header.hlc))
 
-    def _hear(self, author: bytes, now: Now, ago_ms: int = 0) -> _Heard:
+    def _hear(self, author: NodeKey, now: Now, ago_ms: int = 0) -> _Heard:
         # What a new link tells may be hours old; but clocks differ, too.
         said_ms = now.mono_ms - (ago_ms if ago_ms > SKEW_MS_MAX else 0)
         known = self.heard.get(author)
@@ -288,7 +288,7 @@ class Beats:
         beat = Beat(self.signer.public, wall_ms, self.region, self.idle, self.beat_ms)
         return evolve(beat, signature=self.signer.sign(beat.signed_bytes(self.mesh_id)))
 
-    def _send(self, data: bytes, author: bytes, but: Collection[int] = ()) -> list[Effect]:
+    def _send(self, data: bytes, author: NodeKey, but: Collection[int] = ()) -> list[Effect]:
         spares = self.relays.spares
         return [
             Send(link, data) for link in self.links if link not in but and not spares(link, author)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping
 from random import Random
 
+from capability.ids import WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.core.inputs import Now
@@ -22,14 +23,14 @@ from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import Store
 
 #: A task, and for how many seconds to wait for others before it is claimed.
-Choice = tuple[bytes | None, float]
+Choice = tuple[WorknodeId | None, float]
 
 
-def _is_any(_task: bytes) -> bool:
+def _is_any(_task: WorknodeId) -> bool:
     return True
 
 
-def is_silent(beats: Beats, store: Store, task: bytes) -> bool:
+def is_silent(beats: Beats, store: Store, task: WorknodeId) -> bool:
     """Whether others are offered what somebody holds, because he has not been heard for long."""
     course = store.course(task)
     claim = course.holder
@@ -47,18 +48,18 @@ class Offers:
     backlog: Backlog
     now: Now
     random: Random
-    wanted: Callable[[bytes], bool] = _is_any
+    wanted: Callable[[WorknodeId], bool] = _is_any
     #: How far other regions are.
     far: Mapping[str, float] = field(factory=dict)
 
-    def is_elsewhere(self, task: bytes) -> bool:
+    def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* is to be done in another region than this node's."""
         home = self.beats.region
         return bool(home) and self.backlog.region(task) not in {"", home}
 
     # -- all ------------------------------------------------------------------------------------
 
-    def everywhere(self) -> Iterator[bytes]:
+    def everywhere(self) -> Iterator[WorknodeId]:
         """
         All tasks that may be taken, the most urgent first.
 
@@ -71,15 +72,15 @@ class Offers:
             others = {name for name in self.backlog.regions() if name not in {"", home}}
             yield from self._offered(others, self.is_elsewhere)
 
-    def at_home(self) -> Iterator[bytes]:
+    def at_home(self) -> Iterator[WorknodeId]:
         """Of these the tasks of this node's region, and of none; whoever is nowhere has all."""
         home = self.beats.region
         regions = {"", home} if home else None
         return self._offered(regions, lambda task: not self.is_elsewhere(task))
 
     def _offered(
-        self, regions: Collection[str] | None, is_there: Callable[[bytes], bool]
-    ) -> Iterator[bytes]:
+        self, regions: Collection[str] | None, is_there: Callable[[WorknodeId], bool]
+    ) -> Iterator[WorknodeId]:
         backlog, missed = self.backlog, missing(self.beats, self.backlog, self.now)
         held = backlog.claimed(missed) if missed else ()
         silent = [
@@ -122,7 +123,7 @@ class Offers:
             return task, pause
         return next(filter(self.is_elsewhere, self.everywhere()), None), 0.0
 
-    def _one_of(self, offered: Iterator[bytes]) -> bytes | None:
+    def _one_of(self, offered: Iterator[WorknodeId]) -> WorknodeId | None:
         return choose(self.beats, self.backlog, offered, self.now, self.random)
 
     def _of_a_region_in_need(self, waited_ms: int) -> Choice:

@@ -14,6 +14,7 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
+from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import MISSED_MIN, Beats
@@ -52,9 +53,9 @@ def survey(beats: Beats, backlog: Backlog, now: Now) -> dict[str, Region]:
     return {name: _region(beats, there, backlog) for name, there in _ages(beats, now).items()}
 
 
-def _ages(beats: Beats, now: Now) -> Mapping[str, dict[bytes, float]]:
+def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:
     """Region → node → how long ago it was heard, in seconds."""
-    ages: defaultdict[str, dict[bytes, float]] = defaultdict(dict)
+    ages: defaultdict[str, dict[NodeKey, float]] = defaultdict(dict)
     ages[beats.region][beats.signer.public] = 0.0
     for author in beats.heard:
         beat, age_s = beats.last_beat(author), beats.last_heard_s(author, now)
@@ -63,7 +64,7 @@ def _ages(beats: Beats, now: Now) -> Mapping[str, dict[bytes, float]]:
     return ages
 
 
-def _region(beats: Beats, ages: Mapping[bytes, float], backlog: Backlog) -> Region:
+def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Region:
     heard_s, nodes, running = min(ages.values()), 0, 0
     idle = beats.idle if beats.signer.public in ages else 0
     for author, age_s in ages.items():
@@ -119,8 +120,8 @@ def _has_more(backlog: Backlog, region: str, idle: int, now: Now) -> bool:
 
 
 def task_to_help_with(
-    beats: Beats, backlog: Backlog, region: str, now: Now, wanted: Callable[[bytes], bool]
-) -> tuple[bytes, float] | None:
+    beats: Beats, backlog: Backlog, region: str, now: Now, wanted: Callable[[WorknodeId], bool]
+) -> tuple[WorknodeId, float] | None:
     """
     One of the least urgent tasks that are ready in *region*, and how long to wait before a claim.
 
@@ -134,7 +135,7 @@ def task_to_help_with(
     shares = nsmallest(
         COUNTED_MAX, ((_share(own, _number(task)), task) for task in islice(last, HELPED_MAX))
     )
-    best: tuple[int, bytes] | None = None
+    best: tuple[int, WorknodeId] | None = None
     for share, task in shares:
         before = _before(others, _number(task), share, len(others) + 1 if best is None else best[0])
         if best is None or before < best[0]:
@@ -155,7 +156,7 @@ def _before(others: Sequence[int], task: int, share: int, most: int) -> int:
     return count
 
 
-def _helpers(beats: Beats, region: str) -> list[bytes]:
+def _helpers(beats: Beats, region: str) -> list[NodeKey]:
     """Other nodes that have idle agents, and are not of that region."""
     last = ((author, beats.last_beat(author)) for author in beats.heard)
     return [author for author, beat in last if beat and beat.idle and beat.region != region]

@@ -17,6 +17,7 @@ from typing import Final
 
 from capability.errors import FormError
 from capability.form import Value, array, ascending, fixed, record
+from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field, frozen
 from mesh.core.limits import PEERS_MAX
@@ -30,7 +31,7 @@ class Relay:
     """Whether the listener is to pass on these authors' beats on this link; ascending."""
 
     wanted: bool
-    authors: tuple[bytes, ...]
+    authors: tuple[NodeKey, ...]
 
 
 @define
@@ -38,18 +39,18 @@ class Relays:
     """What one node has asked of its links, and they of it."""
 
     #: Link → authors whose beats its peer has from elsewhere; ≤ PEERS_MAX, the oldest first.
-    spared: dict[int, dict[bytes, None]] = field(factory=dict)
+    spared: dict[int, dict[NodeKey, None]] = field(factory=dict)
     #: Author → the link that brings its beats; as many as were heard.
-    source: dict[bytes, int] = field(factory=dict)
+    source: dict[NodeKey, int] = field(factory=dict)
     #: Author → a link that could bring its beats as well; as many at most.
-    spare: dict[bytes, int] = field(factory=dict)
+    spare: dict[NodeKey, int] = field(factory=dict)
     #: Link → authors whose beats it has brought after another; it is not told yet.
-    _late: dict[int, set[bytes]] = field(factory=dict)
+    _late: dict[int, set[NodeKey]] = field(factory=dict)
     _late_ms: int = 0
     #: Authors whose beats come on no link any more, and whom to ask: a link, or None for all.
-    missing: dict[bytes, int | None] = field(factory=dict)
+    missing: dict[NodeKey, int | None] = field(factory=dict)
 
-    def opened(self, link: int, peer: bytes) -> Relay | None:
+    def opened(self, link: int, peer: NodeKey) -> Relay | None:
         """What a new link need not bring, since it comes already."""
         has = sorted(author for author in self.source if author != peer)
         self.spare.update(dict.fromkeys(has, link))
@@ -69,17 +70,17 @@ class Relays:
         for author in [author for author, asked in self.missing.items() if asked == link]:
             self.missing[author] = None
 
-    def miss(self, author: bytes) -> None:
+    def miss(self, author: NodeKey) -> None:
         """Ask everybody for its beats, once until one comes."""
         if self.source.pop(author, None) is not None:
             self.missing[author] = None
 
-    def came(self, link: int, author: bytes) -> None:
+    def came(self, link: int, author: NodeKey) -> None:
         """The first to bring a beat of *author*."""
         self.source[author] = link
         self.missing.pop(author, None)
 
-    def came_again(self, link: int, author: bytes, *, is_own: bool, now_ms: int) -> None:
+    def came_again(self, link: int, author: NodeKey, *, is_own: bool, now_ms: int) -> None:
         """Another one brought it, too; *is_own*: the author itself."""
         source = self.source.get(author)
         if source is None and not is_own:
@@ -94,13 +95,13 @@ class Relays:
             self._late_ms = now_ms + GATHER_MS
         self._late.setdefault(link, set()).add(author)
 
-    def forget(self, author: bytes) -> None:
+    def forget(self, author: NodeKey) -> None:
         """Nothing more is remembered of it."""
         self.source.pop(author, None)
         self.spare.pop(author, None)
         self.missing.pop(author, None)
 
-    def asked(self, link: int, relay: Relay) -> list[bytes]:
+    def asked(self, link: int, relay: Relay) -> list[NodeKey]:
         """A peer asks; the authors of whom it lacks what was said meanwhile."""
         spared = self.spared.setdefault(link, {})
         if relay.wanted:
@@ -114,7 +115,7 @@ class Relays:
                 del spared[next(iter(spared))]
         return []
 
-    def spares(self, link: int, author: bytes) -> bool:
+    def spares(self, link: int, author: NodeKey) -> bool:
         """Whether the peer does not want to hear of *author* on this link."""
         return author in self.spared.get(link, ())
 
@@ -147,6 +148,6 @@ def read_relay(fields: tuple[Value, ...]) -> Relay:
     if not isinstance(wanted, bool):
         raise FormError(f"relay: expected a flag, got {wanted!r:.80}")
     listed = array(authors, "authors", least=1, most=PEERS_MAX)
-    read = tuple(fixed(author, PUBLIC_BYTES, "author") for author in listed)
+    read = tuple(NodeKey(fixed(author, PUBLIC_BYTES, "author")) for author in listed)
     ascending(read, "authors")
     return Relay(wanted, read)

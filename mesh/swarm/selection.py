@@ -17,6 +17,7 @@ from itertools import islice, takewhile
 from random import Random
 from typing import Final
 
+from capability.ids import NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
@@ -45,8 +46,8 @@ def heard_s(beats: Beats) -> float:
 
 
 def choose(
-    beats: Beats, backlog: Backlog, offered: Iterator[bytes], now: Now, random: Random
-) -> bytes | None:
+    beats: Beats, backlog: Backlog, offered: Iterator[WorknodeId], now: Now, random: Random
+) -> WorknodeId | None:
     """One of the tasks on offer, the most urgent first; None if there is none."""
     best = next(offered, None)
     if best is None:
@@ -63,19 +64,19 @@ def choose(
     return random.choice([best, *islice(equal, _choosing(beats, backlog, now))])
 
 
-def _away(beats: Beats, backlog: Backlog, now: Now) -> set[bytes]:
+def _away(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
     """Nodes that are not heard now, and may be working on the same backlog."""
     lost = missing(beats, backlog, now)
     return {key for key in lost if (beats.last_heard_s(key, now) or _GONE_S) < _GONE_S}
 
 
-def missing(beats: Beats, backlog: Backlog, now: Now) -> set[bytes]:
+def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
     """Nodes that have not been heard for more than some beats, or never since this one began."""
     gone = beats.unheard(_AWAY_BEATS * beats.beat_ms, now)
     return (gone | (backlog.holders() - beats.heard.keys())) - {beats.signer.public}
 
 
-def _whose(task: bytes, nodes: list[bytes]) -> bytes:
+def _whose(task: WorknodeId, nodes: list[NodeKey]) -> NodeKey:
     return min(nodes, key=lambda key: hashlib.blake2b(key + task, digest_size=8).digest())
 
 

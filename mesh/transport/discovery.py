@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.inputs import MDNS, Address, Found
@@ -38,19 +39,20 @@ VERSION: Final = b"1"
 #: review, "≤ 256 cached peers, never trusted".
 FOUND_MAX: Final = 256
 #: Names that wait to be resolved, and addresses that are believed of one name.
+#: Bounded because announcements are unauthenticated.
 NAMES_WAITING_MAX: Final = 64
 ADDRESSES_PER_NAME_MAX: Final = 8
 #: Newcomers who ask to be let in; of more the latest are known. A guess: a class room.
 REQUESTS_MAX: Final = 16
 _NAME_BYTES_MAX: Final = 64
-#: How often the machine's addresses are looked at.
+#: How often the machine's addresses are looked at. Detects a laptop moving to another network.
 POLL_S: Final = 2.0
 #: Wait after a failure; doubles up to the second.
 RETRY_S_MIN: Final = 2.0
 RETRY_S_MAX: Final = 60.0
 #: Names that are asked about at once: one that never answers must not hold up the others.
 RESOLVERS: Final = 4
-#: One question for the details of a name.
+#: One question for the details of a name. Limits the delay caused by a name that never resolves.
 RESOLVE_MS_MAX: Final = 3_000
 #: Saying goodbye takes zeroconf about 0.4 s; a node that stops waits no longer than this.
 CLOSE_S_MAX: Final = 2.0
@@ -74,7 +76,7 @@ class Announcement:
     """What this node tells the network about itself."""
 
     mesh_id: bytes
-    node_key: bytes
+    node_key: NodeKey
     addresses: tuple[Address, ...]
     #: What newcomers choose the mesh by.
     mesh_name: str = ""

@@ -26,7 +26,9 @@ from mesh.core.inputs import Address
 #: Connections whose peer is not authenticated yet, in all, from one host, and from this machine.
 #: Source: the common practice of servers with a bounded accept backlog; numbers are a guess.
 HANDSHAKES_MAX: Final = 64
+#: One host cannot use up every handshake slot.
 HANDSHAKES_PER_HOST_MAX: Final = 4
+#: Higher, because many nodes may run on this machine.
 HANDSHAKES_LOOPBACK_MAX: Final = 32
 #: How long a connection may take to open. A host in the same network answers in milliseconds.
 DIAL_S_MAX: Final = 3.0

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 
 from attrs import define, field
 
+from capability.ids import NodeKey
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
@@ -101,7 +102,7 @@ def _parked(host: Host) -> frozenset[bytes]:
     return frozenset(table.ids[n] for n in table.parked)
 
 
-def _honest_logs(host: Host, strangers: set[bytes]) -> set[bytes]:
+def _honest_logs(host: Host, strangers: set[NodeKey]) -> set[bytes]:
     """All entries on disk but those of *strangers*, of whose branches some may lack one."""
     return {
         stored.entry.id

@@ -5,15 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from capability.entry import KIND_DATA
+from capability.ids import WorknodeId
 from capability.ops import Create
 
 if TYPE_CHECKING:
     from simulations.host import Host
 
 
-def parents(host: Host) -> dict[bytes, bytes]:
+def parents(host: Host) -> dict[WorknodeId, WorknodeId]:
     """By Worknode the one that it was born under. Cost: O(operations on the disk)."""
-    found: dict[bytes, bytes] = {}
+    found: dict[WorknodeId, WorknodeId] = {}
     for stored in host.disk.store.entries():
         if stored.entry.header.kind == KIND_DATA:
             for op in host.world.reading.operations(stored.entry):

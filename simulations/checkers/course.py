@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, evolve, field, frozen
 
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT
 from crdt.cells import REGISTER, RegisterCell, dot, dot_entry
 from mesh.worknode import task_state as rules
@@ -37,7 +38,7 @@ class Sight:
 
     steps: Mapping[bytes, Step]
     cites: Mapping[bytes, frozenset[bytes]]
-    authors: Mapping[bytes, bytes]
+    authors: Mapping[bytes, NodeKey]
     status: str
     holder: bytes
     result: bytes
@@ -65,7 +66,7 @@ class Sight:
         ]
 
 
-def look(host: Host, node: bytes) -> Sight | None:
+def look(host: Host, node: WorknodeId) -> Sight | None:
     """None while nobody has said anything of its course."""
     store = host.running.replica.store
     record = store.worknodes.get(node)
@@ -92,7 +93,7 @@ def look(host: Host, node: bytes) -> Sight | None:
     )
 
 
-Look = Callable[["Host", bytes, Sight | None, Sight], None]
+Look = Callable[["Host", WorknodeId, Sight | None, Sight], None]
 
 
 @define(eq=False)
@@ -101,8 +102,8 @@ class Courses(Watcher):
 
     world: World
     listeners: list[Look] = field(factory=list)
-    sights: dict[int, dict[bytes, Sight]] = field(factory=dict)
-    _changed: dict[int, set[bytes]] = field(factory=dict)
+    sights: dict[int, dict[WorknodeId, Sight]] = field(factory=dict)
+    _changed: dict[int, set[WorknodeId]] = field(factory=dict)
 
     @classmethod
     def of(cls, world: World) -> Courses:
@@ -142,7 +143,7 @@ class _OfTasks(Checker):
     def __attrs_post_init__(self) -> None:
         Courses.of(self.world).listeners.append(self.look)
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         raise NotImplementedError
 
 
@@ -152,9 +153,9 @@ class OneCourse(_OfTasks):
 
     NAME: ClassVar[str] = "one course"
 
-    _seen: dict[tuple[bytes, frozenset[bytes]], Sight] = field(factory=dict)
+    _seen: dict[tuple[WorknodeId, frozenset[bytes]], Sight] = field(factory=dict)
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         found = (now.status, now.holder, now.result, now.alternates, now.fates)
         other = self._seen.setdefault((node, frozenset(now.steps)), now)
         same = (other.status, other.holder, other.result, other.alternates, other.fates)
@@ -173,7 +174,7 @@ class Reopened(_OfTasks):
 
     NAME: ClassVar[str] = "reopened knowingly"
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         # Steps may be gone with a forked log, or with a grant.
         if before is None or not before.result or not before.steps.keys() <= now.steps.keys():
             return
@@ -189,7 +190,7 @@ class NewWork(_OfTasks):
 
     NAME: ClassVar[str] = "new work"
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         if not now.result:
             return
         store = host.running.replica.store
@@ -208,7 +209,7 @@ class ResultsKept(_OfTasks):
 
     NAME: ClassVar[str] = "results kept"
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         refused = {name for name, fate in now.fates if fate == rules.REFUSED}
         kept = now.alternates | {now.result} - {b""}
         self.demand(
@@ -222,7 +223,7 @@ class Claimable(_OfTasks):
 
     NAME: ClassVar[str] = "claimable"
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         course = host.running.replica.store.course(node)
         if course.is_ended:
             return
@@ -241,7 +242,7 @@ class Tokens(_OfTasks):
 
     NAME: ClassVar[str] = "tokens"
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         store = host.running.replica.store
         course = store.course(node)
         if course.holder is None:
@@ -265,7 +266,7 @@ class ToldToStop(_OfTasks):
     #: By host: its own claims that did not hold after some commit.
     _over: dict[int, set[bytes]] = field(factory=dict)
 
-    def look(self, host: Host, node: bytes, before: Sight | None, now: Sight) -> None:
+    def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         if host.running.replica.writer.blocked:
             return  # Its log is coming back, step by step.
         over = self._over.setdefault(host.number, set())

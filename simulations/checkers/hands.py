@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
+from capability.ids import WorknodeId
 from crdt.cells import dot_entry
 from simulations.checkers.checker import Checker
 from simulations.checkers.starts import parts_of
@@ -33,11 +34,11 @@ class Hands(Checker):
     NAME: ClassVar[str] = "no idle hands"
 
     #: By host and task: since when the host has seen it free, or held by who is gone, in seconds.
-    _free: dict[int, dict[tuple[bytes, bool], float]] = field(factory=dict)
+    _free: dict[int, dict[tuple[WorknodeId, bool], float]] = field(factory=dict)
     _looked_s: dict[int, float] = field(factory=dict)
     #: By host and task: what the backlog had of it when it was found to be over. A row is made anew
     #: whenever anything of its task changes, so that it need not be looked at again until then.
-    _over: defaultdict[int, dict[bytes, Row]] = field(factory=lambda: defaultdict(dict))
+    _over: defaultdict[int, dict[WorknodeId, Row]] = field(factory=lambda: defaultdict(dict))
 
     def look(self, host: Host, backlog: Backlog) -> None:
         """An agent of *host* has nothing to do."""
@@ -57,7 +58,7 @@ class Hands(Checker):
             what = f"an agent is idle, and a task has been {state} for {longest_s:.0f} s"
             self.demand(host, what, that=longest_s <= most_s)
 
-    def _takeable(self, host: Host, backlog: Backlog) -> Iterator[tuple[bytes, bool]]:
+    def _takeable(self, host: Host, backlog: Backlog) -> Iterator[tuple[WorknodeId, bool]]:
         """Tasks that nobody works on, as far as *host* can reach; and whether they are held."""
         store, part = host.running.replica.store, parts_of(self.world)
         here = {self.world.hosts[n].signer.public for n in part if part[n] == part[host.number]}

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, ClassVar
 from attrs import define, field
 
 from capability.entry import LANE_DATA, Entry, Header
-from capability.ids import ZERO_ID
+from capability.ids import ZERO_ID, NodeKey
 from crdt.hlc import milliseconds
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutEntry, PutMeta, PutPending, Record
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from mesh.core.inputs import Input
     from simulations.host import Host
 
-LaneKey = tuple[bytes, int]
+LaneKey = tuple[NodeKey, int]
 
 
 @define
@@ -40,7 +40,7 @@ class _Disk:
     #: The last id of each lane.
     tips: dict[LaneKey, bytes] = field(factory=dict)
     #: (author, stamp) of each entry.
-    stamps: set[tuple[bytes, int]] = field(factory=set)
+    stamps: set[tuple[NodeKey, int]] = field(factory=set)
 
 
 @define(eq=False)
@@ -55,9 +55,9 @@ class Order(Checker):
 
     _disks: dict[int, _Disk] = field(factory=dict)
     #: Keys of honest hosts, each of which has one log without branches.
-    _honest: set[bytes] = field(factory=set)
+    _honest: set[NodeKey] = field(factory=set)
     #: Lanes and stamps, each once.
-    _shared: dict[tuple[bytes, int], tuple[bytes, int]] = field(factory=dict)
+    _shared: dict[tuple[NodeKey, int], tuple[NodeKey, int]] = field(factory=dict)
 
     def started(self, host: Host) -> None:
         if host.is_honest:
@@ -113,8 +113,8 @@ class NoFork(Checker):
 
     NAME: ClassVar[str] = "no fork"
 
-    _at: dict[tuple[bytes, int, int], bytes] = field(factory=dict)
-    _honest: dict[bytes, int] = field(factory=dict)
+    _at: dict[tuple[NodeKey, int, int], bytes] = field(factory=dict)
+    _honest: dict[NodeKey, int] = field(factory=dict)
     #: Hosts that run on an older copy. What they wrote and never sent may stand anew otherwise.
     _copies: set[int] = field(factory=set)
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from attrs import define, field
 
 from capability import ops
+from capability.ids import WorknodeId
 from crdt.codec import encode
 from mesh.core.inputs import Submit
 from mesh.core.writes import (
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 #: A field of a Worknode: (Worknode, namespace, name); the kind of write says the type.
-Cell: TypeAlias = tuple[bytes, int, str]
+Cell: TypeAlias = tuple[WorknodeId, int, str]
 #: A record of a log, or an element of a set, with its encoded value.
 Item: TypeAlias = tuple[Cell, bytes]
 
@@ -50,7 +51,7 @@ class Book:
 
     #: Ids of entries, in the order of the answers.
     entries: dict[bytes, None] = field(factory=dict)
-    created: dict[bytes, None] = field(factory=dict)
+    created: dict[WorknodeId, None] = field(factory=dict)
     sums: Counter[Cell] = field(factory=Counter)
     #: What of a sum was taken away: of a home that was put back either part may be gone alone.
     taken: Counter[Cell] = field(factory=Counter)
@@ -59,7 +60,7 @@ class Book:
     gone: dict[Cell, tuple[int, int]] = field(factory=dict)
     gone_appended: Counter[Item] = field(factory=Counter)
 
-    def add(self, write: Write | ops.Payload, node: bytes) -> None:
+    def add(self, write: Write | ops.Payload, node: WorknodeId) -> None:
         """An increment or a record of a log."""
         match write:
             case Increment(ns=ns, name=name, amount=amount) | ops.Increment(ns, name, amount):

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from attrs import define, field
 
 from capability.errors import FormError
+from capability.ids import NodeKey
 from mesh.core.effects import Disconnect, Persist, Send
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import LinkClosed, LinkOpened, OutboxDrained, OutboxFull, Received, Tick
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from mesh.core.inputs import Input
     from simulations.host import Host
 
-_Lane = tuple[bytes, int]
+_Lane = tuple[NodeKey, int]
 #: (author, lane), and up to which seq.
 _Said = tuple[_Lane, int]
 #: By link and lane, up to where its peer has it.
@@ -45,15 +46,15 @@ _SPEAKING: Final = frozenset(TAGS[kind] for kind in (Push, Entries, Have, Rows, 
 class _Link:
     """What one host and its peer have told each other on one link."""
 
-    peer: bytes
+    peer: NodeKey
     is_blocked: bool = False
     #: Up to where the peer has shown a lane; only while that is more than the host holds.
     shown: dict[_Lane, int] = field(factory=dict)
     #: What is owed: up to where, and by when, in the host's monotonic ms.
     owed: dict[_Lane, tuple[int, int]] = field(factory=dict)
     #: The numbers that authors have in announcements, by whose they are: heard and said.
-    heard: list[bytes] = field(factory=list)
-    said: list[bytes] = field(factory=list)
+    heard: list[NodeKey] = field(factory=list)
+    said: list[NodeKey] = field(factory=list)
 
     def pay(self, said: Iterable[_Said]) -> int:
         """The peer knows of these; how many debts are paid by it."""
@@ -94,7 +95,7 @@ class Pushed(Checker):
     NAME: ClassVar[str] = "push"
 
     _hosts: dict[int, _Host] = field(factory=dict)
-    _honest: set[bytes] = field(factory=set)
+    _honest: set[NodeKey] = field(factory=set)
 
     def started(self, host: Host) -> None:
         self._hosts[host.number] = _Host()
@@ -196,7 +197,7 @@ class Pushed(Checker):
             if header.author in self._honest and not is_kept_back:
                 yield (header.author, header.lane), header.seq
 
-    def _said(self, message: Message | Unknown, numbers: list[bytes]) -> Iterator[_Said]:
+    def _said(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Said]:
         """Of which entries a message speaks."""
         if isinstance(message, Push | Entries):
             for data in message.entries:
@@ -208,7 +209,7 @@ class Pushed(Checker):
                 yield (header.author, header.lane), header.seq
         elif type(message) is Have:
             # Numbers whose message was lost are nobody's.
-            numbers += [b""] * (message.first - len(numbers))
+            numbers += [NodeKey(b"")] * (message.first - len(numbers))
             numbers[message.first : message.first + len(message.authors)] = message.authors
             for item in message.held:
                 if item.number < len(numbers) and (author := numbers[item.number]):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, ClassVar, TypeAlias
 
 from attrs import define
 
+from capability.ids import WorknodeId
 from crdt.cells import MULTI, SET
 from crdt.codec import encode
 from mesh.core.effects import Reply
@@ -90,7 +91,7 @@ def _place(write: Write) -> _Place:
             return (type(write), write.node, write.ns, write.name)
 
 
-def _stands(host: Host, node: bytes) -> bool:
+def _stands(host: Host, node: WorknodeId) -> bool:
     """Whether a Worknode exists and is listed where it stands."""
     store = host.running.replica.store
     parent = store.parent(node)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
+from capability.ids import WorknodeId
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ class Starts(Checker):
     NAME: ClassVar[str] = "begun once"
 
     #: By task: how often somebody began it.
-    count: Counter[bytes] = field(factory=Counter)
+    count: Counter[WorknodeId] = field(factory=Counter)
     #: A measurement goes on, and judges the count when it has said all its figures.
     only_counts: bool = False
     #: How often more a task may have been begun, by what has struck until now.
@@ -56,7 +57,7 @@ class Starts(Checker):
     def befell(self, what: str) -> None:
         self._more += 1
 
-    def begin(self, host: Host, task: bytes) -> None:
+    def begin(self, host: Host, task: WorknodeId) -> None:
         """An agent of *host* begins to work on *task*."""
         turns = self.world.network.weather.turns
         if turns != self._turns:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
+from capability.ids import WorknodeId
 from crdt.cells import Cell, CounterCell, DotCell, RegisterCell
 from simulations.checkers.checker import Checker
 
@@ -28,7 +29,7 @@ _ONE_IN: Final = 4
 class _Follower:
     """What one subscriber of a host knows since the host's last start, as hashes."""
 
-    sights: dict[bytes, int]
+    sights: dict[WorknodeId, int]
     created: set[int] = field(factory=set)
 
 
@@ -68,15 +69,15 @@ class Told(Checker):
                     self.object(host, f"nobody was told of a change of {node.hex()[:8]}")
 
 
-def _look(store: Store) -> dict[bytes, int]:
+def _look(store: Store) -> dict[WorknodeId, int]:
     return {node: _sight(store, node) for node in store.worknodes if _is_followed(node)}
 
 
-def _is_followed(node: bytes) -> bool:
+def _is_followed(node: WorknodeId) -> bool:
     return node[-1] % _ONE_IN == 0
 
 
-def _sight(store: Store, node: bytes) -> int:
+def _sight(store: Store, node: WorknodeId) -> int:
     """What stands there, and where: by this host's own dots, which are cheap to look at."""
     record = store.worknodes.get(node)
     if record is None:

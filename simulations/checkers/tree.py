@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define
 
-from capability.ids import TRASH
+from capability.ids import TRASH, WorknodeId
 from capability.ops import OP_MOVE
 from mesh.core.records import PutEntry, Record
 from simulations.checkers.checker import Checker
@@ -49,7 +49,7 @@ class Tree(Checker):
     def quiesced(self) -> None:
         for host in self.world.honest:
             store = host.running.replica.store
-            done: dict[bytes, None] = {}
+            done: dict[WorknodeId, None] = {}
             for node in store.births:
                 self._follow(host, node, done)
                 self.checks += 1
@@ -69,12 +69,12 @@ class Tree(Checker):
                 if places != sorted(places):
                     self.object(host, "siblings are not in the order of their places")
 
-    def _follow(self, host: Host, node: bytes, done: dict[bytes, None]) -> None:
+    def _follow(self, host: Host, node: WorknodeId, done: dict[WorknodeId, None]) -> None:
         """Walk up to the root, the trash, or the birth that is not known yet."""
         self.checks += 1
         store = host.running.replica.store
-        path: dict[bytes, None] = {}
-        at: bytes | None = node
+        path: dict[WorknodeId, None] = {}
+        at: WorknodeId | None = node
         while at is not None and at not in done and at not in (store.root, TRASH):
             if at in path:
                 self.object(host, f"{node.hex()[:8]} is above itself")
@@ -83,7 +83,7 @@ class Tree(Checker):
         done.update(path)
 
 
-def _place(store: Store, node: bytes) -> tuple[bytes, int]:
+def _place(store: Store, node: WorknodeId) -> tuple[bytes, int]:
     """Where it stands among its siblings: by position, then by the time of its creation."""
     creation = store.creation(node)
     return store.position(node), creation[1].hlc if creation is not None else 0

@@ -17,6 +17,7 @@ from attrs import define, field
 
 from capability import ops
 from capability.entry import Entry
+from capability.ids import WorknodeId
 from crdt.cells import MULTI, SET
 from crdt.codec import encode
 from mesh.core.records import DeletePending, PutEntry, PutPending, Record
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
 
 #: What a row and the operation that it becomes have in common.
-_Trace: TypeAlias = tuple[int, bytes, int, str, int, bytes]
+_Trace: TypeAlias = tuple[int, WorknodeId, int, str, int, bytes]
 
 
 @define(eq=False)
@@ -237,7 +238,7 @@ class Exact(Checker):
         host = self.world.hosts[number]
         return number in self._promises.copies and bool(host.running.replica.writer.blocked)
 
-    def _is_gone(self, host: Host, node: bytes) -> bool:
+    def _is_gone(self, host: Host, node: WorknodeId) -> bool:
         """
         Whether a Worknode is gone with the log of somebody who is nobody's measure.
 

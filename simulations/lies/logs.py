@@ -18,7 +18,7 @@ from capability.entry import (
     Entry,
     make_entry,
 )
-from capability.ids import CLASS_OWN, own_key, root_worknode, worknode_id
+from capability.ids import CLASS_OWN, NodeKey, own_key, root_worknode, worknode_id
 from capability.keys import SIGNATURE_BYTES, Signer
 from capability.limits import NEVER_MS
 from capability.ops import Op
@@ -94,7 +94,7 @@ def fork_data(liar: Liar) -> None:
     _show(liar, branches)
 
 
-def _grant(liar: Liar, audience: bytes, leaf: bytes, after: Entry | None) -> Entry:
+def _grant(liar: Liar, audience: NodeKey, leaf: bytes, after: Entry | None) -> Entry:
     root = root_worknode(liar.mesh_id)
     depth, label = 6, f"accomplice {liar.random.getrandbits(32)}"
     body = Grant(
@@ -154,7 +154,7 @@ def write_ahead(liar: Liar) -> None:
 class _Mask:
     """Signs in another's name, with the only key that it has."""
 
-    public: bytes
+    public: NodeKey
     own: Signer
 
     def sign(self, data: bytes) -> bytes:

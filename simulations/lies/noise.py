@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from capability.entry import LANE_DATA
 from capability.frontier import FrontierRow
-from capability.ids import ID_BYTES
+from capability.ids import ID_BYTES, NodeKey
 from capability.keys import PUBLIC_BYTES
 from crdt.codec import Value, encode
 from mesh.engine.wire import TAGS
@@ -59,7 +59,7 @@ def replay(liar: Liar) -> None:
 
 def _rows(liar: Liar) -> Rows:
     draw = liar.random.randbytes
-    authors = sorted(draw(PUBLIC_BYTES) for _ in range(FLOOD_ROWS))
+    authors = sorted(NodeKey(draw(PUBLIC_BYTES)) for _ in range(FLOOD_ROWS))
     rows = tuple(
         FrontierRow(author, LANE_DATA, liar.random.randint(1, 1_000), draw(ID_BYTES), b"")
         for author in authors
@@ -68,12 +68,12 @@ def _rows(liar: Liar) -> Rows:
 
 
 def _haves(liar: Liar) -> Have:
-    authors = tuple(liar.random.randbytes(PUBLIC_BYTES) for _ in range(FLOOD_ROWS))
+    authors = tuple(NodeKey(liar.random.randbytes(PUBLIC_BYTES)) for _ in range(FLOOD_ROWS))
     held = tuple(Held(n, LANE_DATA, liar.random.randint(1, 1_000), 1) for n in range(FLOOD_ROWS))
     return Have(0, authors, held)
 
 
-def _known(liar: Liar) -> list[bytes]:
+def _known(liar: Liar) -> list[NodeKey]:
     return sorted(host.signer.public for host in liar.world.hosts)
 
 

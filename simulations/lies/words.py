@@ -8,7 +8,7 @@ from attrs import evolve
 
 from capability.entry import KIND_DATA, LANE_DATA, Header, SignedHeader
 from capability.frontier import FrontierRow
-from capability.ids import ID_BYTES, ZERO_ID, entry_id
+from capability.ids import ID_BYTES, ZERO_ID, NodeKey, entry_id
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import MESSAGE_BYTES_MAX
@@ -83,7 +83,7 @@ def lie(liar: Liar) -> None:
     world, random = liar.world, liar.random
     for end in liar.ends:
         authors = sorted({host.signer.public for host in world.hosts})
-        authors = sorted([*authors, random.randbytes(PUBLIC_BYTES)])
+        authors = sorted([*authors, NodeKey(random.randbytes(PUBLIC_BYTES))])
         seqs = [random.randint(1, PROMISED_MAX) for _ in authors]
         rows = tuple(
             FrontierRow(author, LANE_DATA, seq, random.randbytes(ID_BYTES), b"")

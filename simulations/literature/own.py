@@ -26,6 +26,7 @@ from attrs import define, field, frozen
 
 from capability.data_body import decode_data
 from capability.entry import KIND_DATA
+from capability.ids import WorknodeId
 from capability.keys import SIGNATURE_BYTES
 from mesh.core.effects import Reply
 from mesh.core.writes import AddToSet, Create, Increment, SetRegister, Write
@@ -120,14 +121,14 @@ class _Meter(Watcher):
 class _Created(Watcher):
     """Waits for the Worknode that all will write to."""
 
-    node: bytes = b""
+    node: WorknodeId = field(default=WorknodeId(b""))
 
     def answered(self, host: Host, reply: Reply) -> None:  # noqa: ARG002 - told of every host
         if isinstance(reply.value, Submitted) and reply.value.created:
             (self.node,) = reply.value.created
 
 
-def writes_of(workload: Workload, event: Event, node: bytes) -> tuple[Write, ...]:
+def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write, ...]:
     """What a host writes to *node* where a replica of the literature's makes a delta."""
     percentage = percentage_of(workload.name)
     if percentage is not None:
@@ -145,7 +146,7 @@ class _Course:
 
     world: World
     workload: Workload
-    node: bytes
+    node: WorknodeId
     random: list[Random]
     restarts: int = 0
 
@@ -167,7 +168,7 @@ def _agreed(world: World) -> bool:
     return all(roots == first for roots in rest)
 
 
-def _prepared(topology: Topology, seed: int) -> tuple[World, bytes]:
+def _prepared(topology: Topology, seed: int) -> tuple[World, WorknodeId]:
     """A world whose hosts are linked as given and hold one Worknode; its id."""
     world = World(seed)
     world.spawn(len(topology), edges=links(topology))

@@ -10,6 +10,7 @@ from __future__ import annotations
 from capability.authority import Authority
 from capability.entry import KIND_ADOPT, LANE_AUTHORITY, LANE_DATA
 from capability.forks import is_above
+from capability.ids import NodeKey, WorknodeId
 from capability.limits import ADOPTS_MAX
 from capability.reserved import Adopt as Body
 from capability.reserved import Adoption
@@ -21,7 +22,7 @@ from mesh.replica.state.entry_store import Held
 from mesh.replica.write.writer import Writer
 
 
-def left_out(held: Held, author: bytes, node: bytes | None) -> list[int]:
+def left_out(held: Held, author: NodeKey, node: WorknodeId | None) -> list[int]:
     """The entries of *author* that could be adopted, all or those that touch *node*; ascending."""
     table, lane = held.table, held.ledger.lane(author, LANE_DATA)
     covered = held.ledger.covered(author, LANE_DATA)
@@ -38,7 +39,7 @@ def left_out(held: Held, author: bytes, node: bytes | None) -> list[int]:
     ]
 
 
-def may_adopt(writer: Writer, author: bytes, now: Now) -> Authority | None:
+def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
     """The authority by which this node may take in what *author* wrote, None if it has none."""
     granted = [passes for _, passes in writer.held.ledger.grants_to(author)]
     mine = (by for by in writer.standing.candidates(b"", now) if not by.bars_acts())

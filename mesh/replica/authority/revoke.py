@@ -16,6 +16,7 @@ from capability.bodies import CAVEAT_GRANTS, JOIN, MEMBER, PinRow, Tip
 from capability.cuts import may_cut
 from capability.entry import KIND_REVOKE, LANE_AUTHORITY, LANE_DATA
 from capability.errors import CapabilityError
+from capability.ids import NodeKey
 from capability.limits import PIN_ROWS_MAX
 from capability.links import Act
 from capability.reserved import Cut
@@ -43,12 +44,12 @@ class Plan:
 
     grant: bytes
     rows: tuple[PinRow, ...]
-    authors: tuple[bytes, ...]
+    authors: tuple[NodeKey, ...]
     grants: frozenset[bytes]
     lost: tuple[int, ...]
 
 
-def membership_of(held: Held, author: bytes) -> list[bytes]:
+def membership_of(held: Held, author: NodeKey) -> list[bytes]:
     """
     The grants to take back so that *author* is no member any more.
 
@@ -65,7 +66,7 @@ def membership_of(held: Held, author: bytes) -> list[bytes]:
     return list(dict.fromkeys(found))
 
 
-def session_grants_of(held: Held, author: bytes, session: bytes) -> list[bytes]:
+def session_grants_of(held: Held, author: NodeKey, session: bytes) -> list[bytes]:
     """The grants to take back so that a named session of *author* writes no more."""
     return [
         act.id
@@ -82,7 +83,7 @@ def plan_of(held: Held, grant: bytes, since_ms: int | None) -> Plan:
     """What the revocation of a held grant would say, with all that is held now. Cost: O(below)."""
     made = list(below(held, grant))
     authors = {act.grant.audience: act.grant.akind for act in made if act.grant is not None}
-    rows: dict[bytes, PinRow] = {}
+    rows: dict[NodeKey, PinRow] = {}
     for author, akind in authors.items():
         # Whom a ticket let in stays known, or nobody would keep what he wrote.
         before = None if since_ms is None or akind == JOIN else pack(since_ms, 0)
@@ -115,7 +116,7 @@ def below(held: Held, grant: bytes) -> Iterator[Act]:
             queue += [made.id for made in held.ledger.links.made_by(here)]
 
 
-def tip_of(held: Held, author: bytes, lane: int, before: int | None) -> Tip | None:
+def tip_of(held: Held, author: NodeKey, lane: int, before: int | None) -> Tip | None:
     """The last required entry of a lane, of those with a stamp below *before*."""
     covered, log = held.ledger.covered(author, lane), held.ledger.lane(author, lane)
     if covered is None or log is None:
@@ -140,7 +141,7 @@ def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
     return next((by for by in mine if not by.bars_acts() and may_cut(by, act.passes)), None)
 
 
-def revocable(writer: Writer, grant: bytes, whom: bytes | None, now: Now) -> list[bytes]:
+def revocable(writer: Writer, grant: bytes, whom: NodeKey | None, now: Now) -> list[bytes]:
     """
     What this node may take back so that *whom* has nothing more by a held grant.
 

@@ -19,7 +19,7 @@ from capability.entry import (
     Entry,
     make_entry,
 )
-from capability.ids import ZERO_ID, root_worknode
+from capability.ids import ZERO_ID, NodeKey, root_worknode
 from capability.keys import Signer
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
 from capability.links import Act
@@ -47,11 +47,11 @@ class Takeover:
 
     rows: tuple[PinRow, ...]
     leaders: tuple[bytes, ...]
-    out: tuple[bytes, ...]
+    out: tuple[NodeKey, ...]
     lost: tuple[int, ...]
 
 
-def takeover_of(held: Held, key: bytes, me: bytes, since_ms: int | None) -> Takeover:
+def takeover_of(held: Held, key: bytes, me: NodeKey, since_ms: int | None) -> Takeover:
     """What taking over by the recovery key *key* means, with all that is held now."""
     ledger = held.ledger
     if ledger.rotation is not None:

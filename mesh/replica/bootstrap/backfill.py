@@ -12,7 +12,7 @@ from collections.abc import Callable
 from io import BytesIO
 from typing import Final
 
-from capability.ids import WORKNODE_BYTES
+from capability.ids import WORKNODE_BYTES, NodeKey
 from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field
 from mesh.core.chunks import ENTRIES, META_BEHIND, TOUCHES, read_pieces, split
@@ -27,8 +27,10 @@ from mesh.replica.state.entry_store import META_FALSE
 #: What people wait for comes first. A guess: by then the new member has its first task.
 FIRST_MS: Final = 2_000
 #: How often the link is asked for, while there is none.
+#: Shorter than `NEEDED_MS`, for which a requested link is kept.
 REACH_MS: Final = 2_500
 #: Who lent the state has gone when it was not there for so long, and others are. A guess.
+#: Long enough for a machine to restart.
 GONE_MS: Final = 60_000
 #: A piece that has not come whole: the longest entry, and others with it.
 PIECE_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -37,7 +39,7 @@ _WHOLE: Final = BorrowPart(1, 1)
 _NUMBER_BYTES: Final = 8
 
 
-def behind(lender: bytes, after: int) -> PutMeta:
+def behind(lender: NodeKey, after: int) -> PutMeta:
     """That the log is still to come from *lender*, after entry *after*."""
     return PutMeta(META_BEHIND, lender + after.to_bytes(_NUMBER_BYTES, "big"))
 
@@ -49,8 +51,8 @@ class Following:
     replica: Replica
     encode: Callable[[BorrowPart], bytes]
     #: Has a link with a node kept, or made.
-    reach: Callable[[bytes, Now], list[Effect]]
-    lender: bytes = b""
+    reach: Callable[[NodeKey, Now], list[Effect]]
+    lender: NodeKey = NodeKey(b"")
     after: int = 0
     #: The link with the lender, and those with others who may have the log.
     link: int | None = None
@@ -67,11 +69,11 @@ class Following:
         replica: Replica,
         reader: LogReader,
         encode: Callable[[BorrowPart], bytes],
-        reach: Callable[[bytes, Now], list[Effect]],
+        reach: Callable[[NodeKey, Now], list[Effect]],
     ) -> Following:
         """As the last run has left it."""
         said = reader.meta(META_BEHIND) or b""
-        lender, after = said[:PUBLIC_BYTES], int.from_bytes(said[PUBLIC_BYTES:], "big")
+        lender, after = NodeKey(said[:PUBLIC_BYTES]), int.from_bytes(said[PUBLIC_BYTES:], "big")
         return cls(replica, encode, reach, lender, after, deadline=0 if lender else None)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
@@ -162,11 +164,11 @@ class Following:
             self.deadline = now.mono_ms + REACH_MS
             return []
         # All of it is on disk: each part was, before the next was asked for.
-        self.lender, self.deadline = b"", None
+        self.lender, self.deadline = NodeKey(b""), None
         self.replica.held.is_behind = False
         return [Persist((PutMeta(META_BEHIND, b""),)), Log("info", "loan.whole", ())]
 
     def _give_up(self, why: str) -> list[Effect]:
         # Whoever checks the loan sees it, and has the engine built anew without it.
-        self.lender, self.deadline, self._asked = b"", None, None
+        self.lender, self.deadline, self._asked = NodeKey(b""), None, None
         return [Persist((PutMeta(META_FALSE, why.encode()),))]

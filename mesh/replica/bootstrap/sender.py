@@ -2,8 +2,9 @@
 Lending: a new member of a large mesh is given the whole log and its fold, to be at work at once.
 
 It asks for one part after the other, on a link of its own, and looks at all signatures afterwards.
-Mostly the state comes first, and the log while the member works (`mesh.replica.bootstrap.backfill`).
-A small log comes as quickly by repair, which believes nothing that it has not checked.
+Mostly the state comes first, and the log while the member works
+(`mesh.replica.bootstrap.backfill`). A small log comes as quickly by repair, which believes nothing
+that it has not checked.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Final
 
 from capability.errors import FormError
 from capability.form import binary, record, unsigned
+from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from crdt.codec import Value
 from mesh.core.effects import Effect, Send
@@ -88,9 +90,9 @@ class Lending:
     #: What was asked for on each link, and what of that is still to be sent.
     loans: dict[int, tuple[Borrow | BorrowPart, Iterator[bytes]]] = field(factory=dict)
     #: Who is at the other end of each link.
-    peers: dict[int, bytes] = field(factory=dict)
+    peers: dict[int, NodeKey] = field(factory=dict)
     #: When members last asked for a part who do not have all of the log yet.
-    asked_ms: dict[bytes, int] = field(factory=dict)
+    asked_ms: dict[NodeKey, int] = field(factory=dict)
 
     hears: tuple[type, ...] = (Borrow, BorrowPart)
     deadline: int | None = None
@@ -105,7 +107,7 @@ class Lending:
         self.loans.pop(link, None)
         self.peers.pop(link, None)
 
-    def owed(self, now: Now) -> frozenset[bytes]:
+    def owed(self, now: Now) -> frozenset[NodeKey]:
         """Members who say that they hold everything, and still wait for the log of it."""
         since_ms = now.mono_ms - OWED_MS
         return frozenset(key for key, at_ms in self.asked_ms.items() if at_ms > since_ms)

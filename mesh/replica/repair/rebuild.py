@@ -14,6 +14,7 @@ from typing import Final
 
 from capability.entry import KIND_GENESIS, LANE_DATA, Entry
 from capability.errors import CapabilityError
+from capability.ids import NodeKey
 from capability.lane import Place
 from capability.ledger import Ledger
 from capability.notary import data_of
@@ -57,8 +58,8 @@ class Remains:
     entries: Sequence[Entry]
     meta: Mapping[str, bytes]
     pending: Sequence[tuple[int, bytes]]
-    peers: Sequence[tuple[bytes, bytes]]
-    proofs: Sequence[tuple[bytes, int, bytes]]
+    peers: Sequence[tuple[NodeKey, bytes]]
+    proofs: Sequence[tuple[NodeKey, int, bytes]]
     unreadable: int
     is_damaged: bool
 
@@ -101,7 +102,7 @@ class PlacedLog:
 
 
 def rebuild(
-    found: Remains, *, author: bytes, mode: bytes, is_signed: Callable[[Entry], bool]
+    found: Remains, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
 ) -> Rebuilt:
     """
     The records of a new home.
@@ -153,7 +154,7 @@ def _placed(found: Remains, unsent: Iterable[Entry]) -> PlacedLog:
     return log
 
 
-def _orphans(log: PlacedLog, author: bytes, sent: Sequence[int] | None) -> list[Entry]:
+def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> list[Entry]:
     """
     Own data that nobody has from the first on whose grant is lost: of a session, never sent either.
 
@@ -171,7 +172,7 @@ def _orphans(log: PlacedLog, author: bytes, sent: Sequence[int] | None) -> list[
 
 
 def records_of(
-    found: Remains, placed: Sequence[Entry], author: bytes, metas: Mapping[str, bytes]
+    found: Remains, placed: Sequence[Entry], author: NodeKey, metas: Mapping[str, bytes]
 ) -> tuple[Record, ...]:
     """All of a new home: the log, what stands under names, and what stands beside."""
     records: list[Record] = [

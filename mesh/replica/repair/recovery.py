@@ -27,6 +27,7 @@ from capability.entry import (
     make_entry,
 )
 from capability.errors import CapabilityError, FormError
+from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES, Signer
 from capability.lane import Place
 from capability.ops import OP_ADD, OP_MULTI_VALUE, OP_REMOVE, STRICT, Create, Op
@@ -66,6 +67,7 @@ _OVER: Final = (META_RECOVER, META_KEPT, META_BLOCKED, META_RESTORED)
 #: Members that a sentence names.
 _NAMED_MAX: Final = 3
 
+#: Stored under `META_BLOCKED` and compared on load: this text is part of the storage format.
 PARTED: Final = (
     "this home and its peers hold different entries at the same place of its log: the same home "
     "ran twice"
@@ -77,7 +79,7 @@ LIVES_ON: Final = (
 )
 
 
-def called(author: bytes, label: str) -> str:
+def called(author: NodeKey, label: str) -> str:
     """A member in a sentence. Copies of one home have one name, so the key stands beside it."""
     key = author.hex()[:8]
     return f"{label} ({key})" if label else key
@@ -88,21 +90,21 @@ class Recovery:
     """What is still to be waited for; idle in a home to which nothing has happened."""
 
     held: Held
-    author: bytes
+    author: NodeKey
     mode: bytes = b""
     kept: tuple[Entry, ...] = ()
-    former: frozenset[bytes] = frozenset()
+    former: frozenset[NodeKey] = frozenset()
     #: Whether no peer is remembered, nor that anything was ever sent to one.
     knows_nobody: bool = False
     #: Own entries of after this are another's, who runs with the same key; wall-clock ms.
     restored_ms: int | None = None
     #: What each peer has stated of this node's lanes since the start.
-    stated: dict[bytes, tuple[SignedHeader | None, ...]] = field(factory=dict)
+    stated: dict[NodeKey, tuple[SignedHeader | None, ...]] = field(factory=dict)
     #: Not on disk yet.
     unsaved: list[Record] = field(factory=list)
 
     @classmethod
-    def load(cls, reader: LogReader, held: Held, author: bytes) -> Recovery:
+    def load(cls, reader: LogReader, held: Held, author: NodeKey) -> Recovery:
         """What the last run has left."""
         kept = read_aside(reader, META_KEPT)
         former = former_keys(reader.meta(META_FORMER))
@@ -116,7 +118,7 @@ class Recovery:
     def is_active(self) -> bool:
         return bool(self.mode)
 
-    def note(self, peer: bytes, heads: Sequence[SignedHeader | None]) -> bool:
+    def note(self, peer: NodeKey, heads: Sequence[SignedHeader | None]) -> bool:
         """What a peer states of the own lanes; whether the two can still be one log."""
         self.stated[peer] = tuple(heads)
         return not any(head and self._is_elsewhere(head) for head in heads)
@@ -139,7 +141,7 @@ class Recovery:
         lasts = (lane.facts(len(lane))[0] for lane in lanes if lane is not None and len(lane))
         return any(milliseconds(last) > self.restored_ms for last in lasts)
 
-    def absent(self) -> list[bytes]:
+    def absent(self) -> list[NodeKey]:
         """Members that have not said yet what they hold of this node's log."""
         own = {self.author, *self.former}
         members = self.held.ledger.members()
@@ -273,7 +275,7 @@ class _Pen:
             known = standing.candidates(session, now)
             return known[0].leaf if known else leaf
 
-    def _serves(self, leaf: bytes, author: bytes, hlc: int | None) -> bool:
+    def _serves(self, leaf: bytes, author: NodeKey, hlc: int | None) -> bool:
         """Whether a grant is held, and what is signed anew with the stamp *hlc* counts by it."""
         if hlc is None:
             return self.held.ledger.grant(leaf) is not None
@@ -315,13 +317,15 @@ def _birth(made: Create) -> Birth:
     return Birth(made.parent, made.key_class, made.key)
 
 
-def former_keys(data: bytes | None) -> frozenset[bytes]:
+def former_keys(data: bytes | None) -> frozenset[NodeKey]:
     """What `META_FORMER` says."""
     data = data or b""
-    return frozenset(data[at : at + PUBLIC_BYTES] for at in range(0, len(data), PUBLIC_BYTES))
+    return frozenset(
+        NodeKey(data[at : at + PUBLIC_BYTES]) for at in range(0, len(data), PUBLIC_BYTES)
+    )
 
 
-def with_former(data: bytes | None, key: bytes) -> bytes:
+def with_former(data: bytes | None, key: NodeKey) -> bytes:
     """The value of `META_FORMER` when *key* is one of them, too."""
     return ((data or b"") + key)[-FORMER_KEYS_MAX * PUBLIC_BYTES :]
 

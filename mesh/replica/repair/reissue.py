@@ -13,15 +13,17 @@ a key that is not one's own needs WRITE on its parent.
 
 from __future__ import annotations
 
+import hashlib
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, cast
 
 from attrs import evolve
 
 from capability.bodies import SESSION
-from capability.data_body import Data
+from capability.data_body import Data, build_data, encode_data
 from capability.entry import LANE_DATA, Entry
-from capability.ids import session_id
+from capability.ids import NodeKey, session_id
 from capability.ops import STRICT, Create, MultiValue, Op, Payload, SetAdd, SetRemove, WireDot
 from crdt.cells import Dot, dot
 from crdt.classes import define, field
@@ -39,7 +41,6 @@ from mesh.replica.repair.recovery import (
     read_aside,
     unreadable_aside,
 )
-from mesh.replica.repair.reissue_progress import said_again
 from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed, parsed
 from mesh.replica.state.entry_store import Held
 from mesh.replica.write.writer import Writer
@@ -55,6 +56,8 @@ IN_DOUBT: Final = encode((0, 0, ()))
 #: Half a millisecond each, so a step is about as long as a batch of the driver may be.
 STEP_ENTRIES_MAX: Final = 100
 
+_DIGEST_BYTES: Final = 16
+
 
 @define
 class Reissue:
@@ -65,7 +68,7 @@ class Reissue:
     mode: bytes = b""
     #: Of one old key, or of several if that happened again; each log in its order.
     entries: tuple[Entry, ...] = ()
-    former: frozenset[bytes] = frozenset()
+    former: frozenset[NodeKey] = frozenset()
     #: When the next step is due, in monotonic ms; None before the first.
     due_ms: int | None = None
     #: Of the entries so many are done; the runs (position, own seq, count) were said again.
@@ -79,7 +82,7 @@ class Reissue:
     handed: Handed = field(init=False)
     _pen: _Pen | None = None
     #: Members with whom this node has been found equal since the start.
-    met: set[bytes] = field(factory=set)
+    met: set[NodeKey] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
         self.handed = Handed(self.held)
@@ -103,14 +106,14 @@ class Reissue:
     def is_active(self) -> bool:
         return bool(self.entries)
 
-    def absent(self) -> list[bytes]:
+    def absent(self) -> list[NodeKey]:
         """Members with whom this node has not compared yet."""
         # Also a key that was replaced before it wrote anything, or before it met anybody.
         own = {self.writer.author, *self.former, *(entry.header.author for entry in self.entries)}
         members = self.held.ledger.members()
         return [one for one in members if one not in own and one not in self.met]
 
-    def is_due(self, equal: Iterable[bytes], now: Now) -> bool:
+    def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
         """Whether those who are known to hold the same are enough to say what is stranded."""
         # A pen that was stopped would fork its log.
         if self.writer.bar() or not self.writer.standing.candidates(b"", now):
@@ -304,3 +307,63 @@ class _Pen:
             return self._at[author, seq]
         lane = self.held.ledger.lane(author, LANE_DATA)
         return lane.at(seq) if lane is not None and 0 < seq <= len(lane) else b""
+
+
+def said_again(handed: Handed, author: NodeKey, entries: Sequence[Entry]) -> list[tuple[int, int]]:
+    """
+    Which of *entries*, in the order of a re-issue, *author* has said: (position, seq), ascending.
+
+    The stored progress of a restored or damaged home can be older than the log that its peers
+    return, and trusting it would reissue entries twice. After a repair, progress is therefore
+    derived from the log: a reissue writes one entry per original, in order, with the same
+    operations and, for non-strict operations, the same timestamps.
+
+    Cost: O(log of *author* + entries), each read once.
+    """
+    held = handed.held
+    lane = held.ledger.lane(author, LANE_DATA)
+    own = [lane.at(seq) for seq in range(1, len(lane) + 1)] if lane is not None else []
+    waiting: dict[bytes, deque[tuple[int, list[int]]]] = defaultdict(deque)
+    for at, entry in enumerate(entries if own else ()):
+        n = held.table.number.get(entry.id)
+        data = held.data_of(entry)
+        if data is not None and (n is None or not held.table.counts(n)):
+            ops = [op for _, op in handed.left(entry, data)]
+            waiting[_shape(data, ops)].append((at, _stamps(entry, ops)))
+    found: list[tuple[int, int]] = []
+    for seq, entry_id in enumerate(own if waiting else (), start=1):
+        entry = held.read(held.table.number[entry_id])
+        data = held.data_of(entry)
+        ops = [op for _, op in parsed(data)] if data is not None else []
+        queue = waiting.get(_shape(data, ops)) if data is not None else None
+        if not queue:
+            continue
+        at, stamps = queue[0]
+        # What was stamped in the future was said with the stamp of that moment, as any new write
+        # is: it is one of a run.
+        said_at = [min(stamp, entry.header.hlc) for stamp in stamps]
+        is_in_run = said_at == stamps or not found or found[-1][1] == seq - 1
+        if is_in_run and _stamps(entry, ops) == said_at:
+            found.append((at, seq))
+            queue.popleft()
+    return sorted(found)
+
+
+def _shape(data: Data, said: Sequence[Op]) -> bytes:
+    """A hash of what is said, but for when, and for dots, which have other names in each log."""
+    ops = [evolve(op, age=0, cites=(), payload=_plain(op)) for op in said]
+    body = encode_data(build_data(ops, session=data.session))
+    return hashlib.blake2b(body, digest_size=_DIGEST_BYTES).digest()
+
+
+def _plain(op: Op) -> Payload:
+    match op.payload:
+        case MultiValue() | SetAdd() | SetRemove():
+            return evolve(op.payload, kills=())
+        case _:
+            return op.payload
+
+
+def _stamps(entry: Entry, said: Sequence[Op]) -> list[int]:
+    """The times that a re-issue keeps."""
+    return [entry.header.hlc - op.age for op in said if op.code not in STRICT]

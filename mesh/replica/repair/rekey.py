@@ -2,8 +2,8 @@
 Succession: from what could be read of an old key's home to the records of one under a new key.
 
 Entries of others stay, and so does what the old key has sent of its authority log, since chains may
-pass through it. Its data is set aside for `mesh.replica.repair.reissue`: which of it others hold, nobody
-here can say.
+pass through it. Its data is set aside for `mesh.replica.repair.reissue`: which of it others hold,
+nobody here can say.
 
 What a clock that ran ahead has sent is held by others, parked, and would come to count one day,
 beside what is said again. So the old key ends its log itself: it signs a second header in the place
@@ -29,6 +29,7 @@ from capability.entry import (
 )
 from capability.errors import CapabilityError
 from capability.form import record
+from capability.ids import NodeKey
 from capability.keys import Signer
 from capability.ledger import Ledger
 from crdt.classes import frozen
@@ -126,7 +127,9 @@ class Estate:
         found = evolve(found, proofs=tuple(proofs), pending=())
         return cls(found, tuple(log.placed), tuple(stranded), unreadable, handed)
 
-    def records(self, author: bytes, metas: Mapping[str, bytes], mode: bytes) -> tuple[Record, ...]:
+    def records(
+        self, author: NodeKey, metas: Mapping[str, bytes], mode: bytes
+    ) -> tuple[Record, ...]:
         """
         The records of the new home.
 
@@ -167,7 +170,7 @@ def _first_ahead(own: Iterable[Entry], wall_ms: int) -> Entry | None:
     return min(ahead, key=lambda entry: entry.header.seq, default=None)
 
 
-def _is_in_doubt(found: Remains, old: bytes) -> bool:
+def _is_in_doubt(found: Remains, old: NodeKey) -> bool:
     """Whether the old key's log may not be the one that others hold."""
     if found.meta.get(META_BLOCKED) or found.meta.get(META_RECOVER):
         return True
@@ -180,7 +183,7 @@ def _is_in_doubt(found: Remains, old: bytes) -> bool:
     return any(lane is not None and lane.fork_seq is not None for lane in lanes)
 
 
-def _halves(row: tuple[bytes, int, bytes]) -> tuple[SignedHeader, SignedHeader] | None:
+def _halves(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, SignedHeader] | None:
     try:
         halves = record(decode(row[2], size_max=_PROOF_BYTES_MAX), 2, "fork proof")
         first, second = map(decode_signed_header, halves)

@@ -1,10 +1,10 @@
 """
 LOCAL rows that an old key leaves: were they sealed already, or not?
 
-As in `mesh.replica.repair.startup_rows`, a row that waits in a copy may have spread long ago. So with a
-change of key rows become entries of the old key, set aside with the others, and are said again when
-each member has been compared with: without what a counted entry of the old log has sealed. The same
-goes for what an operation had sealed before any peer was met.
+As in `mesh.replica.repair.startup_rows`, a row that waits in a copy may have spread long ago. So
+with a change of key rows become entries of the old key, set aside with the others, and are said
+again when each member has been compared with: without what a counted entry of the old log has
+sealed. The same goes for what an operation had sealed before any peer was met.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final, Self
 
 from capability.data_body import Data, build_data, encode_data, parse_op
 from capability.entry import KIND_DATA, LANE_DATA, Entry, make_entry
-from capability.ids import session_id
+from capability.ids import NodeKey, session_id
 from capability.keys import Signer
 from capability.notary import data_of
 from capability.ops import Op
@@ -67,7 +67,7 @@ class Handed:
         }
         return [(at, op) for at, op in found if at not in gone]
 
-    def _log_of(self, author: bytes) -> Sealed:
+    def _log_of(self, author: NodeKey) -> Sealed:
         """What the counted entries of an old key have sealed. Cost: O(those as young), once."""
         sealed = self._sealed.get(author)
         if sealed is None:

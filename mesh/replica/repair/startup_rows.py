@@ -20,7 +20,7 @@ from attrs import evolve
 from capability.data_body import Data, encode_data, parse_op
 from capability.entry import LANE_DATA, Entry, SignedHeader
 from capability.errors import FormError
-from capability.ids import session_id
+from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import Append, Increment, Op, Register
 from crdt.cells import COUNTER, LOG, REGISTER, CellKey
 from crdt.classes import define, field
@@ -39,7 +39,7 @@ META_FOUND: Final = "rows_found"
 _STAMP_BYTES_MAX: Final = 16
 
 #: Session, Worknode, cell: what LOCAL writes coalesce by.
-Place = tuple[bytes, bytes, CellKey]
+Place = tuple[bytes, WorknodeId, CellKey]
 
 
 @define
@@ -85,7 +85,7 @@ class FoundRows:
     """Holds back what was found until it is known what became of it."""
 
     held: Held
-    author: bytes
+    author: NodeKey
     pending: PendingRows
     #: Up to this stamp a copy may have brought rows: the log may have them as what they grew to.
     #: What was written since, before a repair, is this home's own.
@@ -97,7 +97,7 @@ class FoundRows:
 
     @classmethod
     def load(
-        cls, reader: LogReader, held: Held, author: bytes, pending: PendingRows, now: Now
+        cls, reader: LogReader, held: Held, author: NodeKey, pending: PendingRows, now: Now
     ) -> FoundRows:
         """As the last run has left it; rows of a mesh with no other member wait for nobody."""
         found = cls(held, author, pending)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from capability.authority import Authority
-from capability.ids import TRASH, names_author
+from capability.ids import TRASH, NodeKey, WorknodeId, names_author
 from capability.ops import (
     NS_APPROVAL,
     NS_COMMENT,
@@ -66,7 +66,7 @@ class Judgement:
 
     verdict: Verdict
     reason: str = ""
-    missing: bytes | None = None
+    missing: WorknodeId | None = None
 
 
 COUNTS: Final = Judgement(Verdict.COUNTS)
@@ -80,7 +80,7 @@ def _void(reason: str) -> Judgement:
     return Judgement(Verdict.VOID, reason)
 
 
-def _within(births: Births, authority: Authority, node: bytes) -> Judgement:
+def _within(births: Births, authority: Authority, node: WorknodeId) -> Judgement:
     reached, missing = births.missing_ancestor(node, frozenset(authority.scopes))
     if reached:
         return COUNTS
@@ -89,7 +89,7 @@ def _within(births: Births, authority: Authority, node: bytes) -> Judgement:
     return Judgement(Verdict.UNDECIDED, "birth path unknown", missing)
 
 
-def _field(births: Births, authority: Authority, op: Op, ns: int, author: bytes) -> Judgement:
+def _field(births: Births, authority: Authority, op: Op, ns: int, author: NodeKey) -> Judgement:
     needed = NAMESPACE_PERMS.get(ns)
     if needed is None:
         return _void(f"unknown namespace {ns}")
@@ -104,7 +104,7 @@ def _field(births: Births, authority: Authority, op: Op, ns: int, author: bytes)
     return _within(births, authority, op.node)
 
 
-def _create(births: Births, authority: Authority, payload: Create, author: bytes) -> Judgement:
+def _create(births: Births, authority: Authority, payload: Create, author: NodeKey) -> Judgement:
     own = names_author(payload.key_class, payload.key, author)
     needed = CREATE if own else WRITE
     if not authority.perms & needed:
@@ -134,7 +134,7 @@ def _move(births: Births, authority: Authority, op: Op, payload: Move) -> Judgem
 
 
 def judge(
-    op: Op, *, authority: Authority, author: bytes, session: bytes, seq: int, births: Births
+    op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, births: Births
 ) -> Judgement:
     """
     Judge one well-formed operation of an entry that counts.

@@ -16,6 +16,7 @@ from typing import Final
 
 from capability.data_body import Data
 from capability.entry import LANE_DATA
+from capability.ids import NodeKey
 from capability.limits import HEADS_MAX
 from mesh.replica.state.entry_store import Held
 
@@ -23,13 +24,13 @@ from mesh.replica.state.entry_store import Held
 _NEAR: Final = 256
 
 
-def heads_of(held: Held, author: bytes, *, before: int) -> tuple[bytes, ...]:
+def heads_of(held: Held, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
     """
     What *author* has seen since its last entry, at most `HEADS_MAX`, for one numbered *before*.
 
     Cost: O(entries that have come since then), and O(lanes) if these are many.
     """
-    table, found = held.table, dict[bytes, bytes]()
+    table, found = held.table, dict[NodeKey, bytes]()
     for n in _backwards(held, author, before):
         if table.lanes[n] != LANE_DATA:
             continue
@@ -40,7 +41,7 @@ def heads_of(held: Held, author: bytes, *, before: int) -> tuple[bytes, ...]:
     return tuple(found.values())
 
 
-def _backwards(held: Held, author: bytes, before: int) -> Iterator[int]:
+def _backwards(held: Held, author: NodeKey, before: int) -> Iterator[int]:
     """Numbers below *before*: all that are near, and then those that may be the last of a lane."""
     table, far = held.table, max(before - 1 - _NEAR, 0)
     yield from range(before - 1, far, -1)
@@ -62,7 +63,7 @@ def has_seen(held: Held, later: int, earlier: int) -> bool:
     """
     table = held.table
     author, seq, hlc = table.authors[earlier], table.seqs[earlier], table.hlcs[earlier]
-    looked: dict[bytes, int] = {}
+    looked: dict[NodeKey, int] = {}
     todo = [later]
     while todo:
         n = todo.pop()

@@ -6,6 +6,7 @@ from copy import deepcopy
 from typing import Final
 
 from capability.frontier import row_of
+from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import Held
 from mesh.replica.state.paged_index import Contents
 from mesh.worknode.record import Worknode, is_marked_rightly, pack_record, unpack_record
@@ -85,6 +86,6 @@ def waits_alike(one: Held, other: Held) -> bool:
     return _waiting(one) == _waiting(other)
 
 
-def _waiting(held: Held) -> set[tuple[bytes, int, int]]:
+def _waiting(held: Held) -> set[tuple[WorknodeId, int, int]]:
     counts, waiting = held.table.counts, held.fold.waiting.items()
     return {(node, n, index) for node, ops in waiting for n, index in ops if counts(n)}

@@ -10,18 +10,72 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterator, MutableSequence
 from itertools import groupby
-from typing import Generic, TypeVar
+from struct import iter_unpack
+from typing import Any, Final, Generic, TypeVar
 
 from capability.entry import KIND_DATA, KIND_GRANT, LANE_DATA, Entry, Header
-from capability.ids import ZERO_ID
+from capability.ids import ID_BYTES, ZERO_ID, NodeKey
 from capability.verdict import Reason, Verdict
 from crdt.cells import DOT_INDEX_BITS, DOT_INDEX_MASK, Dot
 from crdt.classes import define, field
-from mesh.replica.state.entry_numbers import Numbers
 from mesh.replica.state.index_page import TablePage, TableRow
 from mesh.replica.state.paged_index import Contents, Past, numbers_of
 
 Item = TypeVar("Item")
+
+#: Pages that are entered after a search in vain, 2 ms each. Peers may ask for what is not there as
+#: often as they like: soon no page is left to be searched.
+ENTERED_AT_ONCE: Final = 8
+
+
+class Numbers(dict[bytes, int]):
+    """Local entry numbers by id. Entries in stored pages are loaded on first lookup."""
+
+    __slots__ = ("_left", "_past")
+
+    def __init__(self, past: Past) -> None:
+        super().__init__()
+        self._past = past
+        self._left = list(past.pages)
+
+    def __missing__(self, entry_id: bytes) -> int:
+        found: int | None = self.get(entry_id)
+        if found is None:
+            raise KeyError(entry_id)
+        return found
+
+    def __contains__(self, entry_id: object) -> bool:
+        return isinstance(entry_id, bytes) and self.get(entry_id) is not None
+
+    def get(self, entry_id: bytes, default: Any = None) -> Any:
+        """The number of an entry that is held. Cost: O(1), or 50 µs for each page that is left."""
+        found = super().get(entry_id)
+        if found is None and self._left and len(entry_id) == ID_BYTES:
+            found = self._search(entry_id)
+        return default if found is None else found
+
+    def whole(self) -> dict[bytes, int]:
+        """The same with all entries, for whoever looks at each."""
+        for page in self._left[:]:
+            self._enter(page)
+        return self
+
+    def _search(self, entry_id: bytes) -> int | None:
+        # What is asked for is mostly young.
+        for page in self._left[::-1]:
+            if entry_id in self._past.page(page).ids:
+                self._enter(page)
+                # The bytes may have been the end of one id and the beginning of the next.
+                if (found := super().get(entry_id)) is not None:
+                    return found
+        for page in self._left[-ENTERED_AT_ONCE:]:
+            self._enter(page)
+        return None
+
+    def _enter(self, page: int) -> None:
+        ids = (one for (one,) in iter_unpack(f"{ID_BYTES}s", self._past.page(page).ids))
+        self.update(zip(ids, numbers_of(page), strict=False))
+        self._left.remove(page)
 
 
 class Column(Generic[Item]):
@@ -60,7 +114,7 @@ class EntryTable:
 
     past: Past = field(init=False, eq=False)
     ids: Column[bytes] = field(init=False)
-    authors: Column[bytes] = field(init=False)
+    authors: Column[NodeKey] = field(init=False)
     leaves: Column[bytes] = field(init=False)
     seqs: Column[int] = field(init=False)
     hlcs: Column[int] = field(init=False)
@@ -85,7 +139,7 @@ class EntryTable:
         """Have an empty table go on behind *past*; the columns of single bytes are the caller's."""
         self.past, self.number, self._cited = past, Numbers(past), past.count
         self.ids = Column(past, TablePage.id, [b""])
-        self.authors = Column(past, TablePage.author, [b""])
+        self.authors = Column(past, TablePage.author, [NodeKey(b"")])
         self.leaves = Column(past, TablePage.leaf, [b""])
         self.seqs = Column(past, TablePage.seq, array("Q", [0]))
         self.hlcs = Column(past, TablePage.hlc, array("Q", [0]))
@@ -99,7 +153,7 @@ class EntryTable:
         """Give the next local number to an entry; its id may still be empty while it is open."""
         n, shared = len(self.lanes), self._names.setdefault
         self.ids.fresh.append(entry_id)
-        self.authors.fresh.append(shared(header.author, header.author))
+        self.authors.fresh.append(NodeKey(shared(header.author, header.author)))
         self.leaves.fresh.append(shared(header.leaf, header.leaf))
         self.lanes.append(header.lane)
         self.verdicts.append(Verdict.UNDECIDED)
@@ -161,7 +215,7 @@ class EntryTable:
         """Whether the entry's operations are to be folded now."""
         return self.verdicts[n] == Verdict.COUNTS and n not in self.parked
 
-    def order(self, n: int) -> tuple[bytes, int, bytes]:
+    def order(self, n: int) -> tuple[NodeKey, int, bytes]:
         """(author, seq, id): what breaks a tie of stamps."""
         if 0 < n <= self.past.count:
             page, row = self.past.row(n)

@@ -24,6 +24,7 @@ from capability.entry import (
     Entry,
     Header,
 )
+from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Change, Ledger
 from capability.notary import data_of
 from capability.verdict import Verdict
@@ -42,7 +43,7 @@ from mesh.replica.state.required import births_in
 from mesh.worknode.statehash import StateHash
 from mesh.worknode.store import Store
 
-LaneKey = tuple[bytes, int]
+LaneKey = tuple[NodeKey, int]
 
 _COMING: Final = "the log of this mesh is still coming to this new member"
 
@@ -70,7 +71,7 @@ class Held:
     clock: Clock
     reader: LogReader
     #: This node's own key: what it wrote itself is never parked.
-    author: bytes = b""
+    author: NodeKey = NodeKey(b"")
     #: How bodies are read (`capability.notary`).
     data_of: Callable[[Entry], Data | None] = data_of
     fold: Fold = field(init=False)
@@ -79,13 +80,13 @@ class Held:
     recent: dict[int, Entry] = field(factory=dict)
     #: Acts and the ends of lanes, as of the last snapshot: in the log each costs a whole bundle.
     kept: dict[int, Entry] = field(factory=dict)
-    touch_uncommitted: dict[bytes, list[int]] = field(factory=dict)
+    touch_uncommitted: dict[WorknodeId, list[int]] = field(factory=dict)
     #: Lanes whose frontier row may have moved since the last look.
     moved: set[LaneKey] = field(factory=set)
     #: Whether a revocation has come, and nobody has looked yet whose links it ends.
     has_cut: bool = False
     #: Authors who were introduced since admission last looked.
-    newcomers: list[bytes] = field(factory=list)
+    newcomers: list[NodeKey] = field(factory=list)
     #: Entries on a branch that a pin names, asked for: to be taken however full their lane is.
     expected: dict[bytes, None] = field(factory=dict)
     #: (stamp, number) of just what is parked, as a heap: peers may park as much as they like.
@@ -102,7 +103,7 @@ class Held:
     saved_n: int = 0
     #: So far the log was lent, and nobody has looked at its signatures yet (`META_LENT`).
     lent_n: int = 0
-    #: Whether that log is still coming (`mesh.replica.bootstrap.backfill`): few of its entries are here.
+    #: Whether that log is still arriving (`mesh.replica.bootstrap.backfill`).
     is_behind: bool = False
 
     def __attrs_post_init__(self) -> None:
@@ -136,7 +137,7 @@ class Held:
             self.recent.pop(next(iter(self.recent)))
         self.recent[n] = entry
 
-    def touching(self, node: bytes) -> list[int]:
+    def touching(self, node: WorknodeId) -> list[int]:
         """Numbers of the held entries that touch *node*, ascending."""
         if self.is_behind:
             raise NotHereYet(_COMING, hint="try again in a moment")
@@ -165,7 +166,7 @@ class Held:
 
     # -- holding --------------------------------------------------------------------------------
 
-    def hold(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[bytes, ...], Change]:
+    def hold(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[WorknodeId, ...], Change]:
         """Take an entry into the required set: number, touched Worknodes, what it changed."""
         change = self.ledger.add(entry)
         self.has_cut |= entry.header.kind in (KIND_REVOKE, KIND_SEAL, KIND_ROTATE)
@@ -184,7 +185,7 @@ class Held:
         has_cut, self.has_cut = self.has_cut, False
         return has_cut
 
-    def note_uncommitted(self, n: int, entry: Entry, touched: Iterable[bytes]) -> None:
+    def note_uncommitted(self, n: int, entry: Entry, touched: Iterable[WorknodeId]) -> None:
         """Until the commit, *n* is read from memory."""
         self.uncommitted[n] = entry
         for node in touched:
@@ -280,7 +281,7 @@ class Held:
         """Judge anew what *change* bears on; `Fold.fold_due` folds again what that touches."""
         self.newcomers.extend(change.introduced)
         self.moved.update(change.lanes, change.forked, change.ended)
-        for author in (*change.introduced, *change.dropped):
+        for author in (*change.introduced, *map(NodeKey, change.dropped)):
             self.moved.update(((author, LANE_AUTHORITY), (author, LANE_DATA)))
         nodes = self._judge_anew(self._suspects(change))
         gained, lost = self._cover_anew(change)
@@ -300,9 +301,9 @@ class Held:
         suspects.update(self._between_ends(change))
         return suspects
 
-    def _judge_anew(self, suspects: Iterable[int]) -> set[bytes]:
+    def _judge_anew(self, suspects: Iterable[int]) -> set[WorknodeId]:
         """The Worknodes touched by what counts now and did not, or the reverse."""
-        nodes: set[bytes] = set()
+        nodes: set[WorknodeId] = set()
         for n in sorted(suspects):
             # By what the table has of it: most verdicts stay, and the log need not be read then.
             found = self.ledger.judge(self.table.header(n), self.table.ids[n])
@@ -324,7 +325,7 @@ class Held:
 
     def _cover_anew(self, change: Change) -> tuple[list[int], list[int]]:
         """Entries of data lanes that are required now and were not, and the reverse."""
-        authors = (*change.introduced, *change.dropped)
+        authors = (*change.introduced, *map(NodeKey, change.dropped))
         found = [n for author in authors for n in self._from(author, LANE_DATA, 1)]
         found += self._between_ends(change)
         for author, lane in change.lanes:
@@ -339,14 +340,14 @@ class Held:
                 (gained if is_required else lost).append(n)
         return gained, lost
 
-    def cover(self, n: int) -> set[bytes]:
+    def cover(self, n: int) -> set[WorknodeId]:
         """Forget what an entry stated that was taken for a required one, if it is none."""
         if self.ledger.requires(self.table.header(n), self.table.ids[n]):
             return set()
         self.table.required[n] = 0
         return self.forget([n])
 
-    def forget(self, lost: Iterable[int]) -> set[bytes]:
+    def forget(self, lost: Iterable[int]) -> set[WorknodeId]:
         """Forget the births that only these entries stated: the Worknodes to be folded again."""
         # One body after the other: a lane may be long, and takes 17 times its bytes when decoded.
         gone = {node for n in lost for node in self._born_in(n)}
@@ -355,7 +356,7 @@ class Held:
             gone.difference_update(self._born_in(n))
         return self.fold.forget_births(gone) if gone else set()
 
-    def _born_in(self, n: int) -> Iterator[bytes]:
+    def _born_in(self, n: int) -> Iterator[WorknodeId]:
         return (node for node, _ in births_in(self.data_at(n)))
 
     def _between_ends(self, change: Change) -> list[int]:
@@ -363,13 +364,13 @@ class Held:
         ended = zip(change.ended, change.between, strict=True)
         return [n for key, (low, high) in ended for n in self._from(*key, low + 1, high)]
 
-    def _after_fork(self, author: bytes, lane: int) -> list[int]:
+    def _after_fork(self, author: NodeKey, lane: int) -> list[int]:
         held = self.ledger.lane(author, lane)
         if held is None or held.fork_seq is None:
             return []
         return self._from(author, lane, held.fork_seq)
 
-    def _from(self, author: bytes, lane: int, seq: int, last: int | None = None) -> list[int]:
+    def _from(self, author: NodeKey, lane: int, seq: int, last: int | None = None) -> list[int]:
         held = self.ledger.lane(author, lane)
         if held is None:
             return []

@@ -7,7 +7,7 @@ from functools import partial
 from itertools import repeat
 from typing import Final, NamedTuple
 
-from capability.ids import TRASH
+from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import Claim, Create, Move, Op, Release, Result
 from crdt.classes import frozen
 from crdt.codec import Value
@@ -20,15 +20,15 @@ class Draft(NamedTuple):
 
     hlc: int
     type: str
-    node: bytes
-    actor: bytes
+    node: WorknodeId
+    actor: NodeKey
     session: bytes
     data: Value
 
 
-def correction(node: bytes, hlc: int) -> Draft:
+def correction(node: WorknodeId, hlc: int) -> Draft:
     """*node* is to be looked at anew: nobody wrote, but what had counted does not, or does now."""
-    return Draft(hlc, "node.updated", node, b"", b"", ())
+    return Draft(hlc, "node.updated", node, NodeKey(b""), b"", ())
 
 
 # Past the Python code of a named tuple's constructor: 0.1 µs against 0.3 µs.
@@ -41,7 +41,7 @@ class Facts:
 
     n: int
     id: bytes
-    author: bytes
+    author: NodeKey
     seq: int
     hlc: int
     leaf: bytes
@@ -55,8 +55,8 @@ class EventDrafts:
     def __init__(self, facts: Facts, session: bytes) -> None:
         self._facts = facts
         self._session = session
-        self._fields: dict[bytes, dict[str, None]] = {}
-        self._others: list[tuple[str, bytes, Value]] = []
+        self._fields: dict[WorknodeId, dict[str, None]] = {}
+        self._others: list[tuple[str, WorknodeId, Value]] = []
 
     def note(self, op: Op) -> None:
         payload = op.payload
@@ -76,7 +76,7 @@ class EventDrafts:
                 names = self._fields[op.node] = {}
             names[getattr(payload, "name", "")] = None
 
-    def note_fields(self, written: Iterable[tuple[bytes, str]]) -> None:
+    def note_fields(self, written: Iterable[tuple[WorknodeId, str]]) -> None:
         """Plain writes: (Worknode, name of the field)."""
         fields = self._fields
         for node, name in written:

@@ -14,6 +14,7 @@ from typing import Final
 
 from capability.authority import Authority
 from capability.data_body import Data
+from capability.ids import WorknodeId
 from capability.ops import NS_SELF, OP_REGISTER
 from crdt.classes import define, field
 from mesh.replica.state.authorize import NAMESPACE_PERMS
@@ -23,7 +24,7 @@ from mesh.worknode.store import Births, Store
 #: Worknodes that are remembered to lie in the scope of a grant, of all grants together: anybody may
 #: sign as many of these as he likes. A guess: 15 MB at most.
 _COVERED_MAX = 131_072
-_NOTHING: Final = frozenset[bytes]()
+_NOTHING: Final = frozenset[WorknodeId]()
 
 
 @define
@@ -34,10 +35,10 @@ class Coverage:
     Births and the bytes of a grant never change, so a yes stands for ever; a no is not remembered.
     """
 
-    _covered: dict[bytes, set[bytes]] = field(factory=dict)
+    _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
     _count: int = 0
 
-    def covers(self, authority: Authority, nodes: tuple[bytes, ...], births: Births) -> bool:
+    def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], births: Births) -> bool:
         """Whether all of *nodes* are known to lie in scope. Cost: O(nodes), new ones O(depth)."""
         known = self._covered.get(authority.leaf, _NOTHING)
         if known.issuperset(nodes):
@@ -77,7 +78,7 @@ class PlainFold:
 
     def fold(
         self, facts: Facts, data: Data, authority: Authority, births: Births
-    ) -> Iterator[tuple[bytes, str]] | None:
+    ) -> Iterator[tuple[WorknodeId, str]] | None:
         """
         Join the plain register writes of an entry that counts.
 

@@ -14,6 +14,7 @@ from typing import Final
 from capability.authority import Authority
 from capability.data_body import Data, parse_op
 from capability.entry import Entry
+from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
 from capability.ops import (
     LOOSE,
@@ -59,7 +60,7 @@ def facts_of(n: int, entry: Entry) -> Facts:
     return Facts(n, entry.id, header.author, header.seq, header.hlc, header.leaf)
 
 
-def touched_by(data: Data | None) -> tuple[bytes, ...]:
+def touched_by(data: Data | None) -> tuple[WorknodeId, ...]:
     """The Worknodes whose fold depends on this body."""
     return () if data is None else data.nodes
 
@@ -72,10 +73,10 @@ class Context:
     session: bytes
     refs: Sequence[bytes]
     authority: Authority
-    moves: list[tuple[tree.Move, int, Dot]]
+    moves: list[tuple[tree.Move[WorknodeId], int, Dot]]
     events: EventDrafts
     #: (Worknode, namespace) pairs found to be allowed: that stays so until births are forgotten.
-    allowed: set[tuple[bytes, int]] = field(factory=set)
+    allowed: set[tuple[WorknodeId, int]] = field(factory=set)
 
 
 def _names_before_first(op: Op, seq: int) -> bool:
@@ -95,9 +96,9 @@ class Fold:
     table: EntryTable
     ledger: Ledger
     data_at: Callable[[int], Data | None]
-    touching: Callable[[bytes], Iterable[int]]
+    touching: Callable[[WorknodeId], Iterable[int]]
     #: missing Worknode → operations that wait for its birth: (n, index).
-    waiting: dict[bytes, dict[tuple[int, int], None]] = field(factory=dict)
+    waiting: dict[WorknodeId, dict[tuple[int, int], None]] = field(factory=dict)
     #: Operations refused, by reason, since the start; for `status` and the audit.
     refused: dict[str, int] = field(factory=dict)
     drafts: list[Draft] = field(factory=list)
@@ -110,13 +111,13 @@ class Fold:
     _plain: PlainFold = field(init=False)
     _bodies: dict[int, Data | None] = field(factory=dict)
     #: What `fold_due` folds again.
-    _due: set[bytes] = field(factory=set)
+    _due: set[WorknodeId] = field(factory=set)
     #: Of what is folded then these entries have never counted before: nobody has heard of them.
     unheard: set[int] = field(factory=set)
     #: Worknodes of which something was told that does not count now, or the reverse.
-    corrected: set[bytes] = field(factory=set)
+    corrected: set[WorknodeId] = field(factory=set)
     #: What `Context.allowed` has by (leaf, author): bounded, since it can be found anew.
-    _allowed: dict[tuple[bytes, bytes], set[tuple[bytes, int]]] = field(factory=dict)
+    _allowed: dict[tuple[bytes, NodeKey], set[tuple[WorknodeId, int]]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         self.births = self.store.judging_births()
@@ -135,7 +136,7 @@ class Fold:
         for node, payload in births_in(data):
             self.learn_birth(node, payload)
 
-    def forget_births(self, gone: set[bytes]) -> set[bytes]:
+    def forget_births(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
         Births that no required body states any more; the Worknodes to be folded again.
 
@@ -150,13 +151,13 @@ class Fold:
         self._allowed.clear()
         return touched
 
-    def learn_birth(self, node: bytes, payload: Create) -> None:
+    def learn_birth(self, node: WorknodeId, payload: Create) -> None:
         """One birth; operations that waited for it are judged anew."""
         birth = Birth(payload.parent, payload.key_class, payload.key)
         if self.store.birth(node, birth):
             self._wake(node)
 
-    def _wake(self, node: bytes) -> None:
+    def _wake(self, node: WorknodeId) -> None:
         waiting = self.waiting.pop(node, {})
         if not waiting or self._wait_above(node, waiting):
             return
@@ -169,7 +170,7 @@ class Fold:
                 if data is not None:
                     self.fold(self._facts(n), data, indexes=indexes)
 
-    def _wait_above(self, node: bytes, waiting: dict[tuple[int, int], None]) -> bool:
+    def _wait_above(self, node: WorknodeId, waiting: dict[tuple[int, int], None]) -> bool:
         """
         Let what waited for *node* wait for the next unknown birth above it, if there is one.
 
@@ -212,7 +213,7 @@ class Fold:
         data: Data,
         *,
         indexes: Iterable[int] | None = None,
-        only: Collection[bytes] | None = None,
+        only: Collection[WorknodeId] | None = None,
     ) -> None:
         """Fold the operations of a counted entry: all, those of *indexes*, or those on *only*."""
         authority = self._authority(facts)
@@ -227,7 +228,7 @@ class Fold:
                 if not self.is_quiet:
                     events.note_fields(written)
                 left = data.others()
-        moves: list[tuple[tree.Move, int, Dot]] = []
+        moves: list[tuple[tree.Move[WorknodeId], int, Dot]] = []
         allowed = self._allowed_by(authority.leaf, facts.author)
         context = Context(facts, data.session, data.refs, authority, moves, events, allowed)
         for index in left:
@@ -246,7 +247,7 @@ class Fold:
             return self.ledger.adopter(self.table.header(facts.n), facts.id)
         return self.ledger.authority(facts.leaf, facts.author)
 
-    def _allowed_by(self, leaf: bytes, author: bytes) -> set[tuple[bytes, int]]:
+    def _allowed_by(self, leaf: bytes, author: NodeKey) -> set[tuple[WorknodeId, int]]:
         allowed = self._allowed.get((leaf, author))
         if allowed is None or len(allowed) > _ALLOWED_MAX:
             if len(self._allowed) >= _ALLOWED_GRANTS_MAX:
@@ -351,7 +352,7 @@ class Fold:
             case _:
                 raise AssertionError(f"{op.payload!r} was judged to count")
 
-    def fold_later(self, nodes: Iterable[bytes]) -> None:
+    def fold_later(self, nodes: Iterable[WorknodeId]) -> None:
         """
         Have `fold_due` fold these Worknodes again; until then they are not to be read.
 
@@ -368,7 +369,7 @@ class Fold:
             self.drafts += [correction(node, hlc) for node in sorted(self.corrected)]
             self.corrected.clear()
 
-    def fold_again(self, nodes: Iterable[bytes]) -> None:
+    def fold_again(self, nodes: Iterable[WorknodeId]) -> None:
         """
         Clear these Worknodes and fold them from the log, with events of the `unheard` alone.
 

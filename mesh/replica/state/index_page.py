@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from capability.entry import LANE_DATA
-from capability.ids import ID_BYTES
+from capability.ids import ID_BYTES, NodeKey
 from crdt.classes import define, field
 from crdt.codec import encode, unpack
 from mesh.core.compression import inflate
@@ -28,7 +28,7 @@ _TYPES: Final = "QQHHB"
 _ROW_BYTES: Final = sum(array(code).itemsize for code in _TYPES)
 
 #: An entry's author, lane, seq, hlc and leaf.
-TableRow = tuple[bytes, int, int, int, bytes]
+TableRow = tuple[NodeKey, int, int, int, bytes]
 
 
 @define(eq=False)
@@ -42,7 +42,7 @@ class TablePage:
     authors: array[int]
     leaves: array[int]
     lanes: array[int]
-    _written: dict[bytes, array[int]] = field(factory=dict, init=False, repr=False)
+    _written: dict[NodeKey, array[int]] = field(factory=dict, init=False, repr=False)
 
     @classmethod
     def of(cls, ids: Sequence[bytes], rows: Sequence[TableRow]) -> TablePage:
@@ -85,8 +85,8 @@ class TablePage:
     def id(self, row: int) -> bytes:
         return self.ids[row * ID_BYTES : (row + 1) * ID_BYTES]
 
-    def author(self, row: int) -> bytes:
-        return self.names[self.authors[row]]
+    def author(self, row: int) -> NodeKey:
+        return NodeKey(self.names[self.authors[row]])
 
     def leaf(self, row: int) -> bytes:
         return self.names[self.leaves[row]]
@@ -97,14 +97,16 @@ class TablePage:
     def hlc(self, row: int) -> int:
         return self.hlcs[row]
 
-    def written(self) -> dict[bytes, array[int]]:
+    def written(self) -> dict[NodeKey, array[int]]:
         """The rows of data by author. Cost: O(rows), once."""
         if not self._written:
             rows = [array("H") for _ in self.names]
             for row, (author, lane) in enumerate(zip(self.authors, self.lanes, strict=True)):
                 if lane == LANE_DATA:
                     rows[author].append(row)
-            self._written = {by: some for by, some in zip(self.names, rows, strict=True) if some}
+            self._written = {
+                NodeKey(by): some for by, some in zip(self.names, rows, strict=True) if some
+            }
         return self._written
 
     def citing(self, leaf: bytes) -> list[int]:

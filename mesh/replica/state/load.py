@@ -14,7 +14,7 @@ from itertools import chain
 from capability.entry import Entry, SignedHeader, decode_signed_header
 from capability.errors import FormError
 from capability.form import record
-from capability.ids import root_worknode
+from capability.ids import NodeKey, root_worknode
 from capability.ledger import Change, Ledger
 from capability.notary import ED25519, Notary
 from crdt.codec import decode
@@ -38,7 +38,7 @@ def load_held(
     reader: LogReader,
     *,
     mesh_id: bytes,
-    author: bytes,
+    author: NodeKey,
     wall_ms: int,
     rules: int,
     notary: Notary = ED25519,
@@ -60,7 +60,7 @@ def load_held(
         return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
 
 
-def _empty(reader: LogReader, mesh_id: bytes, author: bytes, notary: Notary) -> Held:
+def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, notary: Notary) -> Held:
     table = EntryTable()
     store = Store(root_worknode(mesh_id), table.order, table.dot_id)
     return Held(Ledger(mesh_id), table, store, Clock(), reader, author, notary.data)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import COURSE, OP_CLAIM, OP_RELEASE, OP_RESULT
 from crdt.cells import dot_entry
 from crdt.classes import define, field
@@ -24,16 +25,16 @@ class OwnClaims:
     """Follows the store. Cost: O(Worknodes that have changed since the last look)."""
 
     store: Store
-    author: bytes
+    author: NodeKey
     #: Worknodes with open claims, and those of them on which one does not hold.
-    open: set[bytes] = field(factory=set)
-    over: set[bytes] = field(factory=set)
-    _changed: set[bytes] = field(init=False, repr=False)
+    open: set[WorknodeId] = field(factory=set)
+    over: set[WorknodeId] = field(factory=set)
+    _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
 
-    def found(self, nodes: Iterable[bytes]) -> None:
+    def found(self, nodes: Iterable[WorknodeId]) -> None:
         """Worknodes that had open claims when the node stopped."""
         self._changed.update(nodes)
 
@@ -49,7 +50,7 @@ class OwnClaims:
                     self.over.add(node)
         self._changed.clear()
 
-    def _is_claimed(self, node: bytes) -> bool:
+    def _is_claimed(self, node: WorknodeId) -> bool:
         """Whether anybody has claimed it; of nearly all that changes nobody has."""
         mark = self.store.worknodes.mark(node)
         if mark is not None:
@@ -57,7 +58,7 @@ class OwnClaims:
         record = self.store.worknodes.seen(node)
         return record is not None and any(step.code == OP_CLAIM for step in record.steps)
 
-    def of(self, node: bytes) -> list[Step]:
+    def of(self, node: WorknodeId) -> list[Step]:
         """The open claims on *node*."""
         record = self.store.worknodes.get(node)
         own = [
@@ -73,7 +74,7 @@ class OwnClaims:
             if step.code == OP_CLAIM and step.attempt not in finished and step.at not in released
         ]
 
-    def take_over(self) -> list[tuple[bytes, Step]]:
+    def take_over(self) -> list[tuple[WorknodeId, Step]]:
         """The claims of whose end their agents are told; each is given out once while it lasts."""
         nodes, self.over = sorted(self.over), set()
         return [

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from capability.entry import LANE_DATA
+from capability.ids import NodeKey
 from crdt.classes import define, field
 from crdt.errors import CodecError
 from mesh.core.errors import DamagedRecord
@@ -36,7 +37,7 @@ class Contents:
 
     full: list[Summary] = field(factory=list)
     #: By author: the first seq of the data lane in each page that has some of it, and that page.
-    starts: dict[bytes, tuple[list[int], list[int]]] = field(factory=dict)
+    starts: dict[NodeKey, tuple[list[int], list[int]]] = field(factory=dict)
     #: By grant: the pages in which it is cited.
     cited: dict[bytes, list[int]] = field(factory=dict)
 
@@ -117,7 +118,7 @@ class PastOfLane:
     """One author's data in *past*; implements `capability.lane.Earlier`."""
 
     past: Past
-    author: bytes
+    author: NodeKey
 
     def entry(self, seq: int) -> tuple[bytes, int, bytes]:
         try:

@@ -12,12 +12,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from capability.data_body import Data, parse_op
+from capability.ids import WorknodeId
 from capability.ops import OP_CREATE, Create
 
 __all__ = ["births_in"]
 
 
-def births_in(data: Data | None) -> Iterator[tuple[bytes, Create]]:
+def births_in(data: Data | None) -> Iterator[tuple[WorknodeId, Create]]:
     """The births that a body states, whether or not its creates count."""
     if data is None or (data.registers is not None and data.registers.are_all):
         return

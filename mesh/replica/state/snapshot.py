@@ -11,7 +11,7 @@ from itertools import starmap
 from typing import Any, Final
 
 from capability.errors import FormError
-from capability.ids import ID_BYTES, WORKNODE_BYTES
+from capability.ids import ID_BYTES, WORKNODE_BYTES, WorknodeId
 from capability.verdict import Verdict
 from crdt.classes import frozen
 from crdt.codec import borrowed, encode_own, own
@@ -133,20 +133,19 @@ def restore(held: Held, parts: tuple[Any, ...]) -> Basis:
 
 
 def _restore_births(store: Store, rows: Any) -> None:
-    pages = [BirthPage(apart(nodes, WORKNODE_BYTES), *rest) for nodes, *rest in rows]
+    pages = [BirthPage(_worknode_ids(nodes), *rest) for nodes, *rest in rows]
     store.births.restore(pages)
     families = [family for page in pages for family in page.families()]
     store.tree.restore(families)
     # Those that somebody has lent may go round in a circle, and that would be one of parents.
     above = {parent: store.parent(parent) for parent, _ in families}
-    MovableTree().births((node, parent) for node, parent in above.items() if parent is not None)
+    MovableTree[WorknodeId]().births(
+        (node, parent) for node, parent in above.items() if parent is not None
+    )
 
 
 def _restore_worknodes(held: Held, rows: Any) -> None:
-    pages = [
-        Page(apart(nodes, WORKNODE_BYTES), leaves, marks, data)
-        for nodes, leaves, marks, data in rows
-    ]
+    pages = [Page(_worknode_ids(nodes), leaves, marks, data) for nodes, leaves, marks, data in rows]
     for page in pages:
         is_even = len(page.nodes) == len(page.marks) == len(page.leaves) / ID_BYTES
         if not is_even or {type(page.leaves), type(page.marks), type(page.data)} != {bytes}:
@@ -163,7 +162,7 @@ def settle(held: Held, basis: Basis) -> None:
 
     The tail must be folded before, since a Worknode is folded again from the whole log.
     """
-    nodes: set[bytes] = set()
+    nodes: set[WorknodeId] = set()
     gained: list[int] = []
     lost: list[int] = []
     for n in _doubted(held, basis):
@@ -190,3 +189,7 @@ def _doubted(held: Held, basis: Basis) -> list[int]:
         if was != now:
             found.update(n for n, (a, b) in enumerate(zip(was, now, strict=True)) if a != b)
     return sorted(found - {0})
+
+
+def _worknode_ids(joined: bytes) -> tuple[WorknodeId, ...]:
+    return tuple(map(WorknodeId, apart(joined, WORKNODE_BYTES)))

@@ -3,8 +3,8 @@ The part of a snapshot by which a start need not read the log: table and ledger.
 
 It is made where no log has forked, which is nearly everywhere. It has all acts, which are few, and
 the entry with which each data lane ends; all else of the lanes stays in the pages of the table
-(`mesh.replica.state.paged_index`). The ledger's verdicts follow from what it holds and from no order, so they
-are those that the snapshot names.
+(`mesh.replica.state.paged_index`). The ledger's verdicts follow from what it holds and from no
+order, so they are those that the snapshot names.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from operator import index
 from typing import Any
 
 from capability.entry import LANE_AUTHORITY, LANE_DATA, decode_entry
+from capability.ids import NodeKey
 from capability.lane import Lane
 from capability.verdict import Verdict
 from crdt.codec import Value
@@ -103,10 +104,10 @@ def _restore_ledger(held: Held) -> None:
         held.ledger.restore(author, lane, doubted.get(author, ()))
 
 
-def _doubted(table: EntryTable) -> dict[bytes, list[int]]:
+def _doubted(table: EntryTable) -> dict[NodeKey, list[int]]:
     """By author the seqs of data that does not count, or not by his rights."""
     others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
-    found: dict[bytes, list[int]] = {}
+    found: dict[NodeKey, list[int]] = {}
     for n in sorted(table.adopted.union(*(_places(table.verdicts, one) for one in others))):
         if table.lanes[n] == LANE_DATA:
             found.setdefault(table.authors[n], []).append(table.seqs[n])

@@ -22,7 +22,7 @@ from capability.bodies import (
     decode_grant,
 )
 from capability.entry import KIND_GENESIS, KIND_GRANT, LANE_AUTHORITY, Entry, make_entry
-from capability.ids import ZERO_ID
+from capability.ids import ZERO_ID, NodeKey
 from capability.keys import Signer
 from capability.limits import AUTHORITY_SEQ_MAX, CHAIN_DEPTH_MAX, VOID_SUFFIX_MAX
 from capability.ticket import Ticket, TicketFacts
@@ -106,7 +106,7 @@ def membership(
 
 
 def member_grant(
-    ticket: Ticket, facts: TicketFacts, node_key: bytes, name: str, wall_ms: int
+    ticket: Ticket, facts: TicketFacts, node_key: NodeKey, name: str, wall_ms: int
 ) -> Entry:
     """
     The entry by which the join key admits *node_key*, at seq 1 of its authority lane.

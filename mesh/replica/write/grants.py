@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from capability.authority import Authority
 from capability.bodies import CAVEAT_SESSION, MEMBER, SESSION, Grant, Scope
+from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
 from capability.links import Act
 from capability.permissions import DELEGATE
@@ -47,7 +48,7 @@ def grant_under(authority: Authority, request: IssueGrant, store: Store) -> Gran
 
 
 def scopes_under(
-    authority: Authority, wanted: Sequence[bytes], store: Store
+    authority: Authority, wanted: Sequence[WorknodeId], store: Store
 ) -> tuple[Scope, ...] | None:
     """Scopes with their birth-key steps from the authority's own; None if one is outside."""
     found = []
@@ -64,7 +65,7 @@ def scopes_under(
     return tuple(sorted(found, key=lambda scope: scope.id))
 
 
-def session_grant(authority: Authority, audience: bytes, session: bytes, name: str) -> Grant:
+def session_grant(authority: Authority, audience: NodeKey, session: bytes, name: str) -> Grant:
     """What one local session may do: all that its node may, but not pass it on."""
     order = sorted(enumerate(authority.scopes), key=lambda item: item[1])
     return Grant(
@@ -80,7 +81,7 @@ def session_grant(authority: Authority, audience: bytes, session: bytes, name: s
     )
 
 
-def label_of(ledger: Ledger, author: bytes) -> str:
+def label_of(ledger: Ledger, author: NodeKey) -> str:
     """The name that an author's member grant gives it, the first held; empty if none is."""
     # Anybody may sign a later one, which must not rename it.
     granted = (act.grant for act in ledger.grants_held(author) if act.counts)

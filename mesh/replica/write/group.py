@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 from capability.authority import Authority
 from capability.data_body import build_data, encode_data
+from capability.ids import WorknodeId
 from capability.limits import REFS_MAX
 from capability.ops import Op, WireDot
 from crdt import tree
@@ -35,9 +36,9 @@ class Group:
     #: What the author has seen of others; these stand first among the references.
     heads: tuple[bytes, ...] = ()
     refs: list[bytes] = field(init=False)
-    moves: list[tuple[tree.Move, int, Dot]] = field(factory=list)
+    moves: list[tuple[tree.Move[WorknodeId], int, Dot]] = field(factory=list)
     #: (request, created ids) to answer once the entry is durable.
-    replies: list[tuple[int, tuple[bytes, ...]]] = field(factory=list)
+    replies: list[tuple[int, tuple[WorknodeId, ...]]] = field(factory=list)
     sealed_slots: list[int] = field(factory=list)
     size: int = 0
     events: EventDrafts = field(init=False)
@@ -74,7 +75,7 @@ class Group:
             at = self._ref_at[entry_id] = len(self.refs)
         return at
 
-    def body(self) -> tuple[bytes, tuple[bytes, ...]]:
+    def body(self) -> tuple[bytes, tuple[WorknodeId, ...]]:
         """The encoded body and the Worknodes that it touches."""
         data = build_data(
             self.ops, session=self.session, refs=tuple(self.refs), nheads=len(self.heads)

@@ -14,7 +14,7 @@ from typing import Final
 from capability import ops
 from capability.errors import FormError
 from capability.form import fixed, record, text, unsigned
-from capability.ids import WORKNODE_BYTES
+from capability.ids import WORKNODE_BYTES, WorknodeId
 from capability.limits import NAME_BYTES_MAX
 from capability.ops import Op
 from crdt.cells import COUNTER, LOG, REGISTER, CellKey
@@ -41,12 +41,12 @@ class Row:
     write: LocalWrite
 
     @property
-    def cell(self) -> tuple[bytes, CellKey]:
+    def cell(self) -> tuple[WorknodeId, CellKey]:
         kind = {SetRegister: REGISTER, Increment: COUNTER, Append: LOG}[type(self.write)]
         return self.write.node, (self.write.ns, self.write.name, kind)
 
     @property
-    def place(self) -> tuple[str, bytes, CellKey]:
+    def place(self) -> tuple[str, WorknodeId, CellKey]:
         """What writes coalesce by."""
         return self.session, *self.cell
 
@@ -73,7 +73,7 @@ def decode_row(data: bytes) -> Row:
     value = decode(data, size_max=_ROW_BYTES_MAX)
     session, hlc, kind, node, ns, name, held = record(value, 7, "pending row")
     place = (
-        fixed(node, WORKNODE_BYTES, "pending node"),
+        WorknodeId(fixed(node, WORKNODE_BYTES, "pending node")),
         unsigned(ns, "pending ns", most=ops.NS_CONFIG),
         text(name, "pending name", most=NAME_BYTES_MAX),
     )
@@ -106,7 +106,7 @@ class PendingRows:
     #: What of these an operation sealed before that word: the entries, all of such rows, the
     #: first `EARLY_ENTRIES_MAX` of them.
     early: list[bytes] = field(factory=list)
-    _by_node: dict[bytes, list[int]] = field(factory=dict)
+    _by_node: dict[WorknodeId, list[int]] = field(factory=dict)
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -143,15 +143,15 @@ class PendingRows:
         self.rows[slot] = row
         self._by_node.setdefault(row.write.node, []).append(slot)
 
-    def of_node(self, node: bytes) -> list[Row]:
+    def of_node(self, node: WorknodeId) -> list[Row]:
         """Rows that overlay *node*, oldest first."""
         return [self.rows[slot] for slot in self._by_node.get(node, ())]
 
-    def nodes(self) -> Collection[bytes]:
+    def nodes(self) -> Collection[WorknodeId]:
         """The Worknodes for which rows wait."""
         return self._by_node.keys()
 
-    def touches(self, node: bytes) -> bool:
+    def touches(self, node: WorknodeId) -> bool:
         """Whether a row waits for *node*."""
         return node in self._by_node
 

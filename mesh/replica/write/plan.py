@@ -12,7 +12,7 @@ from typing import Final
 
 from capability import ops
 from capability.errors import FormError
-from capability.ids import CLASS_OWN, CLASS_SHARED, TRASH, own_key, worknode_id
+from capability.ids import CLASS_OWN, CLASS_SHARED, TRASH, NodeKey, WorknodeId, own_key, worknode_id
 from capability.limits import KEY_BYTES_MAX, KILLS_MAX, NAME_BYTES_MAX, POSITION_BYTES_MAX
 from capability.ops import NS_CONFIG, NS_PLAIN, Op, WireDot
 from capability.permissions import WRITE
@@ -85,12 +85,12 @@ class Planner:
     """Turns the writes of one submit into operations against the store as it is now."""
 
     store: Store
-    author: bytes
+    author: NodeKey
     #: `H16(session, name)`, empty for the node's own.
     session: bytes = b""
-    created: list[bytes] = field(factory=list)
+    created: list[WorknodeId] = field(factory=list)
     #: Births that this submit will make.
-    fresh: dict[bytes, Birth] = field(factory=dict)
+    fresh: dict[WorknodeId, Birth] = field(factory=dict)
     course: CoursePlanner = field(init=False)
     #: Whether acts on a task say beside themselves which status follows.
     echoes: bool = True
@@ -149,7 +149,7 @@ class Planner:
         entries = {dot_entry(at) for at in cited}
         return found, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
-    def birth(self, node: bytes) -> Birth | None:
+    def birth(self, node: WorknodeId) -> Birth | None:
         """Where *node* was born, or will be by this submit."""
         return self.fresh.get(node) or self.store.births.get(node)
 
@@ -186,17 +186,17 @@ class Planner:
         if parent == node or self.store.tree.is_ancestor(node, parent):
             raise Precondition("a Worknode cannot be moved under itself or its own descendants")
 
-    def _check_field(self, node: bytes, ns: int, name: str) -> None:
+    def _check_field(self, node: WorknodeId, ns: int, name: str) -> None:
         self._exists(node)
         check_text("field name", name)
         if not NS_PLAIN <= ns <= NS_CONFIG:
             raise UsageError(f"field {name!r}: there is no namespace {ns}")
 
-    def _exists(self, node: bytes) -> None:
+    def _exists(self, node: WorknodeId) -> None:
         if not (self.store.exists(node) or node in self.fresh):
             raise NotFound(f"no Worknode {node.hex()[:8]}…", hint="`mesh list` shows what there is")
 
-    def identify(self, write: Create) -> tuple[bytes, Birth]:
+    def identify(self, write: Create) -> tuple[WorknodeId, Birth]:
         """The id and birth that a create has."""
         if write.shared_key is not None:
             birth = Birth(write.parent, CLASS_SHARED, write.shared_key)
@@ -273,14 +273,14 @@ class Planner:
         )
         return Op(ops.OP_CREATE, 0, node, (), payload)
 
-    def _live(self, node: bytes, key: CellKey) -> list[tuple[Dot, Value]]:
+    def _live(self, node: WorknodeId, key: CellKey) -> list[tuple[Dot, Value]]:
         cell = self.store.cell(node, key)
         if not isinstance(cell, DotCell):
             return []
         # The oldest first; of more than an op may kill, the rest stays for a later one.
         return [(at, value) for at, (_, value) in sorted(cell.dots.items())][:KILLS_MAX]
 
-    def _live_of(self, node: bytes, key: CellKey, value: Value) -> list[Dot]:
+    def _live_of(self, node: WorknodeId, key: CellKey, value: Value) -> list[Dot]:
         # Compared as bytes: in Python True == 1.
         wanted = encode(value)
         return [at for at, held in self._live(node, key) if encode(held) == wanted]

@@ -14,7 +14,7 @@ from typing import Final
 from capability.authority import Authority, widens
 from capability.bodies import MEMBER, SESSION, Grant
 from capability.entry import KIND_GRANT, LANE_AUTHORITY, LANE_DATA, Header
-from capability.ids import ZERO_ID
+from capability.ids import ZERO_ID, NodeKey
 from capability.keys import SeedSigner
 from capability.links import Act
 from capability.ops import Op
@@ -58,7 +58,7 @@ class Standing:
     """What this node may do, looked at anew for every write."""
 
     held: Held
-    author: bytes
+    author: NodeKey
     #: Of the first so many grants to this node those by the key of its own ticket, and those that
     #: it has made for its sessions.
     _seen: int = 0

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from capability import ops
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import Op, WireDot
 from capability.permissions import APPROVE
 from crdt.cells import Dot, dot_entry
@@ -33,10 +34,10 @@ class CoursePlanner:
     """The acts of one submit of *session*, which is `H16(session, name)` or empty."""
 
     store: Store
-    author: bytes
+    author: NodeKey
     session: bytes
     #: Attempts that this submit claims: its later writes may finish them.
-    claimed: dict[bytes, int] = field(factory=dict)
+    claimed: dict[WorknodeId, int] = field(factory=dict)
     #: Claims and results that its words take back.
     undone: set[Dot] = field(factory=set)
     #: Whether one of them is on a task that was claimed: what that shows is its course, which knows
@@ -91,7 +92,7 @@ class CoursePlanner:
         author = self.store.order(dot_entry(claim.at))[0]
         return author == self.author and claim.session == self.session
 
-    def _attempt(self, course: Course, node: bytes, *, ok: bool) -> int | None:
+    def _attempt(self, course: Course, node: WorknodeId, *, ok: bool) -> int | None:
         """Under which claim of this session its work is delivered: the held one, else the last."""
         if course.holder is not None and self.is_own(course.holder):
             return course.holder.attempt
@@ -125,7 +126,7 @@ class CoursePlanner:
                     return None
                 return Op(ops.OP_RESULT, 0, node, (), ops.Result(attempt, ok, account))
 
-    def echo(self, node: bytes, index: int) -> Op:
+    def echo(self, node: WorknodeId, index: int) -> Op:
         """The status that operation *index* of the entry has led to, for older nodes."""
         status = self.store.course(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))

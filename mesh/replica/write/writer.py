@@ -24,7 +24,7 @@ from capability.entry import (
     make_entry,
 )
 from capability.errors import CapabilityError
-from capability.ids import ZERO_ID, session_id
+from capability.ids import ZERO_ID, NodeKey, WorknodeId, session_id
 from capability.keys import Signer
 from capability.limits import PIN_ROWS_MAX
 from capability.ops import Op
@@ -55,7 +55,7 @@ SUBMIT_BYTES_MAX: Final = 128 * 1024
 class Submitted:
     """What a durable submit came to; `entry` is empty if it made none (LOCAL, nothing changed)."""
 
-    created: tuple[bytes, ...]
+    created: tuple[WorknodeId, ...]
     hlc: int
     entry: bytes = b""
 
@@ -78,7 +78,7 @@ class Writer:
         self.standing = Standing(self.held, self.author)
 
     @property
-    def author(self) -> bytes:
+    def author(self) -> NodeKey:
         return self.signer.public
 
     # -- data -----------------------------------------------------------------------------------
@@ -152,7 +152,7 @@ class Writer:
         # Twice the time, since a tick may be late.
         return authority.exp_ms - self.standing.stamp_ms(now) <= 2 * FLUSH_INTERVAL_MS
 
-    def _answer(self, request: int, created: tuple[bytes, ...]) -> list[Effect]:
+    def _answer(self, request: int, created: tuple[WorknodeId, ...]) -> list[Effect]:
         if self.group is not None:
             self.group.replies.append((request, created))
             return []
@@ -392,7 +392,7 @@ class Writer:
         return effects
 
 
-def _named(item: tree.Move, entry_id: bytes) -> tree.Move:
+def _named(item: tree.Move[WorknodeId], entry_id: bytes) -> tree.Move[WorknodeId]:
     """A move under its final key, once its entry has an id."""
     hlc, author, seq, _, index = item.key
     return tree.Move((hlc, author, seq, entry_id, index), item.child, item.parent, item.meta)

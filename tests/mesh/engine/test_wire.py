@@ -26,7 +26,7 @@ from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay
 from tests.vectors.naive import pack
 
-VECTORS = Path(__file__).resolve().parent.parent / "vectors" / "wire.json"
+VECTORS = Path(__file__).resolve().parents[2] / "vectors" / "wire.json"
 SIZE_MAX, MESH, LOT = 1 << 20, b"M" * 32, b"l" * 16
 ASK, CHANGE = Ask(7, LOT, LOT, b"", is_alone=True), AskChange(7, LOT, LOT, 0, b"f", 3, b"\xa12")
 SUCCESSION = AskSuccession(7, LOT, LOT, (b"\x02" * 32,))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesh.gossip.bisect import ForkFound
-from mesh.gossip.broadcast import LinkPush
+from mesh.gossip.broadcast import LinkPush, batches
 from mesh.gossip.limits import (
     BARREN_MAX,
     ENTRIES_MAX,
@@ -12,7 +12,6 @@ from mesh.gossip.limits import (
     KNOWN_LANES_MAX,
 )
 from mesh.gossip.messages import Graft, Missed, Prune, Push
-from mesh.gossip.push_batches import batches
 from tests.mesh.gossip.lone import ME, A, B, C, Node, have, known_by_push, push, said, say
 from tests.mesh.gossip.world import chain, name
 

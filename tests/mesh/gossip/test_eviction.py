@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 
-from mesh.gossip import eviction, views
-from mesh.gossip.eviction import Held, surplus
+from mesh.gossip import views
 from mesh.gossip.limits import FAR_SETTLE_MS, FULL_MS, LINKS_KEPT_MAX, VIEW_MIN
 from mesh.gossip.targets import Target
+from mesh.gossip.views import Held, surplus
 from simulations.overlay import chosen
 from simulations.spread import links_of
 from simulations.world import World
@@ -71,9 +71,8 @@ def test_who_had_no_room_is_asked_after_others_for_a_while() -> None:
 
 def test_nobody_has_too_many_links_at_any_moment(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not while all begin at once, nor when half of them die and the others look for new links."""
-    for module in (views, eviction):
-        for name in SMALL.keys() & vars(module).keys():
-            monkeypatch.setattr(module, name, SMALL[name])
+    for name in SMALL.keys() & vars(views).keys():
+        monkeypatch.setattr(views, name, SMALL[name])
     world = World(1, beat_ms=2_000)
     world.spawn(16, regions=("eu", "asia"), edges=chosen(16, Random(1)), is_open=True)
     for until_s in (20, 40):

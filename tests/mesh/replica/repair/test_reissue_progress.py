@@ -17,8 +17,8 @@ from mesh.replica.repair.reissue import (
     META_REISSUED,
     META_STRANDED,
     Reissue,
+    said_again,
 )
-from mesh.replica.repair.reissue_progress import said_again
 from mesh.replica.repair.rekeyed_rows import Handed
 from tests.mesh.replica.hand import add, create, inc, put, rem
 from tests.mesh.replica.repair.test_reissue import Heir, said
