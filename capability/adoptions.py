@@ -16,6 +16,7 @@ from collections.abc import Iterator
 
 from capability.authority import Authority
 from capability.forks import binds, levels
+from capability.ids import NodeKey
 from capability.links import Act, Links
 from crdt.classes import define, field, frozen
 
@@ -43,12 +44,12 @@ class Adoptions:
     """The held adoptions of one ledger, by the authors whose entries they name."""
 
     links: Links
-    _rows: dict[bytes, list[Adopted]] = field(factory=dict)
+    _rows: dict[NodeKey, list[Adopted]] = field(factory=dict)
     _tips: set[bytes] = field(factory=set)
     #: By author: those that bind, the shallowest adopter first.
-    _binding: dict[bytes, list[Adopted]] = field(factory=dict)
+    _binding: dict[NodeKey, list[Adopted]] = field(factory=dict)
     #: Authors of whom another range may bind than when this was last taken.
-    moved: set[bytes] = field(factory=set)
+    moved: set[NodeKey] = field(factory=set)
 
     def __bool__(self) -> bool:
         return bool(self._rows)
@@ -68,7 +69,7 @@ class Adoptions:
         elif act.grant is not None:
             self.touch(act.grant.audience)
 
-    def touch(self, author: bytes) -> None:
+    def touch(self, author: NodeKey) -> None:
         """Let it be looked at again what binds of *author*."""
         if author in self._rows:
             self._binding.pop(author, None)
@@ -78,7 +79,7 @@ class Adoptions:
         """Whether a range ends with this entry."""
         return entry_id in self._tips
 
-    def of(self, author: bytes) -> list[Adopted]:
+    def of(self, author: NodeKey) -> list[Adopted]:
         """The ranges that bind entries of *author*. Cost: O(those that name him) once."""
         if author not in self._rows:
             return []
@@ -96,16 +97,16 @@ class Adoptions:
             self._binding[author] = found
         return found
 
-    def covering(self, author: bytes, seq: int) -> Iterator[Adopted]:
+    def covering(self, author: NodeKey, seq: int) -> Iterator[Adopted]:
         """Those of `of` that this number of the data lane is within."""
         return (row for row in self.of(author) if row.first <= seq <= row.last)
 
-    def span(self, author: bytes) -> tuple[int, int]:
+    def span(self, author: NodeKey) -> tuple[int, int]:
         """From before the first to the last number that any range of *author* names."""
         rows = self._rows[author]
         return min(row.first for row in rows) - 1, max(row.last for row in rows)
 
-    def taken(self) -> set[bytes]:
+    def taken(self) -> set[NodeKey]:
         """The authors of `moved`, since the last call."""
         moved, self.moved = self.moved, set()
         return moved

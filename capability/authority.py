@@ -28,7 +28,7 @@ from capability.bodies import (
 )
 from capability.entry import Header
 from capability.form import Value
-from capability.ids import WORKNODE_BYTES, root_worknode, worknode_id
+from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId, root_worknode, worknode_id
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
 from capability.permissions import ALL, DELEGATE, attenuates
 from capability.verdict import Reason, caveat_reason
@@ -53,9 +53,9 @@ class Authority:
     """
 
     leaf: bytes
-    audience: bytes
+    audience: NodeKey
     akind: int
-    scopes: tuple[bytes, ...]
+    scopes: tuple[WorknodeId, ...]
     perms: int
     max_depth: int
     nbf_ms: int
@@ -126,7 +126,7 @@ def root_authority(mesh_id: bytes, *, depth_max: int = CHAIN_DEPTH_MAX) -> Autho
     """What every root key may do: everything, at the root Worknode, for ever."""
     return Authority(
         leaf=b"",
-        audience=b"",
+        audience=NodeKey(b""),
         akind=MEMBER,
         scopes=(root_worknode(mesh_id),),
         perms=ALL,
@@ -243,7 +243,7 @@ def covers(over: Authority, target: Authority) -> bool:
     return all(_is_under(roofs, target, index) for index in range(len(target.scopes)))
 
 
-def _is_under(roofs: frozenset[bytes], target: Authority, index: int) -> bool:
+def _is_under(roofs: frozenset[WorknodeId], target: Authority, index: int) -> bool:
     link = target
     while link.grant is not None and link.parent is not None:
         scope = link.grant.scopes[index]

@@ -3,7 +3,7 @@ Bodies of the authority entries that are issued: genesis, grant and pin.
 
 Each `decode_x` takes the body's bytes and raises FormError only; each `encode` refuses, with the
 same error, what no decoder would read back. Rows and pairs are strictly ascending, so that one
-meaning has one encoding. Bodies that nothing issues yet are in `capability.reserved`.
+meaning has one encoding. The other authority bodies are in `capability.reserved`.
 
 Source: docs/formats.md §Authority bodies.
 """
@@ -31,6 +31,8 @@ from capability.ids import (
     NONCE_BYTES,
     WORKNODE_BYTES,
     ZERO_ID,
+    NodeKey,
+    WorknodeId,
     digest,
     worknode_id,
 )
@@ -88,7 +90,7 @@ class Genesis:
 
     name: str
     nonce: bytes
-    roots: tuple[bytes, ...]
+    roots: tuple[NodeKey, ...]
     m: int
     next_roots: bytes
     recovery: bytes
@@ -113,7 +115,7 @@ class Genesis:
         _genesis(value)
         return close_body(value, "genesis")
 
-    def is_root(self, key: bytes) -> bool:
+    def is_root(self, key: NodeKey) -> bool:
         """Whether a key is one of the roots, or the one to which `recovery` commits."""
         if key in self.roots:
             return True
@@ -153,10 +155,10 @@ def decode_genesis(body: bytes) -> Genesis:
     return _genesis(open_body(body, 10, "genesis"))
 
 
-def read_roots(value: Value, m: Value, what: str) -> tuple[bytes, ...]:
+def read_roots(value: Value, m: Value, what: str) -> tuple[NodeKey, ...]:
     """Root keys, strictly ascending, of which *m* must sign."""
     keys = array(value, f"{what} roots", least=1, most=ROOTS_MAX)
-    roots = tuple(fixed(key, PUBLIC_BYTES, f"{what} root") for key in keys)
+    roots = tuple(NodeKey(fixed(key, PUBLIC_BYTES, f"{what} root")) for key in keys)
     ascending(roots, f"{what} roots")
     unsigned(m, f"{what} m", least=1, most=len(roots))
     return roots
@@ -174,9 +176,9 @@ class Scope:
 
     parent_scope: int
     steps: tuple[tuple[int, bytes], ...]
-    id: bytes
+    id: WorknodeId
 
-    def reached_from(self, start: bytes) -> bool:
+    def reached_from(self, start: WorknodeId) -> bool:
         """Whether *steps* lead from the Worknode *start* to *id*."""
         here = start
         for key_class, key in self.steps:
@@ -200,7 +202,7 @@ def _scope(value: Value) -> Scope:
             )
             for pair in pairs
         ),
-        id=fixed(target, WORKNODE_BYTES, "scope id"),
+        id=WorknodeId(fixed(target, WORKNODE_BYTES, "scope id")),
     )
 
 
@@ -213,7 +215,7 @@ class Grant:
     *caveats* narrow; each must hold for an op, and an unknown one denies.
     """
 
-    audience: bytes
+    audience: NodeKey
     akind: int
     scopes: tuple[Scope, ...]
     perms: int
@@ -256,7 +258,7 @@ def _grant(value: tuple[Value, ...]) -> Grant:
     caveats = tuple((unsigned(key, "caveat key"), caveat) for key, caveat in pairs)
     ascending((key for key, _ in caveats), "grant caveats")
     return Grant(
-        audience=fixed(value[0], PUBLIC_BYTES, "grant audience"),
+        audience=NodeKey(fixed(value[0], PUBLIC_BYTES, "grant audience")),
         akind=unsigned(value[1], "grant akind", most=SESSION),
         scopes=scopes,
         perms=unsigned(value[3], "grant perms"),
@@ -281,7 +283,7 @@ class PinRow:
     In a revocation or seal None means a cut at 0.
     """
 
-    author: bytes
+    author: NodeKey
     auth: Tip | None
     data: Tip | None
 
@@ -299,7 +301,9 @@ def read_rows(value: Value, what: str) -> tuple[PinRow, ...]:
 
 def _row(value: Value, what: str) -> PinRow:
     author, auth, data = record(value, 3, f"{what} row")
-    return PinRow(fixed(author, PUBLIC_BYTES, f"{what} author"), _tip(auth, what), _tip(data, what))
+    return PinRow(
+        NodeKey(fixed(author, PUBLIC_BYTES, f"{what} author")), _tip(auth, what), _tip(data, what)
+    )
 
 
 def _tip(value: Value, what: str) -> Tip | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from capability.ids import NodeKey
 from capability.lane import LaneKey
 from crdt.classes import frozen
 
@@ -23,7 +24,7 @@ class Change:
 
     leaves: tuple[bytes, ...] = ()
     lanes: tuple[LaneKey, ...] = ()
-    introduced: tuple[bytes, ...] = ()
+    introduced: tuple[NodeKey, ...] = ()
     forked: tuple[LaneKey, ...] = ()
     dropped: tuple[bytes, ...] = ()
     ended: tuple[LaneKey, ...] = ()

@@ -21,6 +21,7 @@ from capability.authority import Authority
 from capability.bodies import JOIN, MEMBER
 from capability.entry import LANE_DATA
 from capability.forks import is_above
+from capability.ids import NodeKey
 from capability.links import Act, Links
 from crdt.classes import define, field
 
@@ -95,7 +96,7 @@ class Cuts:
             found = self._above[under.leaf] = tuple(cut for cuts in bound for cut in cuts)
         return found
 
-    def members(self) -> Iterator[bytes]:
+    def members(self) -> Iterator[NodeKey]:
         """To whom a member grant is that counts and was not cut. Cost: O(grants)."""
         for author in self.links.audiences():
             held = self.links.held_by(author)

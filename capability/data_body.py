@@ -10,7 +10,7 @@ Source: docs/formats.md §Data body, §Operations.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, cast
+from typing import Final, TypeVar, cast
 
 from attrs import evolve
 
@@ -24,6 +24,7 @@ from capability.ids import (
     ID_BYTES,
     NONCE_BYTES,
     WORKNODE_BYTES,
+    WorknodeId,
     worknode_id,
 )
 from capability.keys import PUBLIC_BYTES
@@ -65,6 +66,8 @@ from crdt.errors import CodecError
 _HEAD: Final = 4
 _OPS_AT: Final = 6
 
+_Id = TypeVar("_Id", bound=bytes)
+
 
 @frozen
 class Data:
@@ -80,7 +83,7 @@ class Data:
     refs: tuple[bytes, ...]
     nheads: int
     frontier: bytes
-    nodes: tuple[bytes, ...]
+    nodes: tuple[WorknodeId, ...]
     names: tuple[str, ...]
     ops: tuple[Value, ...]
     #: Those of the ops that are plain register writes, by columns.
@@ -145,7 +148,7 @@ def _data(value: tuple[Value, ...], columns: Registers | None = None) -> Data:
         fixed(session, WORKNODE_BYTES, "data session")
     if frontier != b"":
         fixed(frontier, ID_BYTES, "data frontier")
-    table = _ids(refs, ID_BYTES, REFS_MAX, "data refs")
+    table: tuple[bytes, ...] = _ids(refs, ID_BYTES, REFS_MAX, "data refs")
     return Data(
         session=cast(bytes, session),
         refs=table,
@@ -158,7 +161,7 @@ def _data(value: tuple[Value, ...], columns: Registers | None = None) -> Data:
     )
 
 
-def _ids(value: Value, size: int, most: int, what: str) -> tuple[bytes, ...]:
+def _ids(value: Value, size: int, most: int, what: str) -> tuple[_Id, ...]:
     # By sets of types and sizes, not item by item: this runs for every entry of a full replay.
     table = array(value, what, most=most)
     if not table:
@@ -167,7 +170,7 @@ def _ids(value: Value, size: int, most: int, what: str) -> tuple[bytes, ...]:
         raise FormError(f"{what}: expected items of {size} bytes each")
     if len(set(table)) != len(table):
         raise FormError(f"{what}: an item stands twice")
-    return cast("tuple[bytes, ...]", table)
+    return cast("tuple[_Id, ...]", table)
 
 
 def _names(value: Value) -> tuple[str, ...]:
@@ -242,9 +245,9 @@ def _value(value: Value) -> Value:
     return value
 
 
-def _create(rest: tuple[Value, ...], data: Data, node: bytes) -> Create:
+def _create(rest: tuple[Value, ...], data: Data, node: WorknodeId) -> Create:
     create = Create(
-        parent=fixed(rest[0], WORKNODE_BYTES, "create parent"),
+        parent=WorknodeId(fixed(rest[0], WORKNODE_BYTES, "create parent")),
         key_class=unsigned(rest[1], "create class", most=CLASS_SHARED),
         key=binary(rest[2], "create key", most=KEY_BYTES_MAX),
         kind=_name(rest[3], data),
@@ -261,7 +264,7 @@ def _create(rest: tuple[Value, ...], data: Data, node: bytes) -> Create:
 
 def _move(rest: tuple[Value, ...]) -> Move:
     return Move(
-        fixed(rest[0], WORKNODE_BYTES, "move parent"),
+        WorknodeId(fixed(rest[0], WORKNODE_BYTES, "move parent")),
         binary(rest[1], "move pos", most=POSITION_BYTES_MAX),
     )
 
@@ -307,7 +310,9 @@ def _of_course(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Pa
             return ops.Reserved(code, (rest[0], _value(rest[1])))
 
 
-def _payload(code: int, rest: tuple[Value, ...], data: Data, *, index: int, node: bytes) -> Payload:
+def _payload(
+    code: int, rest: tuple[Value, ...], data: Data, *, index: int, node: WorknodeId
+) -> Payload:
     match code:
         case ops.OP_CREATE:
             return _create(rest, data, node)

@@ -15,7 +15,14 @@ from typing import Final
 
 from capability.errors import FormError
 from capability.form import Value, close_body, open_body, text, unsigned
-from capability.ids import DOMAIN_DECISION, DOMAIN_REGISTER, WORKNODE_BYTES, digest
+from capability.ids import (
+    DOMAIN_DECISION,
+    DOMAIN_REGISTER,
+    WORKNODE_BYTES,
+    NodeKey,
+    WorknodeId,
+    digest,
+)
 from capability.limits import NAME_BYTES_MAX
 from capability.permit import Voters, read_signatures
 from capability.values import check_value
@@ -38,7 +45,7 @@ class Decision:
     name: str
     value: Value
     index: int
-    signatures: tuple[tuple[bytes, bytes], ...]
+    signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
         """As the Worknode's own set of them holds it."""
@@ -58,7 +65,7 @@ class Decision:
         )
 
 
-def register_id(lot: bytes, node: bytes, ns: int, name: str) -> bytes:
+def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
     """What the voters of this *lot* call one field of one Worknode."""
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 
@@ -69,7 +76,7 @@ def statement(register: bytes, index: int, value: bytes) -> bytes:
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
-def checked(voters: bytes, node: bytes, data: bytes) -> Decision | None:
+def checked(voters: bytes, node: WorknodeId, data: bytes) -> Decision | None:
     """
     The decision that *data* is, if a majority of *voters* has signed it for *node*. Never raises.
 

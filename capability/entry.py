@@ -16,7 +16,7 @@ from typing import Final
 
 from capability.errors import FormError, SignatureRefused
 from capability.form import Value, binary, fixed, record, unsigned
-from capability.ids import DOMAIN_ENTRY, ID_BYTES, ZERO_ID, body_hash, entry_id
+from capability.ids import DOMAIN_ENTRY, ID_BYTES, ZERO_ID, NodeKey, body_hash, entry_id
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES, Signer, Verify, verify
 from capability.limits import (
     AUTHORITY_SEQ_MAX,
@@ -54,7 +54,7 @@ KIND_FIRST_DATA: Final = 16
 class Header:
     """What an author signs. `leaf` is empty for a root key, else the id of the grant it acts by."""
 
-    author: bytes
+    author: NodeKey
     lane: int
     seq: int
     prev: bytes
@@ -132,7 +132,7 @@ def decode_header(data: bytes) -> Header:
     if version != FORMAT_VERSION or type(version) is not int:
         raise FormError(f"header: version {version!r}, this node reads {FORMAT_VERSION}")
     header = Header(
-        author=fixed(author, PUBLIC_BYTES, "header: author"),
+        author=NodeKey(fixed(author, PUBLIC_BYTES, "header: author")),
         lane=unsigned(lane, "header: lane", most=LANE_DATA),
         seq=unsigned(seq, "header: seq", least=1),
         prev=fixed(prev, ID_BYTES, "header: prev"),

@@ -27,6 +27,7 @@ from itertools import chain
 from capability.authority import Authority, covers
 from capability.bodies import Pin
 from capability.entry import LANE_AUTHORITY, LANE_DATA
+from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
 from capability.links import Act, Links, note_above
 from capability.permissions import REVOKE
@@ -81,7 +82,7 @@ class Pins:
         """Every statement about one lane, whether or not its pin counts."""
         return chain.from_iterable(self._rows.get(key, {}).values())
 
-    def by(self, author: bytes, key: LaneKey) -> Sequence[Statement]:
+    def by(self, author: NodeKey, key: LaneKey) -> Sequence[Statement]:
         """What one author's pins say of one lane. Cost: O(1)."""
         return self._rows.get(key, {}).get(author, ())
 
@@ -114,7 +115,7 @@ def is_above(by: Authority, target: Authority) -> bool:
     return bool(by.perms & REVOKE) and covers(by, target)
 
 
-def binds(pin: Act, links: Links, author: bytes) -> bool:
+def binds(pin: Act, links: Links, author: NodeKey) -> bool:
     """Whether a pin, if it counts, is effective on what is made by one held grant to *author*."""
     if pin.under is None:
         return False
@@ -124,7 +125,7 @@ def binds(pin: Act, links: Links, author: bytes) -> bool:
     return _has_revoke(pin) and any(is_effective(pin, each) for _, each in links.held_by(author))
 
 
-def any_binds(pins: Iterable[Act], links: Links, author: bytes) -> bool:
+def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
     """
     Whether one of *pins* can select a branch for what is made by a held grant to *author*.
 

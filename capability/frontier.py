@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from typing import Final, TypeAlias
 
 from capability.entry import LANE_AUTHORITY, LANE_DATA
-from capability.ids import DOMAIN_FRONTIER, DOMAIN_PROOF, digest
+from capability.ids import DOMAIN_FRONTIER, DOMAIN_PROOF, NodeKey, digest
 from capability.lane import LaneKey
 from capability.ledger import Ledger
 from crdt.classes import frozen
@@ -26,7 +26,7 @@ BUCKETS: Final = 256
 _EMPTY: Final = bytes(32)
 
 #: The wire form of a row; the lane number is given once for all rows.
-RowValue: TypeAlias = tuple[bytes, int, bytes, bytes]
+RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
 
 
 @frozen
@@ -37,7 +37,7 @@ class FrontierRow:
     A forked lane is covered up to the pinned tip, or else to the last entry before the fork.
     """
 
-    author: bytes
+    author: NodeKey
     lane: int
     seq: int
     head: bytes
@@ -62,7 +62,7 @@ def proof_digest(proof: tuple[bytes, ...]) -> bytes:
     return digest(DOMAIN_PROOF, proof[0] + proof[1])
 
 
-def row_of(ledger: Ledger, author: bytes, lane: int) -> FrontierRow:
+def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
     """The row of one lane, with seq 0 and no proof if nothing of it is required. Cost: O(1)."""
     covered = ledger.covered(author, lane)
     if covered is None:
@@ -77,7 +77,7 @@ class _Tree:
     __slots__ = ("_buckets", "_dirty", "_hashes", "_root")
 
     def __init__(self) -> None:
-        self._buckets: list[dict[bytes, FrontierRow]] = [{} for _ in range(BUCKETS)]
+        self._buckets: list[dict[NodeKey, FrontierRow]] = [{} for _ in range(BUCKETS)]
         self._hashes = [_EMPTY] * BUCKETS
         self._dirty: set[int] = set()
         self._root = b""
@@ -91,7 +91,7 @@ class _Tree:
         self._dirty.add(index)
         self._root = b""
 
-    def get(self, author: bytes) -> FrontierRow | None:
+    def get(self, author: NodeKey) -> FrontierRow | None:
         return self._buckets[author[0]].get(author)
 
     def rows(self) -> Iterator[FrontierRow]:
@@ -149,7 +149,7 @@ class Frontier:
         self._moved[key] = self.version
         return True
 
-    def row(self, author: bytes, lane: int) -> FrontierRow | None:
+    def row(self, author: NodeKey, lane: int) -> FrontierRow | None:
         """The row of one lane."""
         return self._trees[lane].get(author)
 

@@ -7,7 +7,12 @@ An id of one use can never be taken for one of another, because the domain strin
 from __future__ import annotations
 
 import hashlib
-from typing import Final
+from typing import Final, NewType
+
+#: The 16-byte id of a Worknode.
+WorknodeId = NewType("WorknodeId", bytes)
+#: The 32-byte public key that identifies a node and signs its entries.
+NodeKey = NewType("NodeKey", bytes)
 
 _PREFIX: Final = b"worknode-mesh/v1"
 DOMAIN_ENTRY: Final = _PREFIX + b"/entry\0"
@@ -33,7 +38,7 @@ WORKNODE_BYTES: Final = 16
 NONCE_BYTES: Final = 16
 ZERO_ID: Final = bytes(ID_BYTES)
 #: Where archived Worknodes are moved to; no hash can be it but by chance (2**-128).
-TRASH: Final = b"\xff" * WORKNODE_BYTES
+TRASH: Final = WorknodeId(b"\xff" * WORKNODE_BYTES)
 
 #: Key classes of a Worknode: a key that names its author, and one that anybody may compute.
 CLASS_OWN: Final = 0
@@ -55,26 +60,26 @@ def body_hash(body: bytes) -> bytes:
     return digest(DOMAIN_BODY, body)
 
 
-def worknode_id(parent: bytes, key_class: int, key: bytes) -> bytes:
+def worknode_id(parent: WorknodeId, key_class: int, key: bytes) -> WorknodeId:
     """The 16-byte id that a Worknode born under *parent* with this key has, and no other."""
-    return digest(DOMAIN_WORKNODE, parent + bytes((key_class,)) + key, WORKNODE_BYTES)
+    return WorknodeId(digest(DOMAIN_WORKNODE, parent + bytes((key_class,)) + key, WORKNODE_BYTES))
 
 
-def root_worknode(mesh_id: bytes) -> bytes:
+def root_worknode(mesh_id: bytes) -> WorknodeId:
     """The Worknode that every other one of the mesh is born under; it needs no create."""
     # A domain of its own: under that of births, one mesh id in 128 reads as parent ‖ class ‖ key,
     # and its root could be created as a child.
-    return digest(DOMAIN_ROOT, mesh_id, WORKNODE_BYTES)
+    return WorknodeId(digest(DOMAIN_ROOT, mesh_id, WORKNODE_BYTES))
 
 
-def own_key(author: bytes, nonce: bytes) -> bytes:
+def own_key(author: NodeKey, nonce: bytes) -> bytes:
     """The key of class own that *author* alone may create with: author ‖ nonce."""
     if len(nonce) != NONCE_BYTES:
         raise ValueError(f"a nonce has {NONCE_BYTES} bytes, got {len(nonce)}")
     return author + nonce
 
 
-def names_author(key_class: int, key: bytes, author: bytes) -> bool:
+def names_author(key_class: int, key: bytes, author: NodeKey) -> bool:
     """Whether a birth key is of class own and names *author*."""
     return key_class == CLASS_OWN and len(key) == 32 + NONCE_BYTES and key.startswith(author)
 

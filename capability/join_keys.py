@@ -10,6 +10,7 @@ from __future__ import annotations
 from capability.bodies import JOIN, PinRow
 from capability.entry import LANE_AUTHORITY
 from capability.forks import Pins, is_covered, is_effective
+from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey
 from capability.links import Links
 from crdt.classes import frozen
@@ -25,7 +26,7 @@ class JoinKeys:
     pins: Pins
     lanes: dict[LaneKey, Lane]
 
-    def pins_wanted(self, me: bytes) -> tuple[PinRow, ...]:
+    def pins_wanted(self, me: NodeKey) -> tuple[PinRow, ...]:
         """
         What *me* ought to pin: the authority lanes of join keys that it invited, at their tips.
 
@@ -44,7 +45,7 @@ class JoinKeys:
                 rows.append(PinRow(audience, lane.tip, None))
         return tuple(rows)
 
-    def invited_under(self, me: bytes, key: bytes) -> bytes:
+    def invited_under(self, me: NodeKey, key: NodeKey) -> bytes:
         """
         The leaf under which *me* has invited a join key that `pins_wanted` names.
 
@@ -53,7 +54,7 @@ class JoinKeys:
         grants = self.links.invitations(me, key)
         return next(act.header.leaf for act in grants if act.counts)
 
-    def provisional(self, author: bytes) -> bool:
+    def provisional(self, author: NodeKey) -> bool:
         """
         Whether *author* has joined by a ticket, and nobody has yet confirmed this use of it.
 

@@ -18,6 +18,7 @@ from capability.bodies import MEMBER, Tip
 from capability.cuts import Cuts
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, Header
 from capability.forks import Choice, Pins, any_binds, choose, lanes_named, levels
+from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
 from capability.lane_ends import Ends
 from capability.limits import CHAIN_DEPTH_MAX, VOID_SUFFIX_MAX
@@ -53,14 +54,14 @@ class Judging:
     #: By leaf and lane: the last seq that the cuts of its chain let count.
     reaches: dict[tuple[bytes, int], int] = field(factory=dict)
     #: By audience: how many grants to it count.
-    counting: dict[bytes, int] = field(factory=dict)
+    counting: dict[NodeKey, int] = field(factory=dict)
     #: By audience: these grants, as they were when last asked for.
-    sorted_to: dict[bytes, tuple[tuple[bytes, Authority], ...]] = field(factory=dict)
+    sorted_to: dict[NodeKey, tuple[tuple[bytes, Authority], ...]] = field(factory=dict)
     #: By audience: when the last of those that make a member ends, as it was when last asked for.
-    until: dict[bytes, int] = field(factory=dict)
+    until: dict[NodeKey, int] = field(factory=dict)
     #: Who is introduced now and was not when this was last taken, and the reverse.
-    gained: set[bytes] = field(factory=set)
-    lost: set[bytes] = field(factory=set)
+    gained: set[NodeKey] = field(factory=set)
+    lost: set[NodeKey] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
         self.ends = Ends(self._is_dead, VOID_SUFFIX_MAX)
@@ -68,11 +69,11 @@ class Judging:
         self.adoptions = Adoptions(self.links)
         self.rotation = Rotation(self.links)
 
-    def introduced(self, author: bytes) -> bool:
+    def introduced(self, author: NodeKey) -> bool:
         """Whether it is a root key, or a grant to it counts."""
         return author in self.counting or self.links.is_root(author)
 
-    def taken(self) -> tuple[set[bytes], set[bytes]]:
+    def taken(self) -> tuple[set[NodeKey], set[NodeKey]]:
         """Who is introduced now and was not at the last call, and the reverse."""
         found = self.gained, self.lost
         self.gained, self.lost = set(), set()
@@ -89,14 +90,14 @@ class Judging:
         """The last seq within the limit on the main chain, None while there is no end."""
         return self.ends.of(key[0], lane) if key[1] == LANE_DATA else None
 
-    def _is_dead(self, author: bytes, hlc: int, leaf: bytes, seq: int) -> bool:
+    def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
         under = self.granted(author, hlc, leaf)
         # By its number alone: which branch a cut names, and whether it is here, is settled later.
         is_dead = isinstance(under, tuple) or self.cuts.is_beyond(under, seq)
         is_dead = is_dead or self.rotation.is_beyond((author, LANE_DATA), seq)
         return is_dead and not any(self.adoptions.covering(author, seq))
 
-    def granted(self, author: bytes, hlc: int, leaf: bytes) -> Authority | tuple[Verdict, Reason]:
+    def granted(self, author: NodeKey, hlc: int, leaf: bytes) -> Authority | tuple[Verdict, Reason]:
         """The authority that counts and under which something is made in time; else a verdict."""
         under = self.links.standing(author, leaf)
         if isinstance(under, Reason):
@@ -229,7 +230,7 @@ class Judging:
     def _covers(self, key: LaneKey, lane: Lane, path: Path) -> bool:
         return key[1] == LANE_AUTHORITY or self.ends.covers(key[0], lane, path)
 
-    def cut_of(self, author: bytes) -> list[Act]:
+    def cut_of(self, author: NodeKey) -> list[Act]:
         """The grants to *author* under which a cut binds what he makes."""
         if not self.cuts:
             return []
@@ -316,7 +317,7 @@ class Judging:
 
     # Grants and pins.
 
-    def grants_to(self, author: bytes) -> tuple[tuple[bytes, Authority], ...]:
+    def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
         """The grants to *author* that count, by (rank, id). Cost: O(1) until there are others."""
         known = self.sorted_to.get(author)
         if known is None:
@@ -328,7 +329,7 @@ class Judging:
                 self.sorted_to[author] = known
         return known
 
-    def member_until(self, author: bytes) -> int:
+    def member_until(self, author: NodeKey) -> int:
         """The end, in ms, of what makes *author* a member for the longest, 0 if nothing does."""
         known = self.until.get(author)
         if known is None:
@@ -362,7 +363,7 @@ class Judging:
             self.sorted_to.clear()
         return act.verdict is not was
 
-    def _count(self, audience: bytes, more: int) -> None:
+    def _count(self, audience: NodeKey, more: int) -> None:
         """One grant more or less to *audience* counts."""
         was = self.introduced(audience)
         self.sorted_to.pop(audience, None)

@@ -18,6 +18,7 @@ from nacl.exceptions import CryptoError
 
 from capability.edge_cases import EDGE_CASES
 from capability.errors import CapabilityError
+from capability.ids import NodeKey
 
 PUBLIC_BYTES: Final = 32
 SEED_BYTES: Final = 32
@@ -42,7 +43,7 @@ class Signer(Protocol):
     """Whoever can sign as one identity; the simulator's stand-in is one too."""
 
     @property
-    def public(self) -> bytes:
+    def public(self) -> NodeKey:
         """The 32-byte public key: the identity itself."""
 
     def sign(self, data: bytes) -> bytes:
@@ -54,12 +55,13 @@ class SeedSigner:
 
     __slots__ = ("_secret", "public")
 
-    public: bytes
+    public: NodeKey
 
     def __init__(self, seed: bytes) -> None:
         if len(seed) != SEED_BYTES:
             raise CapabilityError(f"an Ed25519 seed has {SEED_BYTES} bytes, got {len(seed)}")
-        self.public, self._secret = crypto_sign_seed_keypair(seed)
+        public, self._secret = crypto_sign_seed_keypair(seed)
+        self.public = NodeKey(public)
 
     def __repr__(self) -> str:
         return f"SeedSigner({self.public.hex()[:8]}…)"

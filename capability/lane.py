@@ -19,7 +19,7 @@ from enum import Enum, auto
 from typing import Final, Protocol, TypeAlias
 
 from capability.entry import Entry, Header, SignedHeader
-from capability.ids import ID_BYTES
+from capability.ids import ID_BYTES, NodeKey
 from crdt.classes import frozen
 
 __all__ = [
@@ -39,7 +39,7 @@ BRANCH_ENTRIES_MAX: Final = 4096
 PROOFS_WAITING_MAX: Final = 4
 
 #: A lane's author and number.
-LaneKey: TypeAlias = tuple[bytes, int]
+LaneKey: TypeAlias = tuple[NodeKey, int]
 
 #: Stamp of what precedes seq 1: less than every stamp.
 _BEFORE_ALL: Final = -1

@@ -17,13 +17,14 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 
+from capability.ids import NodeKey
 from capability.lane import Lane, Path
 from crdt.classes import define, field
 
 __all__ = ["Ends", "IsDead"]
 
 #: (author, hlc, leaf, seq) of an entry → whether it is dead.
-IsDead: TypeAlias = Callable[[bytes, int, bytes, int], bool]
+IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
 
 
 @define
@@ -54,16 +55,16 @@ class Ends:
 
     is_dead: IsDead
     dead_max: int
-    _tallies: dict[bytes, _Tally] = field(factory=dict)
+    _tallies: dict[NodeKey, _Tally] = field(factory=dict)
 
-    def of(self, author: bytes, lane: Lane) -> int | None:
+    def of(self, author: NodeKey, lane: Lane) -> int | None:
         """The last seq of the main chain that is within the limit, None if it has not ended."""
         # Most lanes are looked at no further than this.
         if len(lane) < self.dead_max:
             return None
         return self._end(self._tally(author, lane))
 
-    def known(self, author: bytes) -> int | None:
+    def known(self, author: NodeKey) -> int | None:
         """The end as it was when last asked for."""
         tally = self._tallies.get(author)
         return None if tally is None else self._end(tally)
@@ -73,7 +74,7 @@ class Ends:
             return None
         return tally.dead[self.dead_max - 1] if self.dead_max else 0
 
-    def settle(self, author: bytes, lane: Lane, leaves: Mapping[bytes, bool | None]) -> bool:
+    def settle(self, author: NodeKey, lane: Lane, leaves: Mapping[bytes, bool | None]) -> bool:
         """
         Look again at what rests on grants of which other things are known now.
 
@@ -101,7 +102,7 @@ class Ends:
             self._look_again(author, lane, tally, again)
         return self.of(author, lane) != was
 
-    def restore(self, author: bytes, lane: Lane, doubted: Sequence[int]) -> None:
+    def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
         """Take over a lane of which all but the seqs *doubted* are known to be alive."""
         dead = [seq for seq in doubted if self.is_dead(author, *lane.facts(seq), seq)]
         if len(dead) >= self.dead_max:
@@ -110,12 +111,12 @@ class Ends:
         for seq in dead:
             tally.dead_by.setdefault(lane.facts(seq)[1], array("I")).append(seq)
 
-    def refresh(self, author: bytes, lane: Lane, first: int, last: int) -> None:
+    def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
         """Other things are known of the entries *first* to *last*. Cost: O(these)."""
         if (tally := self._tallies.get(author)) is not None:
             self._look_again(author, lane, tally, range(first, min(last, tally.seen) + 1))
 
-    def _look_again(self, author: bytes, lane: Lane, tally: _Tally, seqs: Sequence[int]) -> None:
+    def _look_again(self, author: NodeKey, lane: Lane, tally: _Tally, seqs: Sequence[int]) -> None:
         for seq in seqs:
             at = bisect_left(tally.dead, seq)
             was_dead = tally.dead[at : at + 1] == [seq]
@@ -125,7 +126,7 @@ class Ends:
             elif was_dead and not is_dead:
                 del tally.dead[at]
 
-    def covers(self, author: bytes, lane: Lane, path: Path) -> bool:
+    def covers(self, author: NodeKey, lane: Lane, path: Path) -> bool:
         """Whether the tip of *path* is within the limit. Cost: O(its branch)."""
         if path.seq <= self.dead_max:
             return True
@@ -136,7 +137,7 @@ class Ends:
             count += entry_id != path.id and self.is_dead(author, hlc, leaf, seq)
         return count < self.dead_max
 
-    def _tally(self, author: bytes, lane: Lane) -> _Tally:
+    def _tally(self, author: NodeKey, lane: Lane) -> _Tally:
         tally = self._tallies.setdefault(author, _Tally())
         while tally.seen < len(lane) and len(tally.dead) < self.dead_max:
             tally.seen += 1
@@ -144,7 +145,7 @@ class Ends:
                 tally.dead.append(tally.seen)
         return tally
 
-    def _look(self, author: bytes, lane: Lane, tally: _Tally, seq: int) -> bool:
+    def _look(self, author: NodeKey, lane: Lane, tally: _Tally, seq: int) -> bool:
         """Whether an entry is dead; what it cites is noted."""
         hlc, leaf = lane.facts(seq)
         is_dead = self.is_dead(author, hlc, leaf, seq)

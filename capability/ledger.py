@@ -37,7 +37,7 @@ from capability.entry import (
 )
 from capability.errors import FormError
 from capability.forks import any_binds, lanes_named
-from capability.ids import ZERO_ID
+from capability.ids import ZERO_ID, NodeKey
 from capability.join_keys import JoinKeys
 from capability.judging import Judging
 from capability.lane import BRANCH_ENTRIES_MAX, Lane, LaneKey, Path, Place
@@ -148,11 +148,11 @@ class Ledger:
             return None
         return self._settle(key, before, resolved=[], named=False)
 
-    def introduced(self, author: bytes) -> bool:
+    def introduced(self, author: NodeKey) -> bool:
         """Whether it is a root key, or a grant to it counts: then its lanes are required."""
         return self._judging.introduced(author)
 
-    def lane(self, author: bytes, lane: int) -> Lane | None:
+    def lane(self, author: NodeKey, lane: int) -> Lane | None:
         """One lane, None if nothing of it is held."""
         held = self._lanes.get((author, lane))
         return None if held is None or held.is_empty else held
@@ -178,7 +178,7 @@ class Ledger:
             return act.verdict, act.reason
         return self._judging.judge(header, entry_id, lane)
 
-    def authority(self, leaf: bytes, author: bytes) -> Authority | None:
+    def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
         """What *author* may do by the grant *leaf*; None unless it is to it and counts."""
         if not leaf:
             single = self.links.is_root(author) and not self.links.needs_quorum
@@ -199,11 +199,11 @@ class Ledger:
         act = self.links.acts.get(grant_id)
         return act.grant if act is not None else None
 
-    def grants_to(self, author: bytes) -> tuple[tuple[bytes, Authority], ...]:
+    def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
         """The grants to *author* that count, by (rank, id)."""
         return self._judging.grants_to(author)
 
-    def member_until(self, author: bytes) -> int:
+    def member_until(self, author: NodeKey) -> int:
         """
         When the last grant that lets *author* replicate ends, in ms; 0 if none that counts does.
 
@@ -211,20 +211,20 @@ class Ledger:
         """
         return self._judging.member_until(author)
 
-    def grants_held(self, author: bytes) -> Sequence[Act]:
+    def grants_held(self, author: NodeKey) -> Sequence[Act]:
         """All grants to *author* in the order in which they came. Not to be changed."""
         return self.links.granted_to(author)
 
-    def members(self) -> tuple[bytes, ...]:
+    def members(self) -> tuple[NodeKey, ...]:
         """Root keys and audiences of member grants that count, sorted. Cost: O(grants)."""
         roots = filter(self.leads, self.links.roots)
         return tuple(sorted({*roots, *self._judging.cuts.members()}))
 
-    def leads(self, author: bytes) -> bool:
+    def leads(self, author: NodeKey) -> bool:
         """Whether it is a root key that has not given way to the recovery key."""
         return self.authority(b"", author) is not None and not self.retires(author)
 
-    def retires(self, author: bytes) -> bool:
+    def retires(self, author: NodeKey) -> bool:
         """Whether it is a root key that has: nothing that it writes from then on counts."""
         return self._judging.rotation.retires(author)
 
@@ -240,11 +240,11 @@ class Ledger:
 
     # How far lanes are required.
 
-    def pinned(self, author: bytes, lane: int) -> Path | None:
+    def pinned(self, author: NodeKey, lane: int) -> Path | None:
         """The branch of a forked lane that stands, None without a fork or a pin."""
         return self._judging.pinned((author, lane))
 
-    def covered(self, author: bytes, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
+    def covered(self, author: NodeKey, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
         How far a lane is required: seq, id and the canonical proof if it is forked; None: nothing.
 
@@ -256,11 +256,11 @@ class Ledger:
         """Whether `covered` covers this held entry. Cost: O(1)."""
         return self._judging.requires(header, entry_id)
 
-    def end(self, author: bytes, lane: int) -> int | None:
+    def end(self, author: NodeKey, lane: int) -> int | None:
         """The last seq of a lane that has ended, None while it goes on or where it forks before."""
         return self._judging.ended((author, lane))
 
-    def awaits(self, author: bytes, lane: int, seq: int, tip: bytes) -> bool:
+    def awaits(self, author: NodeKey, lane: int, seq: int, tip: bytes) -> bool:
         """Whether a pin that would be heard names this tip, not held yet. Cost: O(its pins)."""
         return self._judging.awaits((author, lane), seq, tip)
 
@@ -271,7 +271,7 @@ class Ledger:
 
     # How it is kept.
 
-    def restore(self, author: bytes, lane: Lane, doubted: Sequence[int]) -> None:
+    def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
         """A data lane that was held, behind all acts; all but the seqs *doubted* count."""
         self._lanes[author, LANE_DATA] = lane
         self._judging.reaches.clear()
@@ -333,7 +333,7 @@ class Ledger:
             touched.update(*(self._forks_touched(act) for act in resolved))
         self._judging.forget(touched)
         settled = [at for at in touched if at[1] == LANE_AUTHORITY or self._judging.cuts]
-        turned: tuple[bytes, ...] = ()
+        turned: tuple[NodeKey, ...] = ()
         if settled or self._judging.cuts.moved or self._judging.rotation.has_turned:
             anew = Anew(self._judging, self._forked)
             anew.run(settled, resolved)

@@ -42,6 +42,7 @@ from capability.entry import (
     Header,
 )
 from capability.errors import FormError
+from capability.ids import NodeKey
 from capability.limits import CHAIN_DEPTH_MAX
 from capability.reserved import Adopt, Cut, Rotate, decode_adopt, decode_cut, decode_rotate
 from capability.verdict import Reason, Verdict
@@ -52,7 +53,7 @@ __all__ = ["ACTS", "Act", "Links", "is_missing", "note_above"]
 _LAST = 1 << 30
 #: Of rotations: root keys give way to them, whose own rank is 0.
 ROTATION_RANK: Final = -1
-_NO_ROWS: Final[Mapping[bytes, PinRow]] = {}
+_NO_ROWS: Final[Mapping[NodeKey, PinRow]] = {}
 #: Kinds of authority entries that are judged here: what they say bears on other verdicts.
 ACTS: Final = frozenset({KIND_GRANT, KIND_PIN, KIND_REVOKE, KIND_SEAL, KIND_ADOPT, KIND_ROTATE})
 #: Uses of a ticket that sets no bound to them, which its inviter confirms by pins. A guess.
@@ -80,7 +81,7 @@ class Act:
     passes: Authority | None = None
     flaw: Reason | None = None
     #: Of a cut or rotation, by author.
-    rows: Mapping[bytes, PinRow] = _NO_ROWS
+    rows: Mapping[NodeKey, PinRow] = _NO_ROWS
     #: Whether it is by the recovery key, so that root keys give way to it.
     rotates: bool = False
     verdict: Verdict = Verdict.UNDECIDED
@@ -93,7 +94,7 @@ class Act:
             return ROTATION_RANK
         return self.under.rank if self.under is not None else _LAST
 
-    def tip(self, author: bytes, lane: int) -> Tip | None:
+    def tip(self, author: NodeKey, lane: int) -> Tip | None:
         """The last entry that a cut or rotation lets count of a lane, None if nothing does."""
         row = self.rows.get(author)
         return None if row is None else row.auth if lane == LANE_AUTHORITY else row.data
@@ -146,15 +147,15 @@ class Links:
     def __init__(self, mesh_id: bytes) -> None:
         self.genesis: Genesis | None = None
         self.root = root_authority(mesh_id)
-        self.roots: frozenset[bytes] = frozenset()
+        self.roots: frozenset[NodeKey] = frozenset()
         self.acts: dict[bytes, Act] = {}
-        self._to: dict[bytes, list[Act]] = {}
+        self._to: dict[NodeKey, list[Act]] = {}
         self._made: dict[bytes, list[Act]] = {}
         # By audience: what ranks before one of its grants, and the least rank of these.
-        self._above: dict[bytes, dict[bytes, int]] = {}
-        self._ranks: dict[bytes, set[int]] = {}
+        self._above: dict[NodeKey, dict[bytes, int]] = {}
+        self._ranks: dict[NodeKey, set[int]] = {}
         # Grants of the right to join, by who gave it and to which key.
-        self._invited: dict[bytes, dict[bytes, list[Act]]] = {}
+        self._invited: dict[NodeKey, dict[NodeKey, list[Act]]] = {}
         self._cuts: list[Act] = []
         # Acts by the link which they cite and which is not settled.
         self._missing: dict[bytes, list[Act]] = {}
@@ -192,23 +193,23 @@ class Links:
                 self._missing.setdefault(waiting.header.leaf, []).append(waiting)
         return act, queue
 
-    def is_root(self, author: bytes) -> bool:
+    def is_root(self, author: NodeKey) -> bool:
         """Whether it is a root key, also the one that is kept for an emergency."""
         return author in self.roots or (self.genesis is not None and self.genesis.is_root(author))
 
-    def granted_to(self, author: bytes) -> Sequence[Act]:
+    def granted_to(self, author: NodeKey) -> Sequence[Act]:
         """The held grants to *author* in the order in which they came."""
         return self._to.get(author, ())
 
-    def held_by(self, author: bytes) -> list[tuple[Act, Authority]]:
+    def held_by(self, author: NodeKey) -> list[tuple[Act, Authority]]:
         """The grants to *author* with what they pass on, by bytes alone."""
         return [(act, act.passes) for act in self._to.get(author, ()) if act.passes is not None]
 
-    def above(self, author: bytes) -> Mapping[bytes, int]:
+    def above(self, author: NodeKey) -> Mapping[bytes, int]:
         """The leaves before a held grant to *author*: the least rank of what these let it make."""
         return self._above.get(author, {})
 
-    def ranks_of(self, author: bytes) -> list[int]:
+    def ranks_of(self, author: NodeKey) -> list[int]:
         """The ranks that acts of *author* may have, by bytes alone, ascending."""
         ranks = self._ranks.get(author, set())
         if author in self.roots:
@@ -223,19 +224,19 @@ class Links:
         """The held grants, pins and cuts that cite this grant."""
         return self._made.get(grant_id, ())
 
-    def invited_by(self, author: bytes) -> list[tuple[bytes, list[Act]]]:
+    def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[Act]]]:
         """The join keys to which *author* gave the right to join, sorted, with those grants."""
         return sorted(self._invited.get(author, {}).items())
 
-    def invitations(self, author: bytes, audience: bytes) -> Sequence[Act]:
+    def invitations(self, author: NodeKey, audience: NodeKey) -> Sequence[Act]:
         """The grants by which *author* gave one join key, of `invited_by`, the right to join."""
         return self._invited[author][audience]
 
-    def audiences(self) -> tuple[bytes, ...]:
+    def audiences(self) -> tuple[NodeKey, ...]:
         """Everybody to whom a held grant is, sorted."""
         return tuple(sorted(self._to))
 
-    def standing(self, author: bytes, leaf: bytes) -> Authority | Reason:
+    def standing(self, author: NodeKey, leaf: bytes) -> Authority | Reason:
         """The authority that *author* has by *leaf*, by bytes alone, or why there is none."""
         if not leaf:
             if not self.is_root(author):

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from capability.form import Value
+from capability.ids import WorknodeId
 from crdt.classes import frozen
 
 __all__ = [
@@ -100,7 +101,7 @@ WireDot: TypeAlias = tuple[int, int]
 class Create:
     """Birth of the op's node; its id is the hash of *parent*, *key_class* and *key*."""
 
-    parent: bytes
+    parent: WorknodeId
     key_class: int
     key: bytes
     kind: str
@@ -113,7 +114,7 @@ class Create:
 class Move:
     """The op's node goes below *parent* (the trash: archived), at *pos* among its siblings."""
 
-    parent: bytes
+    parent: WorknodeId
     pos: bytes
 
 
@@ -244,6 +245,6 @@ class Op:
 
     code: int
     age: int
-    node: bytes
+    node: WorknodeId
     cites: tuple[WireDot, ...]
     payload: Payload

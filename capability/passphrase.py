@@ -24,7 +24,9 @@ from nacl.exceptions import CryptoError
 from capability.errors import CapabilityError
 
 SEALED: Final = b"worknode-mesh sealed 1\n"
+#: A random salt gives each file its own key.
 SALT_BYTES: Final = 16
+#: Files are encrypted in chunks so that they can be streamed.
 CHUNK_BYTES: Final = 1024 * 1024
 _KEY_BYTES: Final = 32
 _TAG_BYTES: Final = 16

@@ -25,7 +25,7 @@ from capability.form import (
     record,
     unsigned,
 )
-from capability.ids import DOMAIN_PERMIT, WORKNODE_BYTES
+from capability.ids import DOMAIN_PERMIT, WORKNODE_BYTES, NodeKey
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES, verify
 from crdt.classes import frozen
 
@@ -40,9 +40,9 @@ class Voters:
     """Who decides about one task."""
 
     lot: bytes
-    keys: tuple[bytes, ...]
+    keys: tuple[NodeKey, ...]
 
-    def have_signed(self, signed: bytes, signatures: tuple[tuple[bytes, bytes], ...]) -> bool:
+    def have_signed(self, signed: bytes, signatures: tuple[tuple[NodeKey, bytes], ...]) -> bool:
         """Whether more than half of them did. Cost: 55 µs for each signature that can matter."""
         needed = len(self.keys) // 2 + 1
         own = [one for one in signatures if one[0] in self.keys]
@@ -68,7 +68,8 @@ class Voters:
         if rest or not 1 <= count <= VOTERS_MAX:
             raise FormError(f"voters: {len(data)} bytes")
         keys = tuple(
-            data[at : at + PUBLIC_BYTES] for at in range(WORKNODE_BYTES, len(data), PUBLIC_BYTES)
+            NodeKey(data[at : at + PUBLIC_BYTES])
+            for at in range(WORKNODE_BYTES, len(data), PUBLIC_BYTES)
         )
         ascending(keys, "voters")
         return cls(data[:WORKNODE_BYTES], keys)
@@ -79,7 +80,7 @@ class Permit:
     """The signatures under one decision."""
 
     index: int
-    signatures: tuple[tuple[bytes, bytes], ...]
+    signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
         """As the task's own field holds it."""
@@ -92,14 +93,14 @@ class Permit:
         return cls(unsigned(index, "permit index", least=1), read_signatures(pairs))
 
 
-def read_signatures(pairs: Value) -> tuple[tuple[bytes, bytes], ...]:
+def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
     """Keys and their signatures under one decision. Raises FormError."""
     signatures = []
     for pair in array(pairs, "permit signatures", least=1, most=VOTERS_MAX):
         key, signature = record(pair, 2, "permit signature")
         signatures.append(
             (
-                fixed(key, PUBLIC_BYTES, "permit key"),
+                NodeKey(fixed(key, PUBLIC_BYTES, "permit key")),
                 fixed(signature, SIGNATURE_BYTES, "permit signature"),
             )
         )
@@ -107,13 +108,13 @@ def read_signatures(pairs: Value) -> tuple[tuple[bytes, bytes], ...]:
     return tuple(signatures)
 
 
-def statement(lot: bytes, holder: bytes, session: bytes, index: int) -> bytes:
+def statement(lot: bytes, holder: NodeKey, session: bytes, index: int) -> bytes:
     """What each voter signs: *session* of node *holder* has the task from decision *index* on."""
     return DOMAIN_PERMIT + lot + holder + session + index.to_bytes(8, "big")
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
-def allowed(voters: bytes, permit: bytes, holder: bytes, session: bytes) -> int | None:
+def allowed(voters: bytes, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
     """
     The index of a permit that a majority has signed for *holder*; None if it is none. Never raises.
 

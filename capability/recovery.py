@@ -17,6 +17,7 @@ from capability.keys import SeedSigner
 
 __all__ = ["SECRET_BYTES", "recovery_code", "recovery_key", "recovery_of"]
 
+#: Too long to guess, yet short enough to write down.
 SECRET_BYTES: Final = 16
 _CHECK_BYTES: Final = 4
 _GROUP: Final = 4

@@ -16,6 +16,7 @@ from heapq import heappop, heappush
 
 from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.forks import Choice, binds, lanes_named
+from capability.ids import NodeKey
 from capability.judging import Judging
 from capability.lane import Lane, LaneKey
 from capability.links import ROTATION_RANK, Act
@@ -35,7 +36,7 @@ class Anew:
     #: Forks of which pins or grants have changed.
     touched: set[LaneKey] = field(factory=set)
     #: Authors whose logs a rotation lets count further, or less far, than before.
-    turned: tuple[bytes, ...] = ()
+    turned: tuple[NodeKey, ...] = ()
     #: (rank, whether it is an act, its id or lane): forks of a rank come before its acts.
     _due: list[tuple[int, bool, bytes | LaneKey]] = field(factory=list)
     _known: set[tuple[int, bytes | LaneKey]] = field(factory=set)
@@ -182,7 +183,7 @@ def find_ends(
     With the seqs of the sooner and the later end: what else stands there counts as before. Also
     lanes of which entries were adopted, or that have adopted ones and are *settled* anew.
     """
-    by_author: dict[bytes, dict[bytes, bool | None]] = {}
+    by_author: dict[NodeKey, dict[bytes, bool | None]] = {}
     for act in map(judging.links.acts.__getitem__, leaves):
         if act.passes is not None:
             counts = None if judging.cuts and act.counts else act.counts

@@ -1,8 +1,9 @@
 """
-Bodies of authority entries that nothing issues yet: read for their form, kept, without effect.
+Bodies of the authority entries that administer a mesh: revoke, seal, adopt and rotate.
 
-They are frozen now so that a later version, which does issue them, needs no new format and finds
-them in the logs of nodes that never understood them.
+`Cut` ends a grant, `Adopt` accepts entries that would otherwise be void, and `Rotate` replaces the
+root keys. `Rules`, `Quorum` and `Checkpoint` are reserved: no version issues them yet. Their format
+is fixed so that a later version can introduce them without changing the log format.
 
 Source: docs/formats.md §Authority bodies.
 """
@@ -35,7 +36,7 @@ from capability.form import (
     text,
     unsigned,
 )
-from capability.ids import ID_BYTES
+from capability.ids import ID_BYTES, NodeKey
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from capability.limits import (
     ADOPTS_MAX,
@@ -110,7 +111,7 @@ def decode_cut(body: bytes) -> Cut:
 class Adoption:
     """Entries first_seq to last_seq of *author*'s data lane, on the branch that *tip* ends."""
 
-    author: bytes
+    author: NodeKey
     first_seq: int
     last_seq: int
     tip: bytes
@@ -135,7 +136,7 @@ def _adopt(value: Value) -> Adopt:
         first_seq = unsigned(first, "adopt from", least=1)
         ranges.append(
             Adoption(
-                fixed(author, PUBLIC_BYTES, "adopt author"),
+                NodeKey(fixed(author, PUBLIC_BYTES, "adopt author")),
                 first_seq,
                 unsigned(last, "adopt to", least=first_seq),
                 fixed(tip, ID_BYTES, "adopt tip"),
@@ -154,7 +155,7 @@ def decode_adopt(body: bytes) -> Adopt:
 class Rotate:
     """New root keys, revealed by the key that the genesis or the last rotation committed to."""
 
-    roots: tuple[bytes, ...]
+    roots: tuple[NodeKey, ...]
     m: int
     next_roots: bytes
     rows: tuple[PinRow, ...]

@@ -17,6 +17,7 @@ from collections.abc import Callable
 
 from capability.bodies import Tip
 from capability.forks import Choice
+from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
 from capability.links import Act, Links
 from crdt.classes import define, field
@@ -56,7 +57,7 @@ class Rotation:
         has_turned, self.has_turned = self.has_turned, False
         return has_turned
 
-    def retires(self, author: bytes) -> bool:
+    def retires(self, author: NodeKey) -> bool:
         """Whether *author* is a root key that has given way."""
         return self.act is not None and author in self.links.roots
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from capability.errors import FormError
 from capability.form import Value, array, ascending, close_body, fixed, open_body, unsigned
-from capability.ids import DOMAIN_SUCCESSION, WORKNODE_BYTES, digest
+from capability.ids import DOMAIN_SUCCESSION, WORKNODE_BYTES, NodeKey, digest
 from capability.keys import PUBLIC_BYTES
 from capability.permit import VOTERS_MAX, Voters, allowed, read_signatures
 from crdt.classes import frozen
@@ -32,8 +32,8 @@ class Succession:
     """Decision *index* about a task: *keys* decide about it from then on."""
 
     index: int
-    keys: tuple[bytes, ...]
-    signatures: tuple[tuple[bytes, bytes], ...]
+    keys: tuple[NodeKey, ...]
+    signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
         """As the task's own field holds it."""
@@ -50,20 +50,20 @@ class Succession:
         )
 
 
-def read_voters(value: Value) -> tuple[bytes, ...]:
+def read_voters(value: Value) -> tuple[NodeKey, ...]:
     """The keys of a group of voters. Raises FormError."""
     listed = array(value, "voters", least=1, most=VOTERS_MAX)
-    keys = tuple(fixed(key, PUBLIC_BYTES, "voter") for key in listed)
+    keys = tuple(NodeKey(fixed(key, PUBLIC_BYTES, "voter")) for key in listed)
     ascending(keys, "voters")
     return keys
 
 
-def statement(lot: bytes, index: int, keys: Iterable[bytes]) -> bytes:
+def statement(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
     """What each voter signs: *keys* decide about the task of this *lot* after decision *index*."""
     return DOMAIN_SUCCESSION + _change(lot, index, keys)
 
 
-def _change(lot: bytes, index: int, keys: Iterable[bytes]) -> bytes:
+def _change(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
     return lot + index.to_bytes(8, "big") + b"".join(keys)
 
 
@@ -80,14 +80,14 @@ class Seat:
         return self.voters[:WORKNODE_BYTES]
 
     @property
-    def keys(self) -> tuple[bytes, ...]:
+    def keys(self) -> tuple[NodeKey, ...]:
         """Whose they are; none if nobody was named in the right form."""
         try:
             return Voters.decode(self.voters).keys
         except FormError:
             return ()
 
-    def allows(self, permit: bytes, holder: bytes, session: bytes) -> int | None:
+    def allows(self, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
         """The number of the attempt that they let *holder* make; None if they have not."""
         index = allowed(self.voters, permit, holder, session)
         return None if index is None else self.base + index

@@ -32,7 +32,7 @@ from capability.bodies import (
 from capability.entry import KIND_GENESIS, KIND_GRANT, Entry, decode_entry, verify_entry
 from capability.errors import FormError, SignatureRefused, TicketError
 from capability.form import Value, array, binary, fixed, record, text, unsigned
-from capability.ids import DOMAIN_JOIN, DOMAIN_TICKET, ID_BYTES, ZERO_ID, digest
+from capability.ids import DOMAIN_JOIN, DOMAIN_TICKET, ID_BYTES, ZERO_ID, NodeKey, digest
 from capability.keys import PUBLIC_BYTES, SEED_BYTES, SeedSigner, Signer, Verify, verify
 from capability.limits import (
     HOST_BYTES_MAX,
@@ -76,7 +76,7 @@ class Ticket:
     """
 
     mesh: bytes
-    inviter: bytes
+    inviter: NodeKey
     grant: bytes
     seed: bytes = field(repr=False)
     exp_ms: int
@@ -187,7 +187,7 @@ def _fields(value: tuple[Value, ...]) -> Ticket:
     ]
     return Ticket(
         mesh=fixed(mesh, ID_BYTES, "mesh id"),
-        inviter=fixed(inviter, PUBLIC_BYTES, "inviter"),
+        inviter=NodeKey(fixed(inviter, PUBLIC_BYTES, "inviter")),
         grant=fixed(grant, ID_BYTES, "grant"),
         seed=fixed(seed, SEED_BYTES, "seed"),
         exp_ms=unsigned(exp_ms, "expiry", most=NEVER_MS),
@@ -219,7 +219,7 @@ class TicketFacts:
     genesis: Genesis
     entries: tuple[Entry, ...]
     grant: Grant
-    join_key: bytes
+    join_key: NodeKey
     exp_ms: int
     uses: int | None
 
@@ -296,7 +296,7 @@ def _unsigned_or_none(value: Value) -> int | None:
     return value if type(value) is int and value >= 0 else None
 
 
-def _proof(mesh_id: bytes, handshake_hash: bytes, node_key: bytes) -> bytes:
+def _proof(mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey) -> bytes:
     # All three have one size each, so that no two triples give the same bytes.
     assert len(mesh_id) == ID_BYTES
     assert len(handshake_hash) == _HANDSHAKE_HASH_BYTES
@@ -304,18 +304,20 @@ def _proof(mesh_id: bytes, handshake_hash: bytes, node_key: bytes) -> bytes:
     return DOMAIN_JOIN + mesh_id + handshake_hash + node_key
 
 
-def join_proof(signer: Signer, *, mesh_id: bytes, handshake_hash: bytes, node_key: bytes) -> bytes:
+def join_proof(
+    signer: Signer, *, mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey
+) -> bytes:
     """The join key's signature that *node_key*, on this very channel, holds the ticket."""
     return signer.sign(_proof(mesh_id, handshake_hash, node_key))
 
 
 def verify_join_proof(
-    join_key: bytes,
+    join_key: NodeKey,
     signature: bytes,
     *,
     mesh_id: bytes,
     handshake_hash: bytes,
-    node_key: bytes,
+    node_key: NodeKey,
     by: Verify = verify,
 ) -> None:
     """Raise SignatureRefused unless *signature* is the join key's proof for this channel."""

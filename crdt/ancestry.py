@@ -13,12 +13,14 @@ Differs: no other node is ever made the root; edges are taken over when somebody
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 __all__ = ["Ancestry"]
+
+Id = TypeVar("Id", bound=bytes)
 
 
 class _Node:
@@ -32,23 +34,23 @@ class _Node:
         self.right: _Node | None = None
 
 
-class Ancestry:
+class Ancestry(Generic[Id]):
     """What was asked about of a forest, of which *parent* gives the edges."""
 
     __slots__ = ("_moved", "_nodes", "_parent")
 
-    def __init__(self, parent: Callable[[bytes], bytes | None]) -> None:
+    def __init__(self, parent: Callable[[Id], Id | None]) -> None:
         self._parent = parent
         # With a node all that is above it is held.
-        self._nodes: dict[bytes, _Node] = {}
-        self._moved: set[bytes] = set()
+        self._nodes: dict[Id, _Node] = {}
+        self._moved: set[Id] = set()
 
-    def moved(self, node: bytes) -> None:
+    def moved(self, node: Id) -> None:
         """*node* may have another parent now. Cost: O(1)."""
         if node in self._nodes:
             self._moved.add(node)
 
-    def reaches(self, node: bytes, target: bytes) -> bool:
+    def reaches(self, node: Id, target: Id) -> bool:
         """
         Whether *target* is *node* or above it.
 
@@ -80,7 +82,7 @@ class Ancestry:
                 _splay(held)
                 held.up = self._hold(above)
 
-    def _hold(self, node: bytes) -> _Node:
+    def _hold(self, node: Id) -> _Node:
         """The node of the splay trees, made with all that is missing above it."""
         nodes = self._nodes
         found = nodes.get(node)

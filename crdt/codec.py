@@ -45,6 +45,7 @@ Value: TypeAlias = "bool | int | str | bytes | tuple[Value, ...] | None"
 # Symmetric, so that negation never leaves the range.
 INT_MAX: Final = 2**63 - 1
 INT_MIN: Final = -(2**63) + 1
+#: Deepest nesting of an encoded value.
 DEPTH_MAX: Final = 16
 
 # The C unpacker may allocate array slots for this many times len(data) before it meets the end.

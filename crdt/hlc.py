@@ -30,6 +30,7 @@ from crdt.errors import StampError
 __all__ = ["COUNTER_BITS", "STAMP_MAX", "Clock", "counter", "milliseconds", "pack"]
 
 COUNTER_BITS: Final = 16
+#: Timestamps within one millisecond; an overflow carries into the next millisecond.
 COUNTER_MAX: Final = (1 << COUNTER_BITS) - 1
 # Signed 64-bit columns and the codec both end here: the year 6429.
 STAMP_MAX: Final = 2**63 - 1

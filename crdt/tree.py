@@ -20,9 +20,11 @@ Differs: batches; births that arrive late (the proof wants them first, so the re
     if they had been); retraction of births and moves, whose authority a mesh may withdraw.
 """
 
+from __future__ import annotations
+
 from bisect import bisect_left
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Generic, Never, TypeAlias, TypeVar
 
 from crdt.ancestry import Ancestry
 from crdt.classes import define, field, frozen
@@ -36,28 +38,30 @@ __all__ = ["MovableTree", "Move", "MoveKey"]
 
 # Totally ordered and unique per move, such as (stamp, author, sequence, entry id, index).
 MoveKey: TypeAlias = tuple[Any, ...]
+#: The type of node ids: `bytes`, or a `NewType` of it.
+Id = TypeVar("Id", bound=bytes)
 
 
 @frozen
-class Move:
+class Move(Generic[Id]):
     """*child* goes under *parent*, at the place among its siblings that *meta* says."""
 
     key: MoveKey
-    child: bytes
-    parent: bytes
+    child: Id
+    parent: Id
     meta: bytes
 
 
-_NOBODY: "Final[AbstractSet[bytes]]" = frozenset()
+_NOBODY: Final[AbstractSet[Never]] = frozenset()
 _key: Final = attrgetter("key")
 # Stands in the undo record of a move that was skipped; its key and nodes mean nothing.
-_SKIPPED: Final = Move((), b"", b"", b"")
+_SKIPPED: Final[Move[Any]] = Move((), b"", b"", b"")
 #: Steps up that are walked before `Ancestry` is asked, which costs as much. Measured.
 _NEAR: Final = 64
 
 
 @define(eq=False)
-class MovableTree:
+class MovableTree(Generic[Id]):
     """
     Births, a log of moves in the order of their keys, and the tree they amount to.
 
@@ -66,22 +70,22 @@ class MovableTree:
     moves).
     """
 
-    _births: dict[bytes, bytes] = field(factory=dict, init=False)
+    _births: dict[Id, Id] = field(factory=dict, init=False)
     # The effective move of every child that has one; the others are at their birth place.
-    _effective: dict[bytes, Move] = field(factory=dict, init=False)
+    _effective: dict[Id, Move[Id]] = field(factory=dict, init=False)
     # Every node that a birth or move ever named as parent has an entry here, maybe an empty one.
-    _children: dict[bytes, set[bytes]] = field(factory=dict, init=False)
-    _log: list[Move] = field(factory=list, init=False)
+    _children: dict[Id, set[Id]] = field(factory=dict, init=False)
+    _log: list[Move[Id]] = field(factory=list, init=False)
     # Parallel to _log: the effective move it replaced, None for the birth place, or _SKIPPED.
-    _replaced: list[Move | None] = field(factory=list, init=False)
+    _replaced: list[Move[Id] | None] = field(factory=list, init=False)
     # For `displaced`: what was effective at its last call for each child that was touched since.
-    _before: dict[bytes, Move | None] = field(factory=dict, init=False)
-    _ancestry: Ancestry = field(init=False)
+    _before: dict[Id, Move[Id] | None] = field(factory=dict, init=False)
+    _ancestry: Ancestry[Id] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._ancestry = Ancestry(self.parent)
 
-    def birth(self, child: bytes, parent: bytes) -> tuple[bytes, ...]:
+    def birth(self, child: Id, parent: Id) -> tuple[Id, ...]:
         """
         Make known where *child* was created, as if it had been known before every move.
 
@@ -93,15 +97,15 @@ class MovableTree:
         """
         return self.births(((child, parent),))
 
-    def births(self, edges: "Iterable[tuple[bytes, bytes]]") -> tuple[bytes, ...]:
+    def births(self, edges: Iterable[tuple[Id, Id]]) -> tuple[Id, ...]:
         """
         `birth` for every (child, parent), with at most one redo of the log.
 
         Raises:
             BirthConflictError: As for `birth`; no edge of the batch was taken.
         """
-        fresh: dict[bytes, bytes] = {}
-        suspects: dict[bytes, bytes] = {}
+        fresh: dict[Id, Id] = {}
+        suspects: dict[Id, Id] = {}
         try:
             for child, parent in edges:
                 self._add_birth(child, parent, fresh, suspects)
@@ -117,7 +121,7 @@ class MovableTree:
         changed.update(self._redo_moves_of(suspects))
         return tuple(sorted(changed))
 
-    def restore(self, families: "Iterable[tuple[bytes, Sequence[bytes]]]") -> None:
+    def restore(self, families: Iterable[tuple[Id, Sequence[Id]]]) -> None:
         """`births` for an empty tree, of parents with children: each child once, in no circle."""
         assert not self._births and not self._log, "a tree is restored before anything else"
         for parent, children in families:
@@ -125,7 +129,7 @@ class MovableTree:
             self._births.update(born)
             self._children.setdefault(parent, set()).update(born)
 
-    def forget(self, children: "Iterable[bytes]") -> tuple[bytes, ...]:
+    def forget(self, children: Iterable[Id]) -> tuple[Id, ...]:
         """
         Unlearn where these were born, as if it had never been known; unknown ones are ignored.
 
@@ -134,7 +138,7 @@ class MovableTree:
         """
         gone = {child for child in children if child in self._births}
         # Taken away in the reverse order of a batch of births, of which this undoes the effect.
-        suspects: dict[bytes, bytes] = {}
+        suspects: dict[Id, Id] = {}
         for child in gone:
             if child in self._children:
                 self._climb(self._births[child], suspects)
@@ -147,9 +151,9 @@ class MovableTree:
         changed.update(self._redo_moves_of(suspects))
         return tuple(sorted(changed))
 
-    def born_below(self, tops: "Iterable[bytes]") -> set[bytes]:
+    def born_below(self, tops: Iterable[Id]) -> set[Id]:
         """*tops* and every node born below one of them. Cost: O(these + moved nodes)."""
-        away: dict[bytes, list[bytes]] = {}
+        away: dict[Id, list[Id]] = {}
         for child in self._effective:
             if (parent := self._births.get(child)) is not None:
                 away.setdefault(parent, []).append(child)
@@ -163,7 +167,7 @@ class MovableTree:
             left += fresh
         return found
 
-    def apply(self, moves: "Iterable[Move]") -> tuple[bytes, ...]:
+    def apply(self, moves: Iterable[Move[Id]]) -> tuple[Id, ...]:
         """
         Put *moves* into the log and redo what comes after the least of them.
 
@@ -179,7 +183,7 @@ class MovableTree:
         for move in fresh:
             self._children.setdefault(move.parent, set())
         start = self._index(fresh[0].key)
-        before: dict[bytes, Move | None] = {}
+        before: dict[Id, Move[Id] | None] = {}
         tail = self._undo(start, before)
         if tail:
             # Two ascending runs: the sort is a merge.
@@ -187,7 +191,7 @@ class MovableTree:
         self._redo(fresh, before)
         return self._settle(before)
 
-    def retract(self, keys: "Iterable[MoveKey]") -> tuple[bytes, ...]:
+    def retract(self, keys: Iterable[MoveKey]) -> tuple[Id, ...]:
         """
         Take moves out of the log, as if they had never been in it; unknown keys are ignored.
 
@@ -197,27 +201,27 @@ class MovableTree:
         gone = {key for key in keys if self._holds(key)}
         if not gone:
             return ()
-        before: dict[bytes, Move | None] = {}
+        before: dict[Id, Move[Id] | None] = {}
         tail = self._undo(self._index(min(gone)), before)
         self._redo([move for move in tail if move.key not in gone], before)
         return self._settle(before)
 
-    def parent(self, child: bytes) -> bytes | None:
+    def parent(self, child: Id) -> Id | None:
         """Where *child* is now; None for a root and for a node of which nothing is known."""
         move = self._effective.get(child)
         return move.parent if move is not None else self._births.get(child)
 
-    def position(self, child: bytes) -> bytes | None:
+    def position(self, child: Id) -> bytes | None:
         """The meta of the move that put *child* where it is; None at its birth place."""
         move = self._effective.get(child)
         return None if move is None else move.meta
 
-    def effective_move_key(self, child: bytes) -> MoveKey | None:
+    def effective_move_key(self, child: Id) -> MoveKey | None:
         """The key of the move that put *child* where it is; None at its birth place."""
         move = self._effective.get(child)
         return None if move is None else move.key
 
-    def children(self, parent: bytes) -> tuple[bytes, ...]:
+    def children(self, parent: Id) -> tuple[Id, ...]:
         """
         The nodes now under *parent*, ascending by id.
 
@@ -225,16 +229,16 @@ class MovableTree:
         """
         return tuple(sorted(self._children.get(parent, ())))
 
-    def family(self, parent: bytes) -> "AbstractSet[bytes]":
+    def family(self, parent: Id) -> AbstractSet[Id]:
         """`children` in no order, as they are and will be: to look at, and not to be kept."""
         return self._children.get(parent, _NOBODY)
 
-    def is_ancestor(self, ancestor: bytes, node: bytes) -> bool:
+    def is_ancestor(self, ancestor: Id, node: Id) -> bool:
         """Whether *ancestor* is above *node*; nothing is above itself. Cost: O(depth)."""
         above = self.parent(node)
         return above is not None and self._reaches(above, ancestor)
 
-    def displaced(self) -> set[bytes]:
+    def displaced(self) -> set[Id]:
         """The children for which another move is effective than at the last call, or none."""
         before, self._before = self._before, {}
         now = self.effective_move_key
@@ -245,12 +249,12 @@ class MovableTree:
         """How many moves are in the log."""
         return len(self._log)
 
-    def moves(self) -> "Iterator[Move]":
+    def moves(self) -> Iterator[Move[Id]]:
         """The log in the order of its keys, skipped moves included."""
         return iter(self._log)
 
     def _add_birth(
-        self, child: bytes, parent: bytes, fresh: dict[bytes, bytes], suspects: dict[bytes, bytes]
+        self, child: Id, parent: Id, fresh: dict[Id, Id], suspects: dict[Id, Id]
     ) -> None:
         known = self._births.get(child)
         if known is not None:
@@ -268,7 +272,7 @@ class MovableTree:
         self._ancestry.moved(child)
         fresh[child] = parent
 
-    def _climb(self, node: bytes, seen: dict[bytes, bytes]) -> bytes:
+    def _climb(self, node: Id, seen: dict[Id, Id]) -> Id:
         # The end of the way up from *node* by birth edges. What is on it is noted in *seen*, with
         # the end: ways of one batch share most of their length, and each part is gone once.
         way = []
@@ -285,7 +289,7 @@ class MovableTree:
         seen[node] = node
         return node
 
-    def _redo_moves_of(self, suspects: dict[bytes, bytes]) -> tuple[bytes, ...]:
+    def _redo_moves_of(self, suspects: dict[Id, Id]) -> tuple[Id, ...]:
         # A new birth edge lengthens ways to the root by the lineage of its parent, and a move is
         # judged anew if its child is on the added part. Until the first move of a node of that
         # lineage the added part is that lineage, so no earlier move can be concerned.
@@ -293,7 +297,7 @@ class MovableTree:
             return ()
         for start, move in enumerate(self._log):
             if move.child in suspects:
-                before: dict[bytes, Move | None] = {}
+                before: dict[Id, Move[Id] | None] = {}
                 self._redo(self._undo(start, before), before)
                 return self._settle(before)
         return ()
@@ -307,10 +311,10 @@ class MovableTree:
             return False
         return log[self._index(key)].key == key
 
-    def _reaches(self, node: bytes, target: bytes) -> bool:
+    def _reaches(self, node: Id, target: Id) -> bool:
         effective = self._effective
         births = self._births
-        at: bytes | None = node
+        at: Id | None = node
         for _ in range(_NEAR):
             if at == target:
                 return True
@@ -321,7 +325,7 @@ class MovableTree:
         # Anybody may create chains as deep as they like, and move things to their ends.
         return at is not None and self._ancestry.reaches(at, target)
 
-    def _undo(self, start: int, before: dict[bytes, Move | None]) -> list[Move]:
+    def _undo(self, start: int, before: dict[Id, Move[Id] | None]) -> list[Move[Id]]:
         # Returns the moves from *start* on, taken out of the log; notes in *before* what was
         # effective for every child that it touches.
         effective = self._effective
@@ -341,7 +345,7 @@ class MovableTree:
         del self._replaced[start:]
         return tail
 
-    def _redo(self, moves: list[Move], before: dict[bytes, Move | None]) -> None:
+    def _redo(self, moves: list[Move[Id]], before: dict[Id, Move[Id] | None]) -> None:
         effective = self._effective
         replaced = self._replaced
         for move in moves:
@@ -357,7 +361,7 @@ class MovableTree:
             self._ancestry.moved(child)
         self._log += moves
 
-    def _settle(self, before: dict[bytes, Move | None]) -> tuple[bytes, ...]:
+    def _settle(self, before: dict[Id, Move[Id] | None]) -> tuple[Id, ...]:
         # Brings the children index up to the tree, once per touched node and not per undo.
         changed = []
         for child, old in before.items():

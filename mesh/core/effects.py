@@ -6,6 +6,7 @@ What stands after a `Persist` happens after its records are on disk, and only if
 
 from __future__ import annotations
 
+from capability.ids import NodeKey
 from crdt.classes import frozen
 from mesh.core.errors import MeshError
 from mesh.core.events import Event
@@ -39,7 +40,7 @@ class Connect:
     """Dial. `node` is the key that must answer, if known."""
 
     address: Address
-    node: bytes | None
+    node: NodeKey | None
 
 
 @frozen

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from capability.ids import NodeKey, WorknodeId
 from crdt.codec import Value
 from mesh.core.event_types import EVENT_TYPES
 
@@ -22,7 +23,7 @@ class Event(NamedTuple):
     cursor: int
     hlc: int
     type: str
-    node: bytes
-    actor: bytes
+    node: WorknodeId
+    actor: NodeKey
     session: bytes
     data: Value

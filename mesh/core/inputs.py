@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
 from mesh.core.writes import Write
 
@@ -33,7 +34,7 @@ class LinkOpened:
     """
 
     link: int
-    peer: bytes
+    peer: NodeKey
     outbound: bool
     address: Address | None
     handshake_hash: bytes
@@ -98,7 +99,7 @@ class Found:
 
     address: Address
     source: str
-    node: bytes | None = None
+    node: NodeKey | None = None
 
 
 @frozen
@@ -106,7 +107,7 @@ class Forget:
     """A person takes a peer that is gone off this node's list; who calls again is back on it."""
 
     request: int
-    node: bytes
+    node: NodeKey
 
 
 @frozen
@@ -124,9 +125,9 @@ class IssueGrant:
     """Grant *perms* over *scopes* (Worknode ids) to *audience*, under a grant of this node."""
 
     request: int
-    audience: bytes
+    audience: NodeKey
     akind: int
-    scopes: tuple[bytes, ...]
+    scopes: tuple[WorknodeId, ...]
     perms: int
     max_depth: int
     exp_ms: int
@@ -153,7 +154,7 @@ class Adopt:
     """Take in these *entries* of an author, by local number and ascending, that do not count."""
 
     request: int
-    author: bytes
+    author: NodeKey
     entries: tuple[int, ...]
 
 
@@ -202,9 +203,9 @@ class Decide:
     """
 
     request: int
-    voters: tuple[bytes, ...]
+    voters: tuple[NodeKey, ...]
     lot: bytes
-    node: bytes
+    node: WorknodeId
     session: bytes
     is_alone: bool
 
@@ -219,9 +220,9 @@ class DecideValue:
     """
 
     request: int
-    voters: tuple[bytes, ...]
+    voters: tuple[NodeKey, ...]
     lot: bytes
-    node: bytes
+    node: WorknodeId
     ns: int
     name: str
     after: int
@@ -237,10 +238,10 @@ class PassOn:
     """
 
     request: int
-    voters: tuple[bytes, ...]
+    voters: tuple[NodeKey, ...]
     lot: bytes
-    node: bytes
-    keys: tuple[bytes, ...]
+    node: WorknodeId
+    keys: tuple[NodeKey, ...]
 
 
 @frozen
@@ -248,7 +249,7 @@ class Stands:
     """The *decision* that stands in a field; *by* is who made it, empty if it is what was asked."""
 
     decision: bytes
-    by: bytes
+    by: NodeKey
 
 
 @frozen

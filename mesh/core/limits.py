@@ -12,6 +12,7 @@ SKEW_MS_MAX: Final = 60_000
 #: LOCAL writes are sealed at most this long after they were made, in ms.
 FLUSH_INTERVAL_MS: Final = 10_000
 #: LOCAL rows that wait to be sealed; beyond, they are sealed at once.
+#: This bounds memory and start-up time.
 PENDING_ROWS_MAX: Final = 10_000
 #: Remembered entries of LOCAL rows that were sealed before a peer's word, over all starts until one
 #: speaks. A guess: the rows of one start.
@@ -27,6 +28,7 @@ INBOX_MAX: Final = 1_024
 #: A deadline that does not move after its `Tick` is tried again no sooner than this, in ms.
 TICK_MS_MIN: Final = 5
 #: Entries ahead of a gap (deferred), all authors together, in entries and bytes.
+#: Here and in the waiting room, the author using the most space is evicted first and refetched.
 DEFERRED_ENTRIES_MAX: Final = 10_000
 DEFERRED_BYTES_MAX: Final = 16 * 1024 * 1024
 #: Entries of authors who are not introduced (waiting room).
@@ -39,6 +41,7 @@ REFUSALS_KEPT_MAX: Final = 100
 #: One peer message, encoded. Entries are at most 256 KiB, a range fits a few of these.
 MESSAGE_BYTES_MAX: Final = 1024 * 1024
 #: Bytes of entries that one `get` asks for; the next window is asked for when it has arrived.
+#: This bounds memory, and the data sent again after a disconnect.
 WINDOW_BYTES: Final = 256 * 1024
 #: Links at once; above 16 nodes not every pair is linked.
 LINKS_MAX: Final = 64

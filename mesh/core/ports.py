@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from capability.entry import Entry, SignedHeader
 from capability.frontier import FrontierRow
+from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
 from mesh.core.effects import Effect
 from mesh.core.events import Event
@@ -58,7 +59,7 @@ class LogReader(Protocol):
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
         """Those of *ids* that are held, in the given order."""
 
-    def touching(self, node: bytes) -> list[int]:
+    def touching(self, node: WorknodeId) -> list[int]:
         """Numbers of the entries whose fold touches *node*, ascending."""
 
     def pending(self) -> list[tuple[int, bytes]]:
@@ -70,7 +71,7 @@ class LogReader(Protocol):
     def meta(self, key: str) -> bytes | None:
         """A named value of this home."""
 
-    def peers(self) -> list[tuple[bytes, bytes]]:
+    def peers(self) -> list[tuple[NodeKey, bytes]]:
         """What is remembered of peers: (node, data)."""
 
     def snapshot(self) -> tuple[int, bytes] | None:
@@ -106,27 +107,27 @@ class ReplicaPort(Protocol):
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
         """Rows that moved after *version*, ascending by (lane, author)."""
 
-    def row(self, author: bytes, lane: int) -> FrontierRow:
+    def row(self, author: NodeKey, lane: int) -> FrontierRow:
         """One row; seq 0 when nothing is held."""
 
     def read_range(
-        self, author: bytes, lane: int, first: int, last: int, bytes_max: int
+        self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
         """Encoded entries first..last on the frontier's branch, at least one, within the budget."""
 
-    def header_at(self, author: bytes, lane: int, seq: int) -> SignedHeader | None:
+    def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
         """The signed header at *seq* on the frontier's (or first held) branch."""
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
         """Encoded entries that are held, in the given order, within the budget."""
 
-    def fork_proof(self, author: bytes, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
+    def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
         """The canonical proof that the lane is forked."""
 
-    def end(self, author: bytes, lane: int) -> int | None:
+    def end(self, author: NodeKey, lane: int) -> int | None:
         """The last number of a lane that takes no more, None while it goes on."""
 
-    def holds(self, author: bytes, lane: int, seq: int, entry_id: bytes) -> bool:
+    def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
         """Whether this very entry is held, on whatever branch; what precedes number 1 is."""
 
     def awaits(self, row: FrontierRow) -> bool:
@@ -140,14 +141,14 @@ class ReplicaPort(Protocol):
 class Peer:
     """Who is on a link, by the hello that was accepted. `addresses` are where it may be dialled."""
 
-    key: bytes
+    key: NodeKey
     features: int
     addresses: tuple[Address, ...]
     region: str = ""
 
 
 class LinkMachine(Protocol):
-    """A machine beside the flow of entries; see `mesh.engine.machines`, where they stand in a list."""
+    """A machine beside the flow of entries; `mesh.engine.machines` lists them."""
 
     @property
     def hears(self) -> tuple[type, ...]:

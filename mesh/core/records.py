@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from capability.entry import Entry
+from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
 from mesh.core.events import Event
 
@@ -18,7 +19,7 @@ class PutEntry:
 
     n: int
     entry: Entry
-    touched: tuple[bytes, ...]
+    touched: tuple[WorknodeId, ...]
     own: bool
 
 
@@ -56,7 +57,7 @@ class PutMeta:
 class PutPeer:
     """What is remembered of a peer; empty data forgets it."""
 
-    node: bytes
+    node: NodeKey
     data: bytes
 
 
@@ -64,7 +65,7 @@ class PutPeer:
 class PutProof:
     """A fork proof that is not implied by held entries: two signed headers, encoded."""
 
-    author: bytes
+    author: NodeKey
     lane: int
     data: bytes
 
@@ -92,7 +93,7 @@ class PutLent:
 class PutTouches:
     """Rows of its index: Worknode, first entry, further ones."""
 
-    rows: tuple[tuple[bytes, int, bytes], ...]
+    rows: tuple[tuple[WorknodeId, int, bytes], ...]
 
 
 #: What a node writes of its own accord.

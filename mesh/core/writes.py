@@ -7,6 +7,7 @@ from the kind's schema. Values follow the value grammar of docs/formats.md.
 
 from __future__ import annotations
 
+from capability.ids import WorknodeId
 from crdt.classes import frozen
 from crdt.codec import Value
 
@@ -20,7 +21,7 @@ class Create:
     *nonce* (16 random bytes, drawn by the caller) makes it this author's own.
     """
 
-    parent: bytes
+    parent: WorknodeId
     kind: str
     shared_key: bytes | None = None
     nonce: bytes | None = None
@@ -34,8 +35,8 @@ class Create:
 class Move:
     """Put *node* under *parent* (TRASH to archive) at a fractional *position*."""
 
-    node: bytes
-    parent: bytes
+    node: WorknodeId
+    parent: WorknodeId
     position: bytes = b""
 
 
@@ -48,7 +49,7 @@ class SetRegister:
     stands, whichever of the two comes later. A write of level LOCAL is always of now.
     """
 
-    node: bytes
+    node: WorknodeId
     ns: int
     name: str
     value: Value
@@ -59,7 +60,7 @@ class SetRegister:
 class SetMulti:
     """Replaces the values seen; concurrent ones all stay."""
 
-    node: bytes
+    node: WorknodeId
     ns: int
     name: str
     value: Value
@@ -69,7 +70,7 @@ class SetMulti:
 class AddToSet:
     """An add wins over a concurrent remove."""
 
-    node: bytes
+    node: WorknodeId
     ns: int
     name: str
     value: Value
@@ -79,7 +80,7 @@ class AddToSet:
 class RemoveFromSet:
     """Removes the adds of *value* that this node has seen, no others."""
 
-    node: bytes
+    node: WorknodeId
     ns: int
     name: str
     value: Value
@@ -89,7 +90,7 @@ class RemoveFromSet:
 class Increment:
     """Adds a signed amount to a counter."""
 
-    node: bytes
+    node: WorknodeId
     ns: int
     name: str
     amount: int
@@ -99,7 +100,7 @@ class Increment:
 class Append:
     """Adds one record to an append-only log."""
 
-    node: bytes
+    node: WorknodeId
     ns: int
     name: str
     value: Value
@@ -114,7 +115,7 @@ class ClaimTask:
     that is taken over, by its local dot, if somebody silent holds the task.
     """
 
-    node: bytes
+    node: WorknodeId
     lease_ms: int
     over: int | None = None
     #: Of an exclusive task: the permit's index.
@@ -129,7 +130,7 @@ class ReleaseTask:
     *by_right*: whoever may approve takes it from its holder.
     """
 
-    node: bytes
+    node: WorknodeId
     by_right: bool = False
 
 
@@ -137,7 +138,7 @@ class ReleaseTask:
 class FinishTask:
     """What the session's work on *node* came to; *account* says it in short, or is nil."""
 
-    node: bytes
+    node: WorknodeId
     ok: bool
     account: Value = None
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import heapq
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
+from capability.ids import WorknodeId
 from crdt.classes import define, field
 
 #: A trigger and the Worknode that it is about, or nothing if it is about none.
-Item: TypeAlias = tuple[bytes, bytes]
+Item: TypeAlias = tuple[WorknodeId, WorknodeId]
+#: Stands in for the second id of an item. It is not None because items must be sortable.
+NO_WORKNODE: Final = WorknodeId(b"")
 
 
 @define

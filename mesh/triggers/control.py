@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-from capability.ids import digest
+from capability.ids import NodeKey, WorknodeId, digest
 from crdt.classes import frozen
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
@@ -29,7 +29,7 @@ class View:
     """What a controller sees: the replica, and the nodes that are alive, this one among them."""
 
     replica: Readable
-    live: Callable[[], Sequence[bytes]]
+    live: Callable[[], Sequence[NodeKey]]
 
 
 @frozen
@@ -54,8 +54,8 @@ class Act:
         call: What people are to be told besides, by mail or however this node reaches them.
     """
 
-    by: bytes
-    place: bytes
+    by: WorknodeId
+    place: WorknodeId
     writes: tuple[Write, ...]
     problem: str = ""
     program: Program | None = None

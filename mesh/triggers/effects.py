@@ -18,6 +18,7 @@ from attrs import evolve
 from capability.ids import (
     CLASS_OWN,
     CLASS_SHARED,
+    WorknodeId,
     digest,
     own_key,
     session_id,
@@ -68,15 +69,15 @@ class Cause:
 
     name: str
     at_ms: int
-    about: bytes | None = None
+    about: WorknodeId | None = None
 
 
 @frozen
 class Effect:
     """One Worknode, where it is made, and what makes it."""
 
-    node: bytes
-    place: bytes
+    node: WorknodeId
+    place: WorknodeId
     writes: tuple[Write, ...]
     program: Program | None = None
 
@@ -176,7 +177,7 @@ def _start(replica: Readable, trigger: Trigger, cause: Cause) -> Effect:
     Only what this very machine has written is started: whoever may add triggers elsewhere shall not
     run programs here.
     """
-    name = f"trigger-{id_text(key_of(trigger, cause, 'program')[:16])}"
+    name = f"trigger-{id_text(WorknodeId(key_of(trigger, cause, 'program')[:16]))}"
     place = folder_named(replica.store, PROCESSES)
     node = worknode_id(place, CLASS_OWN, own_key(replica.author, session_id(name)))
     words = trigger.program.get("command")
@@ -201,7 +202,7 @@ def _to(replica: Readable, told: dict[str, Json], cause: Cause) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def _marks(replica: Readable, trigger: Trigger, cause: Cause, node: bytes) -> list[Write]:
+def _marks(replica: Readable, trigger: Trigger, cause: Cause, node: WorknodeId) -> list[Write]:
     """Who has made it, and what it is about."""
     writes: list[Write] = [SetRegister(node, NS_PLAIN, MADE_BY, node_value(trigger.node))]
     if cause.about is not None:
@@ -218,12 +219,12 @@ def _as_old_as(trigger: Trigger, writes: list[Write]) -> tuple[Write, ...]:
     )
 
 
-def is_made_by(replica: Readable, node: bytes, trigger: bytes) -> bool:
+def is_made_by(replica: Readable, node: WorknodeId, trigger: WorknodeId) -> bool:
     """Whether *trigger* has made *node*: it does not fire because of that."""
     return look(replica, node).register(NS_PLAIN, MADE_BY) == node_value(trigger)
 
 
-def generation_of(replica: Readable, node: bytes) -> int:
+def generation_of(replica: Readable, node: WorknodeId) -> int:
     """How many triggers have fired one because of the other before *node* was there."""
     found = look(replica, node).register(NS_PLAIN, _GENERATION)
     return found if type(found) is int else 0

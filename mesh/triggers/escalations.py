@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from capability.ids import CLASS_SHARED, digest, worknode_id
+from capability.ids import CLASS_SHARED, WorknodeId, digest, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
 from crdt.cells import SET
 from crdt.classes import define, field, frozen
@@ -19,7 +19,7 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import LocalError
 from mesh.core.inputs import Now
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
-from mesh.triggers.agenda import Agenda
+from mesh.triggers.agenda import NO_WORKNODE, Agenda
 from mesh.triggers.control import Act, View, said_of, turn_ms
 from mesh.triggers.effects import ESCALATES, MADE_BY, PERSON
 from mesh.triggers.seen import Seen, is_open_task
@@ -34,6 +34,7 @@ KIND: Final = "alert"
 #: The field of a place that says whom to call for what stands below it.
 PATH: Final = "escalation"
 #: Worknodes that one step looks at for escalations among them.
+#: This keeps a step to a few milliseconds.
 CHANGED_AT_ONCE_MAX: Final = 2_000
 _KEY: Final = b"worknode-mesh escalation"
 
@@ -47,7 +48,7 @@ class Station:
     after_s: int
 
 
-def path_of(replica: Readable, node: bytes) -> tuple[bytes | None, list[Station]]:
+def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[Station]]:
     """Whom to call for *node*, and where that is said: on it, or on the nearest above it."""
     for place in (node, *above(replica.store, node)):
         said = to_json(look(replica, place).register(NS_PLAIN, PATH))
@@ -71,8 +72,8 @@ class Escalations:
     store: Store
     _agenda: Agenda = field(factory=Agenda)
     #: What those are about → which are.
-    _about: dict[bytes, set[bytes]] = field(factory=dict)
-    _changed: set[bytes] = field(init=False, repr=False)
+    _about: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
+    _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
@@ -88,9 +89,9 @@ class Escalations:
         for _ in range(min(len(self._changed), CHANGED_AT_ONCE_MAX)):
             node = self._changed.pop()
             for alert in self._about.get(node, ()):
-                self._agenda.put((alert, b""), now.wall_ms)
+                self._agenda.put((alert, NO_WORKNODE), now.wall_ms)
             if kind_of(self.store, node) == KIND and _escalates(view.replica, node):
-                self._agenda.put((node, b""), now.wall_ms)
+                self._agenda.put((node, NO_WORKNODE), now.wall_ms)
         if not self._changed:
             # It keeps its room until it is told that it is empty.
             self._changed.clear()
@@ -105,13 +106,13 @@ class Escalations:
                 acts.append(Act(item[0], item[0], (), said_of(error)))
         return acts
 
-    def _look(self, seen: Seen, alert: bytes) -> Iterator[Act]:
+    def _look(self, seen: Seen, alert: WorknodeId) -> Iterator[Act]:
         replica = seen.view.replica
         about = _about(replica, alert)
         if look(replica, alert).register(NS_WORK, "status") == "over" or is_archived(
             self.store, alert
         ):
-            self._about.get(about or b"", set()).discard(alert)
+            self._about.get(about or NO_WORKNODE, set()).discard(alert)
             return
         if about is not None:
             self._about.setdefault(about, set()).add(alert)
@@ -126,7 +127,7 @@ class Escalations:
         for number, station in enumerate(stations):
             at_ms += 1_000 * station.after_s
             if seen.wall_ms < at_ms:
-                self._agenda.put((alert, b""), at_ms)
+                self._agenda.put((alert, NO_WORKNODE), at_ms)
                 return
             key = digest(_KEY, alert + f"{number} {station.to}".encode())
             message = worknode_id(alert, CLASS_SHARED, key)
@@ -135,17 +136,21 @@ class Escalations:
                 call = title_of(replica, alert) if station.to.startswith(PERSON) else ""
                 yield Act(alert, alert, writes, call=call)
 
-    def _is_turn(self, seen: Seen, alert: bytes, cause: bytes, at_ms: int) -> bool:
+    def _is_turn(self, seen: Seen, alert: WorknodeId, cause: bytes, at_ms: int) -> bool:
         due_ms = at_ms + turn_ms(seen.view, cause)
         # If it cannot be written now, it is tried again.
-        self._agenda.put((alert, b""), due_ms if seen.wall_ms < due_ms else seen.wall_ms + 60_000)
+        self._agenda.put(
+            (alert, NO_WORKNODE), due_ms if seen.wall_ms < due_ms else seen.wall_ms + 60_000
+        )
         return seen.wall_ms >= due_ms
 
-    def _created_ms(self, alert: bytes) -> int:
+    def _created_ms(self, alert: WorknodeId) -> int:
         creation = self.store.creation(alert)
         return 0 if creation is None else milliseconds(creation[1].hlc)
 
-    def _is_over(self, seen: Seen, alert: bytes, about: bytes | None, place: bytes) -> bool:
+    def _is_over(
+        self, seen: Seen, alert: WorknodeId, about: WorknodeId | None, place: WorknodeId
+    ) -> bool:
         """Whether nobody need be called any more."""
         replica = seen.view.replica
         made_by = node_of(look(replica, alert).register(NS_PLAIN, MADE_BY))
@@ -160,7 +165,7 @@ class Escalations:
         except LocalError:
             return False
 
-    def _has_moved(self, alert: bytes, place: bytes) -> bool:
+    def _has_moved(self, alert: WorknodeId, place: WorknodeId) -> bool:
         """Whether a task below has changed since."""
         since_ms = self._created_ms(alert)
         for _, node in walk(self.store, place):
@@ -171,17 +176,17 @@ class Escalations:
         return False
 
 
-def _escalates(replica: Readable, alert: bytes) -> bool:
+def _escalates(replica: Readable, alert: WorknodeId) -> bool:
     return look(replica, alert).register(NS_PLAIN, ESCALATES) is True
 
 
-def _about(replica: Readable, alert: bytes) -> bytes | None:
+def _about(replica: Readable, alert: WorknodeId) -> WorknodeId | None:
     related = look(replica, alert).members(NS_PLAIN, "related", SET)
     return next(filter(None, map(node_of, related)), None)
 
 
 def _call(
-    replica: Readable, alert: bytes, message: bytes, key: bytes, station: Station
+    replica: Readable, alert: WorknodeId, message: WorknodeId, key: bytes, station: Station
 ) -> tuple[Write, ...]:
     about = _about(replica, alert)
     text = title_of(replica, alert)

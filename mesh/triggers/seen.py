@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.triggers.control import View
 from mesh.triggers.moments import zone_of
@@ -27,14 +28,14 @@ class Seen:
     wall_ms: int
     _views: Views = field(init=False)
     _registry: KindRegistry = field(init=False)
-    _tests: dict[bytes, Predicate] = field(factory=dict)
+    _tests: dict[WorknodeId, Predicate] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         replica = self.view.replica
         self._registry = KindRegistry.from_store(replica.store)
         self._views = Views(replica, registry=self._registry)
 
-    def fulfils(self, trigger: Trigger, node: bytes) -> bool:
+    def fulfils(self, trigger: Trigger, node: WorknodeId) -> bool:
         """Whether the trigger's condition is true of *node*. Raises UsageError if it is none."""
         if not trigger.condition:
             return True
@@ -46,19 +47,19 @@ class Seen:
         return test(with_failures(self._views, node))
 
 
-def with_failures(views: Views, node: bytes) -> dict[str, Json]:
+def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:
     """A Worknode's view, where conditions find how often it has failed in a row."""
     found = views.view(node)
     failures = views.replica.store.course(node).failures
     return {**found, "fields": {**found["fields"], "failures": failures}}
 
 
-def is_open(store: Store, node: bytes) -> bool:
+def is_open(store: Store, node: WorknodeId) -> bool:
     """Whether it is still to be done, or is nothing that ever is."""
     row = row_of(store, node)
     return row is not None and (row.is_open or not (row.is_task or row.status))
 
 
-def is_open_task(store: Store, node: bytes) -> bool:
+def is_open_task(store: Store, node: WorknodeId) -> bool:
     """Whether it is a task that is still to be done."""
     return kind_of(store, node) in CLAIMABLE and is_open(store, node)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from capability.ids import CLASS_OWN
+from capability.ids import CLASS_OWN, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
@@ -39,8 +39,8 @@ class Trigger:
         action: What to do, as `mesh.triggers.effects` reads it.
     """
 
-    node: bytes
-    place: bytes
+    node: WorknodeId
+    place: WorknodeId
     title: str
     type: str
     schedule: str
@@ -50,11 +50,11 @@ class Trigger:
     since_ms: int
     action: Mapping[str, Json]
     #: The node that has made it, if nobody else can have, and what that has said of programs.
-    owner: bytes = b""
+    owner: NodeKey | None = None
     program: Mapping[str, Json] = field(factory=dict)
 
 
-def read_trigger(replica: Readable, node: bytes, *, is_any: bool = False) -> Trigger | None:
+def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
     """
     The trigger that *node* is; None if it is none, or rests. *is_any*: also one that rests.
 
@@ -84,6 +84,6 @@ def read_trigger(replica: Readable, node: bytes, *, is_any: bool = False) -> Tri
         zone=said["zone"] or "UTC",
         since_ms=milliseconds(since),
         action=action if isinstance(action, dict) else {},
-        owner=birth.key[:32] if birth.key_class == CLASS_OWN else b"",
+        owner=NodeKey(birth.key[:32]) if birth.key_class == CLASS_OWN else None,
         program=program if isinstance(program, dict) else {},
     )

@@ -11,11 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
-from mesh.triggers.agenda import Agenda, Item
+from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
 from mesh.triggers.control import Act, View, said_of, turn_ms
 from mesh.triggers.effects import Cause, effects, generation_of, is_made_by, key_of
 from mesh.triggers.moments import following, missed
@@ -31,12 +32,14 @@ from mesh.worknode.view import kind_of, walk
 
 #: Triggers of one mesh; further ones rest.
 TRIGGERS_MAX: Final = 1_024
-#: Worknodes that are looked at in one step, and what is done in one: others get their turn.
+#: Worknodes examined per step (about 20 ms), so that other work is not starved.
 LOOKS_MAX: Final = 200
+#: Actions per step. Each one costs a commit.
 ACTS_MAX: Final = 50
 #: A node that has just started, or was asleep, first hears what the others have done.
 SETTLE_MS: Final = 10_000
 #: Between two steps; after more the node was asleep, or its clock was set.
+#: A busy machine may stall for several seconds, which must not count as sleep.
 GAP_MS_MAX: Final = 30_000
 #: What could not be done is tried again after this time.
 AGAIN_MS: Final = 60_000
@@ -49,13 +52,13 @@ class Triggers:
     """The triggers of one store, which is asked for its changes."""
 
     store: Store
-    known: dict[bytes, Trigger] = field(factory=dict)
+    known: dict[WorknodeId, Trigger] = field(factory=dict)
     _agenda: Agenda = field(factory=Agenda)
-    _changed: set[bytes] = field(init=False, repr=False)
+    _changed: set[WorknodeId] = field(init=False, repr=False)
     #: Changed Worknodes that triggers may be about.
-    _concerned: set[bytes] = field(factory=set, repr=False)
+    _concerned: set[WorknodeId] = field(factory=set, repr=False)
     #: When a task below the place of an idle trigger has changed last.
-    _busy: dict[bytes, int] = field(factory=dict)
+    _busy: dict[WorknodeId, int] = field(factory=dict)
     _asked_ms: int = 0
     _began_ms: int = 0
     _step: Seen = field(init=False, repr=False)
@@ -75,7 +78,7 @@ class Triggers:
         if not 0 <= wall_ms - self._asked_ms <= GAP_MS_MAX:
             self._began_ms = wall_ms
             for node in self.known:
-                self._agenda.put((node, b""), wall_ms)
+                self._agenda.put((node, NO_WORKNODE), wall_ms)
         self._asked_ms = wall_ms
         self.store.tree  # noqa: B018 - looking at it says what has moved
         if self.deadline_ms is None or self.deadline_ms > wall_ms:
@@ -112,7 +115,7 @@ class Triggers:
             if trigger is None:
                 continue
             self.known[node] = trigger
-            self._agenda.put((node, b""), wall_ms)
+            self._agenda.put((node, NO_WORKNODE), wall_ms)
             if trigger.type != "cron":
                 is_watched = True
                 self._concerned.update(self.store.worknodes)
@@ -136,15 +139,17 @@ class Triggers:
                 else:
                     self._agenda.put((trigger.node, node), wall_ms)
 
-    def _note_work(self, trigger: Trigger, node: bytes, wall_ms: int) -> None:
+    def _note_work(self, trigger: Trigger, node: WorknodeId, wall_ms: int) -> None:
         if kind_of(self.store, node) in CLAIMABLE and not is_made_by(
             self._step.view.replica, node, trigger.node
         ):
             last_ms = max(self._busy.get(trigger.node, 0), self._updated_ms(node))
             self._busy[trigger.node] = last_ms
-            self._agenda.put((trigger.node, b""), max(last_ms + 1_000 * trigger.span_s, wall_ms))
+            self._agenda.put(
+                (trigger.node, NO_WORKNODE), max(last_ms + 1_000 * trigger.span_s, wall_ms)
+            )
 
-    def _updated_ms(self, node: bytes) -> int:
+    def _updated_ms(self, node: WorknodeId) -> int:
         record = self.store.worknodes.get(node)
         return 0 if record is None else milliseconds(record.updated[0])
 
@@ -226,7 +231,7 @@ class Triggers:
             return
         yield Cause(f"{id_text(about)} {name}", at_ms, about)
 
-    def _due(self, trigger: Trigger, node: bytes) -> tuple[str, int, int] | None:
+    def _due(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
         """The date of what is open: its name, when it is near, and when it is over."""
         if trigger.schedule:
             return self._overrun(trigger, node)
@@ -235,7 +240,7 @@ class Triggers:
                 return str(due_ms), due_ms - 1_000 * trigger.span_s, due_ms
         return None
 
-    def _overrun(self, trigger: Trigger, node: bytes) -> tuple[str, int, int] | None:
+    def _overrun(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
         """When work on it takes so many percent longer than its estimate, once for each attempt."""
         claim = self.store.course(node).holder
         estimate_s = look(self._step.view.replica, node).register(NS_PLAIN, "estimate")
@@ -245,7 +250,7 @@ class Triggers:
         at_ms = milliseconds(claim.hlc) + 10 * estimate_s * percent
         return f"attempt {claim.attempt}", at_ms, at_ms
 
-    def _held(self, node: bytes) -> tuple[str, int, int] | None:
+    def _held(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
         Since when it is as it is; and how often somebody has set it free by hand.
 

@@ -11,7 +11,7 @@ import hashlib
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, assert_never
 
-from capability.ids import CLASS_OWN, CLASS_SHARED, own_key, worknode_id
+from capability.ids import CLASS_OWN, CLASS_SHARED, NodeKey, WorknodeId, own_key, worknode_id
 from capability.limits import KEY_BYTES_MAX, NAME_BYTES_MAX
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
@@ -47,7 +47,7 @@ _NOTHING: Final = Sight({}, ())
 class Composed:
     """A create with its fields, and the id that the new Worknode has."""
 
-    node: bytes
+    node: WorknodeId
     writes: tuple[Write, ...]
 
 
@@ -116,15 +116,15 @@ def field_of(
 def create_writes(
     door: Door,
     *,
-    author: bytes,
-    parent: bytes,
+    author: NodeKey,
+    parent: WorknodeId,
     kind: str,
     title: str,
     fields: Mapping[str, Json] | None = None,
     key: bytes | None = None,
     nonce: bytes | None = None,
     position: bytes = b"",
-    after: Iterable[bytes] = (),
+    after: Iterable[WorknodeId] = (),
 ) -> Composed:
     """
     The writes of one create.
@@ -190,7 +190,7 @@ def checked_title(title: Json) -> str:
 def update_writes(
     door: Door,
     kind: str,
-    node: bytes,
+    node: WorknodeId,
     *,
     set: Mapping[str, Json] | None = None,  # noqa: A002
     add: Iterable[tuple[str, Json]] = (),
@@ -240,7 +240,7 @@ def update_writes(
     return tuple(writes)
 
 
-def _set(field: Field, node: bytes, given: Json, door: Door) -> Write:
+def _set(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
     unset = given is None or (given == "" and field.value not in {"text", "any"})
     value = None if unset else parse(field, given, door)
     if field.type == "multi":
@@ -266,7 +266,7 @@ def in_words(value: Json) -> str:
     return "empty" if value in (None, "") else f"{value!r:.80}"
 
 
-def _set_all(field: Field, node: bytes, given: Json, door: Door, sight: Sight) -> list[Write]:
+def _set_all(field: Field, node: WorknodeId, given: Json, door: Door, sight: Sight) -> list[Write]:
     """Make these the members of a set, and no others."""
     adds = [_put_in(field, node, item, door) for item in _items(field, given or [], door)]
     wanted = {encode(add.value) for add in adds if isinstance(add, AddToSet)}
@@ -304,7 +304,7 @@ def _split(given: Json) -> list[Json]:
     return [part.strip() for part in given.split(",") if part.strip()]
 
 
-def _put_in(field: Field, node: bytes, given: Json, door: Door) -> Write:
+def _put_in(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
     match field.type:
         case "set":
             value = parse(field, given, door)
@@ -325,7 +325,7 @@ def _put_in(field: Field, node: bytes, given: Json, door: Door) -> Write:
     assert_never(field.type)
 
 
-def _take_out(field: Field, node: bytes, given: Json, door: Door) -> Write:
+def _take_out(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
     match field.type:
         case "set":
             return RemoveFromSet(node, field.ns, field.name, parse(field, given, door))

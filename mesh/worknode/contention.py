@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.values import TAG_LIST, Value
 from crdt.cells import MULTI, DotCell
@@ -49,7 +50,7 @@ class Tally:
         return cls()
 
 
-def tally_of(store: Store, node: bytes, name: str) -> Tally:
+def tally_of(store: Store, node: WorknodeId, name: str) -> Tally:
     """That of one field of one Worknode."""
     cell = store.cell(node, (NS_PLAIN, TALLY_PREFIX + name, MULTI))
     values = [value for _, value in cell.dots.values()] if isinstance(cell, DotCell) else []
@@ -68,13 +69,13 @@ def _faded(tally: Tally) -> Tally:
     return tally
 
 
-def counted(store: Store, node: bytes, name: str, *, has_met: bool = False) -> SetMulti:
+def counted(store: Store, node: WorknodeId, name: str, *, has_met: bool = False) -> SetMulti:
     """One more change of the field; *has_met*: voters have said that another came first."""
     tally = _faded(tally_of(store, node, name).plus(Tally(1, int(has_met))))
     return SetMulti(node, NS_PLAIN, TALLY_PREFIX + name, tally.to_value())
 
 
-def tally_beside(store: Store, node: bytes, name: str) -> Tally:
+def tally_beside(store: Store, node: WorknodeId, name: str) -> Tally:
     """That of *node*, and of the last ones of its kind that stand beside it."""
     found, creation = tally_of(store, node, name), store.creation(node)
     parent = store.parent(node)

@@ -16,8 +16,10 @@ from math import sqrt
 from typing import Final
 
 #: What is looked at of a message: so much from its end.
+#: The error is usually at the end of a log.
 TEXT_CHARACTERS_MAX: Final = 64 * 1024
 #: Words that one message is known by.
+#: The line that describes an error is short.
 WORDS_MAX: Final = 64
 #: From here on two messages are the same error, and what mended the one is offered for the other.
 SAME: Final = 0.85

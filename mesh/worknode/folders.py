@@ -6,7 +6,7 @@ Each has a key that all nodes know, so that there is one of each, whoever needs 
 
 from __future__ import annotations
 
-from capability.ids import CLASS_SHARED, worknode_id
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.worknode.store import Store
@@ -15,7 +15,7 @@ from mesh.worknode.store import Store
 ALERTS = "alerts"
 
 
-def folder_named(store: Store, name: str) -> bytes:
+def folder_named(store: Store, name: str) -> WorknodeId:
     """The folder of this name, whether it exists or not."""
     return worknode_id(store.root, CLASS_SHARED, name.encode())
 

@@ -16,6 +16,7 @@ from typing import Final, Literal, TypeAlias, get_args
 
 from capability.decision import Decision, checked
 from capability.errors import FormError
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_CONFIG, NS_PLAIN
 from capability.permit import Voters
 from capability.values import TAG_LIST, Value
@@ -36,6 +37,7 @@ LEVEL_PREFIX: Final = "level:"
 #: Where a Worknode has what voters have decided about its fields.
 DECISIONS: Final[CellKey] = (NS_PLAIN, "_decided", SET)
 #: Groups of voters of one field: what an earlier one has decided stands until a later one does.
+#: An estimate: voters rarely change.
 GROUPS_MAX: Final = 4
 #: Of one Worknode so many are looked at, the last ones. Honest ones are a few for each field.
 SIGNED_MAX: Final = 256
@@ -48,7 +50,7 @@ class Level:
     """What was said of a field at *place*; the last of *groups* decides about it now."""
 
     name: LevelName
-    place: bytes
+    place: WorknodeId
     groups: tuple[bytes, ...] = ()
 
     @property
@@ -60,7 +62,7 @@ class Level:
             return None
 
     @property
-    def keys(self) -> tuple[bytes, ...]:
+    def keys(self) -> tuple[NodeKey, ...]:
         """Those of the voters."""
         return () if self.voters is None else self.voters.keys
 
@@ -69,7 +71,7 @@ class Level:
         return (TAG_LIST, self.name, *self.groups[-GROUPS_MAX:])
 
 
-def level_from(value: Value, place: bytes) -> Level | None:
+def level_from(value: Value, place: WorknodeId) -> Level | None:
     """Read what `to_value` made; None if it is nothing of the kind. Never raises."""
     if not isinstance(value, tuple) or len(value) < 2 or value[0] != TAG_LIST:
         return None
@@ -80,7 +82,7 @@ def level_from(value: Value, place: bytes) -> Level | None:
     return Level(name, place, found)
 
 
-def levels_at(store: Store, place: bytes) -> Iterator[tuple[str, Level]]:
+def levels_at(store: Store, place: WorknodeId) -> Iterator[tuple[str, Level]]:
     """What is said at *place*, by `KIND.FIELD` or `FIELD`."""
     record = store.worknodes.get(place)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
@@ -91,10 +93,10 @@ def levels_at(store: Store, place: bytes) -> Iterator[tuple[str, Level]]:
                 yield name.removeprefix(LEVEL_PREFIX), level
 
 
-def levels_for(store: Store, node: bytes, kind: str) -> dict[str, Level]:
+def levels_for(store: Store, node: WorknodeId, kind: str) -> dict[str, Level]:
     """What holds for the fields of *node*, by name, where anything was said. Cost: O(depth)."""
     found: dict[str, Level] = {}
-    place: bytes | None = node
+    place: WorknodeId | None = node
     while place is not None:
         said, own = dict(levels_at(store, place)), f"{kind}."
         for name in sorted(said, key=lambda name: not name.startswith(own)):
@@ -105,7 +107,7 @@ def levels_for(store: Store, node: bytes, kind: str) -> dict[str, Level]:
     return found
 
 
-def level_of(store: Store, node: bytes, name: str, *, kind: str | None = None) -> Level | None:
+def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = None) -> Level | None:
     """
     What holds for the field *name* of *node*; None if nobody has said anything.
 
@@ -121,7 +123,7 @@ def level_of(store: Store, node: bytes, name: str, *, kind: str | None = None) -
         creation = store.creation(node)
         kind = "" if creation is None else creation[1].kind
     keys = [(NS_CONFIG, f"{LEVEL_PREFIX}{each}", REGISTER) for each in (f"{kind}.{name}", name)]
-    place: bytes | None = node
+    place: WorknodeId | None = node
     while place is not None:
         record = store.worknodes.get(place)
         for key in keys if record is not None else ():
@@ -133,20 +135,20 @@ def level_of(store: Store, node: bytes, name: str, *, kind: str | None = None) -
     return None
 
 
-def standing(store: Store, node: bytes, level: Level, ns: int, name: str) -> Decision | None:
+def standing(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> Decision | None:
     """The last decision about a field that a majority of its voters has signed."""
     found = _standing(store, node, level, ns, name)
     return None if found is None else found[1]
 
 
-def seen(store: Store, node: bytes, level: Level, ns: int, name: str) -> int:
+def seen(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
     """Which decision of those who decide now is the last that is known here; 0: none."""
     found = _standing(store, node, level, ns, name)
     return found[1].index if found is not None and found[0] == len(level.groups) - 1 else 0
 
 
 def _standing(
-    store: Store, node: bytes, level: Level, ns: int, name: str
+    store: Store, node: WorknodeId, level: Level, ns: int, name: str
 ) -> tuple[int, Decision] | None:
     best: tuple[int, Decision] | None = None
     for data in signed(store, node, (ns, name)):
@@ -159,7 +161,7 @@ def _standing(
     return best
 
 
-def signed(store: Store, node: bytes, field: tuple[int, str] | None = None) -> list[bytes]:
+def signed(store: Store, node: WorknodeId, field: tuple[int, str] | None = None) -> list[bytes]:
     """What stands in the set of *node*, of all fields or of one; whether it is valid or not."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(DECISIONS)
@@ -171,7 +173,7 @@ def signed(store: Store, node: bytes, field: tuple[int, str] | None = None) -> l
     return found if field is None else [data for data in found if _field_of(data) == field]
 
 
-def published(store: Store, node: bytes, level: Level, data: bytes) -> list[Write]:
+def published(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
     """What makes the decision *data* known to all; nothing if it is known here already."""
     decision, (ns, name, _) = Decision.decode(data), DECISIONS
     field = decision.ns, decision.name
@@ -185,7 +187,7 @@ def published(store: Store, node: bytes, level: Level, data: bytes) -> list[Writ
     ]
 
 
-def decided(store: Store, node: bytes) -> Mapping[tuple[int, str], Value]:
+def decided(store: Store, node: WorknodeId) -> Mapping[tuple[int, str], Value]:
     """What stands in those fields of *node* about which voters have decided, and still do."""
     found: dict[tuple[int, str], Value] = {}
     for field in {_field_of(data) for data in signed(store, node)} - {None}:

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from capability.ids import TRASH, WORKNODE_BYTES
+from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field, frozen
 from mesh.core.limits import TREE_DEPTH_MAX
@@ -41,7 +41,7 @@ class IdIndex:
     store's births. It covers births without a counted create too; readers leave those out.
     """
 
-    ids: list[bytes] = field(factory=list)
+    ids: list[WorknodeId] = field(factory=list)
     seen: int = 0
     forgotten: int = 0
 
@@ -56,11 +56,11 @@ class IdIndex:
             self.ids.sort()
             self.seen = born
 
-    def between(self, low: bytes, high: bytes) -> list[bytes]:
+    def between(self, low: bytes, high: bytes) -> list[WorknodeId]:
         """Ids from *low* to *high*, both included."""
         return self.ids[bisect_left(self.ids, low) : bisect_right(self.ids, high)]
 
-    def shared_characters(self, node: bytes) -> int:
+    def shared_characters(self, node: WorknodeId) -> int:
         """How many characters the nearest other id has in common with *node*."""
         at = bisect_left(self.ids, node)
         around = self.ids[max(0, at - 1) : at + 2]
@@ -87,13 +87,13 @@ def index_of(store: Store) -> IdIndex:
     return known[1]
 
 
-def short_id(replica: Readable, node: bytes) -> str:
+def short_id(replica: Readable, node: WorknodeId) -> str:
     """The shortest prefix of at least 8 characters that no other id of this replica has."""
     length = max(SHORT_CHARACTERS, index_of(replica.store).shared_characters(node) + 1)
     return id_text(node)[:length]
 
 
-def prefixed(store: Store, prefix: str) -> list[bytes]:
+def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
     """The born Worknodes whose ids begin with *prefix*, in base32. Cost: O(log n + found)."""
     padded = prefix.upper() + "A" * (ID_CHARACTERS - len(prefix)) + "======"
     low = int.from_bytes(base64.b32decode(padded), "big")
@@ -104,7 +104,7 @@ def prefixed(store: Store, prefix: str) -> list[bytes]:
     )
 
 
-def title_of(replica: Readable, node: bytes, sight: Sight | None = None) -> str:
+def title_of(replica: Readable, node: WorknodeId, sight: Sight | None = None) -> str:
     """The title, of the root the mesh's name while it has none; empty if there is no text."""
     title = (sight or look(replica, node)).register(NS_PLAIN, "title")
     if isinstance(title, str) and title:
@@ -122,12 +122,12 @@ def safe_name(title: str) -> str:
     return "" if name in {".", ".."} else name
 
 
-def name_of(replica: Readable, node: bytes, sight: Sight | None = None) -> str:
+def name_of(replica: Readable, node: WorknodeId, sight: Sight | None = None) -> str:
     """What a Worknode is called in paths: its title made safe, else its short id."""
     return safe_name(title_of(replica, node, sight)) or short_id(replica, node)
 
 
-def above(store: Store, node: bytes) -> Iterator[bytes]:
+def above(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
     """Its ancestors from the parent on, up to the root, the trash or what is not known here."""
     parent = store.parent(node)
     while parent is not None:
@@ -135,7 +135,7 @@ def above(store: Store, node: bytes) -> Iterator[bytes]:
         parent = store.parent(parent)
 
 
-def is_archived(store: Store, node: bytes) -> bool:
+def is_archived(store: Store, node: WorknodeId) -> bool:
     """Whether it stands in the trash, or below something that does."""
     return any(parent == TRASH for parent in above(store, node))
 
@@ -160,7 +160,7 @@ class Place:
         return Place(path, self.archived, self.names + 1)
 
 
-def place_of(replica: Readable, node: bytes) -> Place:
+def place_of(replica: Readable, node: WorknodeId) -> Place:
     """Found by going up to its top. Cost: O(depth), and the names of its path."""
     lineage = [node, *above(replica.store, node)]
     top, depth = lineage[-1], len(lineage) - 1
@@ -177,6 +177,6 @@ def place_of(replica: Readable, node: bytes) -> Place:
     return Place("/" + "/".join(reversed(names)), top == TRASH, depth)
 
 
-def path_of(replica: Readable, node: bytes) -> str:
+def path_of(replica: Readable, node: WorknodeId) -> str:
     """The names from the root down; `/.trash/…` when archived, `/?/…` while a place is unknown."""
     return place_of(replica, node).path

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, MutableMapping, Sequence
 from itertools import groupby, islice
 from typing import Any, Final, TypeVar, overload
 
+from capability.ids import WorknodeId
 from crdt.classes import frozen
 from crdt.codec import encode_own, unpack
 from crdt.errors import CodecError
@@ -27,19 +28,19 @@ Other = TypeVar("Other")
 class BirthPage:
     """The births of *nodes*."""
 
-    nodes: Sequence[bytes]
+    nodes: Sequence[WorknodeId]
     #: Each parent with how many on end were born there.
-    parents: Sequence[tuple[bytes, int]]
+    parents: Sequence[tuple[WorknodeId, int]]
     #: Their classes and keys, squeezed.
     data: bytes
 
     @classmethod
-    def of(cls, nodes: Sequence[bytes], births: Iterable[Birth]) -> BirthPage:
+    def of(cls, nodes: Sequence[WorknodeId], births: Iterable[Birth]) -> BirthPage:
         parents, classes, keys = zip(*births, strict=True)
         runs = tuple((parent, len(list(run))) for parent, run in groupby(parents))
         return cls(nodes, runs, squeeze(encode_own((classes, keys))))
 
-    def families(self) -> Iterator[tuple[bytes, Sequence[bytes]]]:
+    def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
         """Parents with their children. Raises ValueError unless each child has one."""
         at = 0
         for parent, count in self.parents:
@@ -50,7 +51,7 @@ class BirthPage:
         if at != len(self.nodes):
             raise ValueError(f"{at} parents of {len(self.nodes)} births")
 
-    def births(self) -> dict[bytes, Birth]:
+    def births(self) -> dict[WorknodeId, Birth]:
         """Raises DamagedRecord if the bytes are none: somebody may have lent them."""
         try:
             plain = expand(self.data)
@@ -61,23 +62,23 @@ class BirthPage:
             raise DamagedRecord.of("births", error) from error
 
 
-class Born(MutableMapping[bytes, Birth]):
+class Born(MutableMapping[WorknodeId, Birth]):
     """Births by Worknode. One that is known never changes, but it may be forgotten."""
 
     __slots__ = ("_full", "_known")
 
     def __init__(self) -> None:
-        self._known: dict[bytes, Birth | BirthPage] = {}
+        self._known: dict[WorknodeId, Birth | BirthPage] = {}
         # Pages of the first ones, which the next snapshot takes as they are.
         self._full: list[BirthPage] = []
 
     @overload
-    def get(self, node: bytes, /) -> Birth | None: ...
+    def get(self, node: WorknodeId, /) -> Birth | None: ...
 
     @overload
-    def get(self, node: bytes, /, default: Other) -> Birth | Other: ...
+    def get(self, node: WorknodeId, /, default: Other) -> Birth | Other: ...
 
-    def get(self, node: bytes, /, default: Any = None) -> Any:
+    def get(self, node: WorknodeId, /, default: Any = None) -> Any:
         found = self._known.get(node, default)
         if type(found) is not BirthPage:
             return found
@@ -85,23 +86,23 @@ class Born(MutableMapping[bytes, Birth]):
         known.update(one for one in found.births().items() if known.get(one[0]) is found)
         return known[node]
 
-    def __getitem__(self, node: bytes) -> Birth:
+    def __getitem__(self, node: WorknodeId) -> Birth:
         found = self.get(node)
         if found is None:
             raise KeyError(node)
         return found
 
-    def __setitem__(self, node: bytes, birth: Birth) -> None:
+    def __setitem__(self, node: WorknodeId, birth: Birth) -> None:
         self._known[node] = birth
 
-    def __delitem__(self, node: bytes) -> None:
+    def __delitem__(self, node: WorknodeId) -> None:
         del self._known[node]
         self._full.clear()
 
     def __contains__(self, node: object) -> bool:
         return node in self._known
 
-    def __iter__(self) -> Iterator[bytes]:
+    def __iter__(self) -> Iterator[WorknodeId]:
         return iter(self._known)
 
     def __len__(self) -> int:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Final, NamedTuple
 
-from capability.ids import names_author
+from capability.ids import NodeKey, WorknodeId, names_author
 from capability.limits import CHAIN_DEPTH_MAX, STEPS_MAX
 from crdt.classes import define, field
 
@@ -30,7 +30,7 @@ class Birth(NamedTuple):
     A tuple, since a start makes one of each Worknode: a hundred thousand take 10 ms, and not 70.
     """
 
-    parent: bytes
+    parent: WorknodeId
     key_class: int
     key: bytes
 
@@ -44,10 +44,10 @@ class Stops:
     set that nobody will name again would be kept for nothing.
     """
 
-    nodes: set[bytes]
-    ends: dict[bytes, bytes] = field(factory=dict, repr=False)
+    nodes: set[WorknodeId]
+    ends: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
-    def add(self, nodes: Iterable[bytes], births: Births) -> None:
+    def add(self, nodes: Iterable[WorknodeId], births: Births) -> None:
         """Stop at these, too. Cost: O(these), and anew what was walked if one has been born."""
         fresh = [node for node in nodes if node not in self.nodes]
         self.nodes.update(fresh)
@@ -55,7 +55,7 @@ class Stops:
         if any(map(births.knows, fresh)):
             self.ends.clear()
 
-    def missing_ancestor(self, node: bytes, births: Births) -> tuple[bool, bytes | None]:
+    def missing_ancestor(self, node: WorknodeId, births: Births) -> tuple[bool, WorknodeId | None]:
         """`Births.missing_ancestor`, to the stops as they are now."""
         return births.missing_ancestor(node, self.nodes, self.ends)
 
@@ -69,24 +69,29 @@ class Births:
     birth as long as this is used.
     """
 
-    root: bytes
-    of: Mapping[bytes, Birth]
-    ahead: Mapping[bytes, Birth] = field(factory=dict)
+    root: WorknodeId
+    of: Mapping[WorknodeId, Birth]
+    ahead: Mapping[WorknodeId, Birth] = field(factory=dict)
     #: Ends of walks that were long, by what they were to reach: a Worknode far above.
-    _ends: dict[frozenset[bytes], dict[bytes, bytes]] = field(factory=dict, repr=False)
+    _ends: dict[frozenset[WorknodeId], dict[WorknodeId, WorknodeId]] = field(
+        factory=dict, repr=False
+    )
     _ends_count: int = 0
     #: From far below the last scope that there can be: a Worknode above that is below it, too.
-    _far: dict[bytes, bytes] = field(factory=dict, repr=False)
+    _far: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
-    def get(self, node: bytes) -> Birth | None:
+    def get(self, node: WorknodeId) -> Birth | None:
         return self.of.get(node) or self.ahead.get(node)
 
-    def knows(self, node: bytes) -> bool:
+    def knows(self, node: WorknodeId) -> bool:
         return node in self.of or node in self.ahead
 
     def missing_ancestor(
-        self, node: bytes, stop: AbstractSet[bytes], ends: dict[bytes, bytes] | None = None
-    ) -> tuple[bool, bytes | None]:
+        self,
+        node: WorknodeId,
+        stop: AbstractSet[WorknodeId],
+        ends: dict[WorknodeId, WorknodeId] | None = None,
+    ) -> tuple[bool, WorknodeId | None]:
         """
         Walk the birth path up from *node* to one of *stop* or the root.
 
@@ -117,7 +122,7 @@ class Births:
         self._ends_count += len(ends) - before
         return found
 
-    def _ends_at(self, stop: AbstractSet[bytes]) -> dict[bytes, bytes]:
+    def _ends_at(self, stop: AbstractSet[WorknodeId]) -> dict[WorknodeId, WorknodeId]:
         # Anybody may sign as many grants as they like, each with scopes of its own.
         assert isinstance(stop, frozenset)
         if self._ends_count > _ENDS_MAX:
@@ -130,8 +135,8 @@ class Births:
         return ends
 
     def _walk_far(
-        self, node: bytes, stop: AbstractSet[bytes], ends: dict[bytes, bytes]
-    ) -> tuple[bool, bytes | None]:
+        self, node: WorknodeId, stop: AbstractSet[WorknodeId], ends: dict[WorknodeId, WorknodeId]
+    ) -> tuple[bool, WorknodeId | None]:
         # Anybody may create chains as deep as they like: their ends are remembered, which is right
         # until births are forgotten: they never change, and a walk goes on from where it ended.
         path = []
@@ -153,7 +158,7 @@ class Births:
         return False, None if node == self.root else node
 
     @staticmethod
-    def _note(path: list[bytes], end: bytes, ends: dict[bytes, bytes]) -> None:
+    def _note(path: list[WorknodeId], end: WorknodeId, ends: dict[WorknodeId, WorknodeId]) -> None:
         # At twice the distance each time: were each step noted, a chain of which the steps are
         # more than may be remembered would be forgotten and walked at each question. Whoever
         # begins between two notes walks to the upper one, and halves the gap.
@@ -166,7 +171,7 @@ class Births:
             ends[path[at]] = end
             at = 2 * at + _NEAR
 
-    def owned_by(self, node: bytes, author: bytes) -> bool:
+    def owned_by(self, node: WorknodeId, author: NodeKey) -> bool:
         """Whether the birth key of *node* names *author*."""
         birth = self.get(node)
         return birth is not None and names_author(birth.key_class, birth.key, author)

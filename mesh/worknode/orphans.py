@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from capability.ids import TRASH
+from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.worknode.names import above
@@ -21,15 +21,15 @@ class Astray:
     """What went astray in one store; *author* is the node's own key."""
 
     store: Store
-    author: bytes
-    _found: set[bytes] = field(factory=set)
-    _changed: set[bytes] = field(init=False, repr=False)
+    author: NodeKey
+    _found: set[WorknodeId] = field(factory=set)
+    _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
         self._changed.update(self.store.tree.family(TRASH))
 
-    def find(self) -> list[bytes]:
+    def find(self) -> list[WorknodeId]:
         """The topmost Worknodes that went astray, in the order of their ids."""
         # Looking at the tree may still move some.
         tree = self.store.tree
@@ -42,14 +42,14 @@ class Astray:
         self._found = {node for node in self._found | changed if self._is_astray(node)}
         return sorted(node for node in self._found if tree.parent(node) not in self._found)
 
-    def _below(self, top: bytes) -> Iterator[bytes]:
+    def _below(self, top: WorknodeId) -> Iterator[WorknodeId]:
         todo = [top]
         while todo:
             children = self.store.tree.family(todo.pop())
             yield from children
             todo += children
 
-    def _is_astray(self, node: bytes) -> bool:
+    def _is_astray(self, node: WorknodeId) -> bool:
         store = self.store
         way = [node, *above(store, node)]
         if len(way) < 3 or way[-1] != TRASH or not store.exists(node):

@@ -10,9 +10,9 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from operator import itemgetter
-from typing import Final
+from typing import Final, TypeVar
 
-from capability.ids import ZERO_ID
+from capability.ids import ZERO_ID, WorknodeId
 from crdt.classes import define, field
 from crdt.codec import encode_bytes, unpack
 from mesh.core.compression import expand, squeeze
@@ -22,26 +22,27 @@ PAGE_RECORDS: Final = 256
 #: No page of any kind has more, whatever somebody has lent.
 _APART_MAX: Final = 4_096
 _HEAD: Final = itemgetter(0)
+_Id = TypeVar("_Id", bound=bytes)
 
 
 @define(eq=False)
 class Page:
     """The records of *nodes*, packed; `leaves` are their hashes on end, zeros for none."""
 
-    nodes: Sequence[bytes]
+    nodes: Sequence[WorknodeId]
     leaves: bytes
     #: The first byte of each record.
     marks: bytes
     data: bytes
     #: Whether another record stands for one of them by now.
     is_torn: bool = False
-    _records: dict[bytes, bytes] = field(factory=dict, repr=False)
+    _records: dict[WorknodeId, bytes] = field(factory=dict, repr=False)
 
     @classmethod
     def of(
         cls,
-        rows: Sequence[tuple[bytes, bytes]],
-        leaves: Mapping[bytes, bytes],
+        rows: Sequence[tuple[WorknodeId, bytes]],
+        leaves: Mapping[WorknodeId, bytes],
         *,
         is_kept: bool = True,
     ) -> Page:
@@ -55,7 +56,7 @@ class Page:
     def is_full(self) -> bool:
         return len(self.nodes) >= PAGE_RECORDS
 
-    def records(self) -> Mapping[bytes, bytes]:
+    def records(self) -> Mapping[WorknodeId, bytes]:
         """
         By Worknode. Cost: that of opening it, once.
 
@@ -73,12 +74,12 @@ class Page:
             self._records = dict(zip(self.nodes, rows, strict=True))  # type: ignore[arg-type]
         return self._records
 
-    def mark(self, node: bytes) -> int:
+    def mark(self, node: WorknodeId) -> int:
         """The first byte of a record."""
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
 
 
-def apart(joined: bytes, size: int) -> tuple[bytes, ...]:
+def apart(joined: bytes, size: int) -> tuple[_Id, ...]:
     """The ids or hashes of *size* bytes that stand on end. Raises ValueError if they do not."""
     count, rest = divmod(len(joined), size)
     if rest or count > _APART_MAX:
@@ -87,7 +88,10 @@ def apart(joined: bytes, size: int) -> tuple[bytes, ...]:
 
 
 def paged(
-    rows: Iterable[tuple[bytes, bytes]], leaves: Mapping[bytes, bytes], *, is_kept: bool = True
+    rows: Iterable[tuple[WorknodeId, bytes]],
+    leaves: Mapping[WorknodeId, bytes],
+    *,
+    is_kept: bool = True,
 ) -> list[Page]:
     """All of *rows* in pages."""
     found = list(rows)

@@ -13,6 +13,7 @@ from typing import Final
 from attrs import field as attribute
 from attrs import frozen
 
+from capability.ids import WorknodeId
 from capability.values import TAG_PAIRS, Value
 from mesh.core.errors import UsageError
 from mesh.worknode.dates import parse_instant
@@ -32,7 +33,7 @@ _TRUE: Final = frozenset({"true", "yes", "on", "1"})
 _FALSE: Final = frozenset({"false", "no", "off", "0"})
 
 
-def _find_nothing(text: str) -> bytes:
+def _find_nothing(text: str) -> WorknodeId:
     raise UsageError(f"{text!r:.80} cannot be looked up here")
 
 
@@ -43,7 +44,7 @@ class Door:
     registry: KindRegistry = attribute(factory=KindRegistry)
     now_ms: int = 0
     zone: tzinfo = UTC
-    find: Callable[[str], bytes] = _find_nothing
+    find: Callable[[str], WorknodeId] = _find_nothing
 
 
 def parse(field: Field, given: Json, door: Door) -> Value:

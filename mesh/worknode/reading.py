@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, Protocol
 
+from capability.ids import NodeKey, WorknodeId
 from capability.values import Value
 from crdt.cells import (
     COUNTER,
@@ -39,21 +40,21 @@ class WaitingRow(Protocol):
     @property
     def write(self) -> SetRegister | Increment | Append: ...
     @property
-    def cell(self) -> tuple[bytes, CellKey]: ...
+    def cell(self) -> tuple[WorknodeId, CellKey]: ...
 
 
 class Waiting(Protocol):
     """The LOCAL rows by Worknode."""
 
-    def of_node(self, node: bytes) -> Sequence[WaitingRow]: ...
-    def touches(self, node: bytes) -> bool: ...
-    def nodes(self) -> Collection[bytes]: ...
+    def of_node(self, node: WorknodeId) -> Sequence[WaitingRow]: ...
+    def touches(self, node: WorknodeId) -> bool: ...
+    def nodes(self) -> Collection[WorknodeId]: ...
 
 
 class Authors(Protocol):
     """Who has written which entry."""
 
-    def __getitem__(self, n: int, /) -> bytes: ...
+    def __getitem__(self, n: int, /) -> NodeKey: ...
 
 
 class Stamps(Protocol):
@@ -79,7 +80,7 @@ class Readable(Protocol):
     @property
     def mesh_id(self) -> bytes: ...
     @property
-    def author(self) -> bytes: ...
+    def author(self) -> NodeKey: ...
     @property
     def name(self) -> str: ...
     @property
@@ -88,7 +89,7 @@ class Readable(Protocol):
     def table(self) -> Entries: ...
     @property
     def pending(self) -> Waiting: ...
-    def label(self, author: bytes) -> str: ...
+    def label(self, author: NodeKey) -> str: ...
 
 
 @frozen
@@ -153,7 +154,7 @@ class Sight:
 _NOTHING: Final[Mapping[CellKey, Cell]] = {}
 
 
-def look(replica: Readable, node: bytes) -> Sight:
+def look(replica: Readable, node: WorknodeId) -> Sight:
     """What is to be seen of *node* now; what is folded later shows in it or not."""
     record = replica.store.worknodes.get(node)
     rows = replica.pending.of_node(node)
@@ -165,12 +166,12 @@ def look(replica: Readable, node: bytes) -> Sight:
     return Sight(record.cells, rows, status, signed)
 
 
-def register(replica: Readable, node: bytes, ns: int, name: str) -> Value:
+def register(replica: Readable, node: WorknodeId, ns: int, name: str) -> Value:
     """What a register shows; None when it is unset."""
     return look(replica, node).register(ns, name)
 
 
-def members(replica: Readable, node: bytes, ns: int, name: str, type_code: int) -> list[Value]:
+def members(replica: Readable, node: WorknodeId, ns: int, name: str, type_code: int) -> list[Value]:
     """The live values of a set or multi-value register, each once, by their encodings."""
     return look(replica, node).members(ns, name, type_code)
 
@@ -182,7 +183,9 @@ def distinct(cell: DotCell) -> list[Value]:
     return [found[key] for key in sorted(found)]
 
 
-def log(replica: Readable, node: bytes, ns: int, name: str) -> list[tuple[int, bytes, Value]]:
+def log(
+    replica: Readable, node: WorknodeId, ns: int, name: str
+) -> list[tuple[int, NodeKey, Value]]:
     """(stamp, author, value) of a log's items, in the total order of their stamps."""
     store, authors = replica.store, replica.table.authors
     cell = store.cell(node, (ns, name, LOG))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from capability.ids import WorknodeId
 from capability.ops import MODE_CONSENSUS, NS_PLAIN, NS_SELF, NS_WORK, OP_CLAIM
 from capability.succession import Seat, seats
 from crdt.cells import (
@@ -16,14 +17,13 @@ from crdt.cells import (
     CounterCell,
     Dot,
     DotCell,
-    Order,
     RegisterCell,
     dot_entry,
 )
 from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX, Value, encode, first, own, unpack
 from crdt.tree import Move
-from mesh.worknode.task_state import COMPLETED, Course, Step
+from mesh.worknode.task_state import COMPLETED, Course, EntryOrder, Step
 
 #: A field's value nests 13 deep and stands 4 deep in a record.
 _DEPTH_MAX: Final = 24
@@ -69,7 +69,7 @@ class Worknode:
 
     creates: dict[Dot, Creation] = field(factory=dict)
     cells: dict[CellKey, Cell] = field(factory=dict)
-    moves: dict[tuple[object, ...], Move] = field(factory=dict)
+    moves: dict[tuple[object, ...], Move[WorknodeId]] = field(factory=dict)
     #: (hlc, n) of the latest counted operation.
     updated: tuple[int, int] = (0, 0)
     #: What was said of its course as a task; most have one status, set by hand, or none.
@@ -86,7 +86,7 @@ class Worknode:
         else:
             self._course = None
 
-    def course(self, order: Order) -> Course:
+    def course(self, order: EntryOrder) -> Course:
         """What the steps amount to. Cost: O(1) unless an earlier step has come since."""
         if self.is_exclusive:
             # A permit may come or go without a step.
@@ -128,7 +128,7 @@ class Worknode:
         cell = self.cells.get(PERMITS)
         return cell.dots if isinstance(cell, DotCell) else {}
 
-    def _is_allowed(self, step: Step, order: Order) -> bool:
+    def _is_allowed(self, step: Step, order: EntryOrder) -> bool:
         if step.code != OP_CLAIM:
             return True
         author = order(dot_entry(step.at))[0]
@@ -139,7 +139,7 @@ class Worknode:
         )
 
 
-def pack_record(record: Worknode, order: Order | None = None) -> bytes:
+def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
     """
     The record as bytes of this program's own; see `FOLD_VERSION`.
 
@@ -155,13 +155,13 @@ def pack_record(record: Worknode, order: Order | None = None) -> bytes:
     return bytes((_marks(record, order),)) + data
 
 
-def _marks(record: Worknode, order: Order | None) -> int:
+def _marks(record: Worknode, order: EntryOrder | None) -> int:
     has_claims = any(step.code == OP_CLAIM for step in record.steps)
     marks = _CREATED * bool(record.creates) | _CLAIMED * has_claims
     return marks | _OVER if order is not None and _has_ended(record, order) else marks
 
 
-def _has_ended(record: Worknode, order: Order) -> bool:
+def _has_ended(record: Worknode, order: EntryOrder) -> bool:
     """Whether it is done or given up for good, by its steps alone, and bears on no other task."""
     # Most that is not over has no steps. A permit may come without one.
     if not record.steps or record.is_exclusive or not _OF_OTHERS.isdisjoint(record.cells):
@@ -173,7 +173,7 @@ def _has_ended(record: Worknode, order: Order) -> bool:
     return found in CLOSED
 
 
-def marked(packed: bytes, record: Worknode, order: Order) -> bytes:
+def marked(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
     """The bytes of a record at rest, which say whether it is over."""
     return packed if packed[0] & _OVER or not _has_ended(record, order) else _as_over(packed)
 
@@ -182,7 +182,7 @@ def _as_over(packed: bytes) -> bytes:
     return bytes((packed[0] | _OVER,)) + packed[1:]
 
 
-def is_marked_rightly(packed: bytes, record: Worknode, order: Order) -> bool:
+def is_marked_rightly(packed: bytes, record: Worknode, order: EntryOrder) -> bool:
     """Whether what *packed* tells without unpacking is true of the record."""
     marks = _marks(record, order)
     return packed[0] in {marks, marks & ~_OVER}

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import compress, islice
 from typing import Final, Generic, TypeVar
 
+from capability.ids import WorknodeId
 from crdt.errors import CrdtError
 from mesh.core.errors import DamagedRecord
 from mesh.worknode.pages import PAGE_RECORDS, Page, paged
@@ -42,20 +43,20 @@ class Shelf(Generic[Record]):
     def __init__(self, pack: Callable[[Record], bytes], unpack: Callable[[bytes], Record]) -> None:
         self._pack = pack
         self._unpack = unpack
-        self._hot: dict[bytes, Record] = {}
+        self._hot: dict[WorknodeId, Record] = {}
         # What rests by itself, and what does in a page.
-        self._loose: dict[bytes, bytes] = {}
-        self._paged: dict[bytes, Page] = {}
+        self._loose: dict[WorknodeId, bytes] = {}
+        self._paged: dict[WorknodeId, Page] = {}
         self._pages: dict[Page, None] = {}
-        self._recent: dict[bytes, Record] = {}
+        self._recent: dict[WorknodeId, Record] = {}
 
-    def __getitem__(self, node: bytes) -> Record:
+    def __getitem__(self, node: WorknodeId) -> Record:
         record = self.get(node)
         if record is None:
             raise KeyError(node)
         return record
 
-    def get(self, node: bytes) -> Record | None:
+    def get(self, node: WorknodeId) -> Record | None:
         """The record for reading; a change of it may be lost."""
         record = self.seen(node)
         if record is None:
@@ -68,11 +69,11 @@ class Shelf(Generic[Record]):
             self._recent[node] = record
         return record
 
-    def seen(self, node: bytes) -> Record | None:
+    def seen(self, node: WorknodeId) -> Record | None:
         """The record for reading, if it need not be unpacked."""
         return self._hot.get(node) or self._recent.get(node)
 
-    def warm(self, node: bytes) -> Record | None:
+    def warm(self, node: WorknodeId) -> Record | None:
         """The record for changing, until the next `cool`; None if there is none."""
         record = self._hot.get(node)
         if record is None:
@@ -84,38 +85,38 @@ class Shelf(Generic[Record]):
             self._recent.pop(node, None)
         return record
 
-    def glance(self, node: bytes, part: Callable[[bytes], Part]) -> Part | None:
+    def glance(self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
         """What *part* reads from a record that rests; None of any other."""
         packed = self.packed(node)
         return None if packed is None else self._read(node, packed, part)
 
-    def _open(self, node: bytes, packed: bytes) -> Record:
+    def _open(self, node: WorknodeId, packed: bytes) -> Record:
         return self._read(node, packed, self._unpack)
 
-    def _read(self, node: bytes, packed: Packed, read: Callable[[Packed], Part]) -> Part:
+    def _read(self, node: WorknodeId, packed: Packed, read: Callable[[Packed], Part]) -> Part:
         try:
             return read(packed)
         except _DISORDER as error:
             raise DamagedRecord.of(f"the Worknode {node.hex()}", error) from error
 
-    def packed(self, node: bytes) -> bytes | None:
+    def packed(self, node: WorknodeId) -> bytes | None:
         """The bytes of a record that rests, None of any other."""
         page = self._paged.get(node)
         return self._loose.get(node) if page is None else self._read(node, page, Page.records)[node]
 
-    def mark(self, node: bytes) -> int | None:
+    def mark(self, node: WorknodeId) -> int | None:
         """The first byte of a record that rests, None of any other; no page is opened for it."""
         if (page := self._paged.get(node)) is not None:
             return page.mark(node)
         packed = self._loose.get(node)
         return None if packed is None else packed[0]
 
-    def _take_out(self, node: bytes) -> None:
+    def _take_out(self, node: WorknodeId) -> None:
         self._loose.pop(node, None)
         if (page := self._paged.pop(node, None)) is not None:
             page.is_torn = True
 
-    def __setitem__(self, node: bytes, record: Record) -> None:
+    def __setitem__(self, node: WorknodeId, record: Record) -> None:
         self._take_out(node)
         self._recent.pop(node, None)
         self._hot[node] = record
@@ -127,24 +128,24 @@ class Shelf(Generic[Record]):
     def __contains__(self, node: object) -> bool:
         return node in self._hot or node in self._paged or node in self._loose
 
-    def __iter__(self) -> Iterator[bytes]:
+    def __iter__(self) -> Iterator[WorknodeId]:
         return iter([*self._paged, *self._loose, *self._hot])
 
     def __len__(self) -> int:
         return len(self._hot) + len(self._paged) + len(self._loose)
 
-    def keys(self) -> Iterator[bytes]:
+    def keys(self) -> Iterator[WorknodeId]:
         return iter(self)
 
-    def items(self) -> Iterator[tuple[bytes, Record]]:
+    def items(self) -> Iterator[tuple[WorknodeId, Record]]:
         """Everything, unpacked one by one, for reading."""
         return ((node, self[node]) for node in self)
 
-    def hot(self) -> Mapping[bytes, Record]:
+    def hot(self) -> Mapping[WorknodeId, Record]:
         """What does not rest; nothing may change meanwhile."""
         return self._hot
 
-    def resting(self, is_wanted: Callable[[int], bool]) -> list[bytes]:
+    def resting(self, is_wanted: Callable[[int], bool]) -> list[WorknodeId]:
         """What rests with a first byte that *is_wanted*. Cost: 20 ns for each; none is opened."""
         wanted = bytes(map(is_wanted, range(256)))
         found = [node for node, packed in self._loose.items() if wanted[packed[0]]]
@@ -159,12 +160,12 @@ class Shelf(Generic[Record]):
             self._pages[page] = None
             self._paged.update(dict.fromkeys(page.nodes, page))
 
-    def put_packed(self, node: bytes, packed: bytes) -> None:
+    def put_packed(self, node: WorknodeId, packed: bytes) -> None:
         """Put other bytes in the place of a record that rests."""
         self._take_out(node)
         self._loose[node] = packed
 
-    def pages(self, leaves: Mapping[bytes, bytes]) -> Iterator[Page]:
+    def pages(self, leaves: Mapping[WorknodeId, bytes]) -> Iterator[Page]:
         """
         Everything in pages, with its hash in *leaves*.
 

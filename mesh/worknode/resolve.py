@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from capability.ids import TRASH
+from capability.ids import TRASH, WorknodeId
 from mesh.core.errors import NotFound, UsageError
 from mesh.worknode.fuzzy_match import composed, searchable
 from mesh.worknode.names import (
@@ -42,7 +42,7 @@ _HINT: Final = (
 )
 
 
-def resolve(replica: Readable, text: str) -> bytes:
+def resolve(replica: Readable, text: str) -> WorknodeId:
     """
     The existing Worknode that *text* means; `.` and `/` are the root.
 
@@ -68,28 +68,28 @@ def resolve(replica: Readable, text: str) -> bytes:
     return _only(replica, text, found)
 
 
-def by_prefix(store: Store, text: str) -> list[bytes]:
+def by_prefix(store: Store, text: str) -> list[WorknodeId]:
     """The existing Worknodes whose ids begin with *text*; none if it is no prefix of an id."""
     if not _PREFIX.fullmatch(text):
         return []
     return [node for node in prefixed(store, text) if store.exists(node)]
 
 
-def _by_path(replica: Readable, parts: list[str], same: Same) -> list[bytes]:
+def _by_path(replica: Readable, parts: list[str], same: Same) -> list[WorknodeId]:
     """The Worknodes whose path it is, where two names that *same* makes equal are one."""
     store = replica.store
     if not parts:
         return []
     if parts[0] == TRASH_NAME:
         return _descend(replica, TRASH, parts[1:], same)
-    found: list[bytes] = []
+    found: list[WorknodeId] = []
     if _is_called(replica, store.root, parts[0], same):
         found = _descend(replica, store.root, parts[1:], same) if parts[1:] else [store.root]
     # A mesh and a Worknode directly under its root may share a name.
     return found or _descend(replica, store.root, parts, same)
 
 
-def _descend(replica: Readable, top: bytes, parts: list[str], same: Same) -> list[bytes]:
+def _descend(replica: Readable, top: WorknodeId, parts: list[str], same: Same) -> list[WorknodeId]:
     """All Worknodes at the end of that path: names need not be unique."""
     level = [top] if parts else []
     for part in parts:
@@ -102,13 +102,13 @@ def _descend(replica: Readable, top: bytes, parts: list[str], same: Same) -> lis
     return [node for node in level if replica.store.exists(node)]
 
 
-def _is_called(replica: Readable, node: bytes, name: str, same: Same) -> bool:
+def _is_called(replica: Readable, node: WorknodeId, name: str, same: Same) -> bool:
     """Whether *name* is its title, its title as a name, or its short id where it has none."""
     title = composed(title_of(replica, node))
     return same(name) in {same(title), same(safe_name(title) or name_of(replica, node))}
 
 
-def _only(replica: Readable, text: str, found: list[bytes]) -> bytes:
+def _only(replica: Readable, text: str, found: list[WorknodeId]) -> WorknodeId:
     if len(found) == 1:
         return found[0]
     named = [f"{short_id(replica, n)} {path_of(replica, n)}" for n in found[:CANDIDATES_MAX]]

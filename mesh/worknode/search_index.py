@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.values import TAG_PAIRS, Value
 from crdt.cells import LOG, REGISTER, SET, DotCell
@@ -46,10 +47,10 @@ class Catalogue:
     """The lines of one store."""
 
     store: Store
-    _lines: dict[bytes, Line] = field(factory=dict, repr=False)
+    _lines: dict[WorknodeId, Line] = field(factory=dict, repr=False)
     #: `searchable`: the title, on a line of its own, and all else that was written.
-    _texts: dict[bytes, str] = field(factory=dict, repr=False)
-    _changed: set[bytes] = field(init=False, repr=False)
+    _texts: dict[WorknodeId, str] = field(factory=dict, repr=False)
+    _changed: set[WorknodeId] = field(init=False, repr=False)
     #: How often all lines were forgotten, and as of which time all were there again.
     _clears: int = 0
     _whole: int = -1
@@ -57,7 +58,7 @@ class Catalogue:
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
 
-    def line(self, replica: Readable, node: bytes, kinds: KindRegistry) -> Line:
+    def line(self, replica: Readable, node: WorknodeId, kinds: KindRegistry) -> Line:
         """The line of *node* as it is now. Cost: a third of a view's, and nothing the next time."""
         self._look_at_kinds()
         known = self._lines.get(node)
@@ -95,7 +96,7 @@ class Catalogue:
             yield
         self._whole = clears
 
-    def search(self, text: str) -> list[bytes]:
+    def search(self, text: str) -> list[WorknodeId]:
         """
         Those that have *text*, best first; behind them those that have each of its words.
 
@@ -116,7 +117,7 @@ class Catalogue:
         return [node for _, _, _, node in sorted(ranked)]
 
 
-def brief(views: Views, node: bytes, line: Line) -> dict[str, Json]:
+def brief(views: Views, node: WorknodeId, line: Line) -> dict[str, Json]:
     """What people are shown of *node* in a list, of the keys of a view."""
     short = short_id(views.replica, node)
     return {
@@ -139,7 +140,7 @@ def _place(wanted: str, name: str) -> int:
     return 2 if f" {wanted}" in name else 3
 
 
-def _line(replica: Readable, node: bytes, sight: Sight, kinds: KindRegistry) -> Line:
+def _line(replica: Readable, node: WorknodeId, sight: Sight, kinds: KindRegistry) -> Line:
     name = kind_of(replica.store, node)
     kind = kinds.get(name)
     record = replica.store.worknodes.get(node)

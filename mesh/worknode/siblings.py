@@ -12,6 +12,7 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
+from capability.ids import WorknodeId
 from crdt.classes import define, field
 
 #: Parents whose order is kept; lists of all children together hold each Worknode once. A guess.
@@ -21,7 +22,7 @@ KEPT_MIN: Final = 16
 #: When more than one in so many has to be put in anew, all are sorted anew, which is cheaper.
 _RESORT_SHARE: Final = 16
 
-Place = Callable[[bytes], Any]
+Place = Callable[[WorknodeId], Any]
 
 
 @define
@@ -33,15 +34,17 @@ class Siblings:
     whose place among its siblings may have changed. A child that goes need not be told of.
     """
 
-    _orders: dict[bytes, list[bytes]] = field(factory=dict)
-    _touched: dict[bytes, set[bytes]] = field(factory=dict)
+    _orders: dict[WorknodeId, list[WorknodeId]] = field(factory=dict)
+    _touched: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
 
-    def touch(self, parent: bytes | None, child: bytes) -> None:
+    def touch(self, parent: WorknodeId | None, child: WorknodeId) -> None:
         """The place of *child* under *parent*, where it is now, has to be looked up anew."""
         if parent in self._orders:
             self._touched.setdefault(parent, set()).add(child)
 
-    def of(self, parent: bytes, children: AbstractSet[bytes], place: Place) -> list[bytes]:
+    def of(
+        self, parent: WorknodeId, children: AbstractSet[WorknodeId], place: Place
+    ) -> list[WorknodeId]:
         """
         *children*, all that stand under *parent*, by *place*; not to be changed.
 

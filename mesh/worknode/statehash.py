@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import compress
 
-from capability.ids import DOMAIN_STATE, ZERO_ID, digest
+from capability.ids import DOMAIN_STATE, ZERO_ID, WorknodeId, digest
 from crdt.cells import CounterCell, DotCell, RegisterCell
 from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
@@ -50,7 +50,7 @@ def _cells(store: Store, record: Worknode) -> Value:
     return tuple(rows)
 
 
-def leaf(store: Store, node: bytes) -> bytes | None:
+def leaf(store: Store, node: WorknodeId) -> bytes | None:
     """The hash of one Worknode; None when nothing of it is in the state."""
     record = store.worknodes.get(node)
     if record is None:
@@ -74,11 +74,11 @@ class StateHash:
     """The running sum over leaves; those of a snapshot are added when somebody asks."""
 
     _total: int = 0
-    _leaves: dict[bytes, bytes] = field(factory=dict)
-    _found: list[tuple[Sequence[bytes], bytes]] = field(factory=list)
+    _leaves: dict[WorknodeId, bytes] = field(factory=dict)
+    _found: list[tuple[Sequence[WorknodeId], bytes]] = field(factory=list)
 
     @property
-    def leaves(self) -> dict[bytes, bytes]:
+    def leaves(self) -> dict[WorknodeId, bytes]:
         """The leaf of each Worknode that has one."""
         self._add_found()
         return self._leaves
@@ -86,13 +86,13 @@ class StateHash:
     def _add_found(self) -> None:
         found, self._found = self._found, []
         for nodes, joined in found:
-            leaves = apart(joined, len(ZERO_ID))
+            leaves: tuple[bytes, ...] = apart(joined, len(ZERO_ID))
             self._leaves.update(
                 compress(zip(nodes, leaves, strict=True), map(ZERO_ID.__ne__, leaves))
             )
             self._total += sum(map(int.from_bytes, leaves))
 
-    def find(self, nodes: Sequence[bytes], leaves: bytes) -> None:
+    def find(self, nodes: Sequence[WorknodeId], leaves: bytes) -> None:
         """Take over what a snapshot says of *nodes*, as a page has it."""
         self._found.append((nodes, leaves))
 

@@ -17,6 +17,7 @@ from itertools import repeat
 from typing import Final
 
 from capability.columns import Registers
+from capability.ids import WorknodeId
 from capability.ops import NS_WORK, OP_REGISTER
 from crdt.cells import (
     DOT_INDEX_BITS,
@@ -26,7 +27,6 @@ from crdt.cells import (
     CounterCell,
     Dot,
     DotCell,
-    Order,
     RegisterCell,
     dot_entry,
     dot_index,
@@ -49,7 +49,7 @@ from mesh.worknode.record import (
 )
 from mesh.worknode.record_cache import Shelf
 from mesh.worknode.siblings import Siblings
-from mesh.worknode.task_state import Course, Step
+from mesh.worknode.task_state import Course, EntryOrder, Step
 
 __all__ = ["Birth", "Births", "Creation", "Store", "Worknode"]
 
@@ -65,28 +65,28 @@ STATUS: Final = (NS_WORK, "status")
 class Store:
     """The state of one replica. `order` and `dot_id` translate local dots for ties and hashes."""
 
-    root: bytes
-    order: Order
+    root: WorknodeId
+    order: EntryOrder
     dot_id: Callable[[Dot], bytes]
     births: Born = field(factory=Born)
     worknodes: Shelf[Worknode] = field(init=False)
-    _tree: MovableTree = field(factory=MovableTree)
-    dirty: set[bytes] = field(factory=set)
+    _tree: MovableTree[WorknodeId] = field(factory=MovableTree)
+    dirty: set[WorknodeId] = field(factory=set)
     #: How often births were forgotten: what is indexed by their order begins anew then.
     forgotten: int = 0
-    _followers: list[set[bytes]] = field(factory=list, repr=False, eq=False)
+    _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
-    _births_due: list[tuple[bytes, bytes]] = field(factory=list, repr=False)
-    _moves_due: list[Move] = field(factory=list, repr=False)
+    _births_due: list[tuple[WorknodeId, WorknodeId]] = field(factory=list, repr=False)
+    _moves_due: list[Move[WorknodeId]] = field(factory=list, repr=False)
     _siblings: Siblings = field(factory=Siblings, repr=False, eq=False)
     #: Moves joined since the last call of `displaced`.
-    _joined: list[Move] = field(factory=list, repr=False, eq=False)
+    _joined: list[Move[WorknodeId]] = field(factory=list, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
         self.worknodes = Shelf(partial(pack_record, order=self.order), unpack_record)
 
     @property
-    def tree(self) -> MovableTree:
+    def tree(self) -> MovableTree[WorknodeId]:
         """
         The tree, with all that was joined; what that moved is `dirty` from then on.
 
@@ -99,7 +99,7 @@ class Store:
             self._moved((*self._tree.births(births), *self._tree.apply(moves)))
         return self._tree
 
-    def _moved(self, nodes: Iterable[bytes]) -> None:
+    def _moved(self, nodes: Iterable[WorknodeId]) -> None:
         """The tree has put *nodes* where they are now."""
         for node in nodes:
             self.touch(node)
@@ -111,7 +111,7 @@ class Store:
 
     # -- births ---------------------------------------------------------------------------------
 
-    def birth(self, node: bytes, birth: Birth) -> bool:
+    def birth(self, node: WorknodeId, birth: Birth) -> bool:
         """Learn a birth; whether it was news. The caller has checked that the id commits to it."""
         if node in self.births:
             return False
@@ -120,7 +120,7 @@ class Store:
         self._spare_tree()
         return True
 
-    def forget_births(self, gone: set[bytes]) -> set[bytes]:
+    def forget_births(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
         Unlearn births; the Worknodes of which operations may have rested on them.
 
@@ -134,13 +134,13 @@ class Store:
         self._moved(self._tree.forget(gone))
         return below | {move.child for move in self._tree.moves() if move.parent in below}
 
-    def judging_births(self, ahead: Mapping[bytes, Birth] | None = None) -> Births:
+    def judging_births(self, ahead: Mapping[WorknodeId, Birth] | None = None) -> Births:
         """The births to judge by; *ahead* are those of creates that are only planned."""
         return Births(self.root, self.births, ahead or {})
 
     # -- joins ----------------------------------------------------------------------------------
 
-    def touch(self, node: bytes) -> Worknode:
+    def touch(self, node: WorknodeId) -> Worknode:
         """The Worknode's record, made if absent, marked to be hashed again."""
         record = self.worknodes.warm(node)
         if record is None:
@@ -150,23 +150,23 @@ class Store:
             changed.add(node)
         return record
 
-    def follow(self) -> set[bytes]:
+    def follow(self) -> set[WorknodeId]:
         """A set to which each Worknode is added that changes from now on; its reader empties it."""
         self._followers.append(set())
         return self._followers[-1]
 
-    def _stamp(self, node: bytes, hlc: int, at: Dot) -> Worknode:
+    def _stamp(self, node: WorknodeId, hlc: int, at: Dot) -> Worknode:
         record = self.touch(node)
         record.updated = max(record.updated, (hlc, dot_entry(at)))
         return record
 
-    def create(self, node: bytes, at: Dot, creation: Creation) -> None:
+    def create(self, node: WorknodeId, at: Dot, creation: Creation) -> None:
         """Join a counted create."""
         self._stamp(node, creation.hlc, at).creates[at] = creation
         # Siblings stand in the order of their creation, too.
         self._siblings.touch(self._tree.parent(node), node)
 
-    def cell(self, node: bytes, key: CellKey) -> Cell | None:
+    def cell(self, node: WorknodeId, key: CellKey) -> Cell | None:
         """A cell for reading, None when nothing was folded into it."""
         record = self.worknodes.get(node)
         return None if record is None else record.cells.get(key)
@@ -177,14 +177,19 @@ class Store:
             cell = record.cells[self.key(key)] = new_cell(key[2])
         return cell
 
-    def put(self, node: bytes, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
+    def put(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
         """Join a register write."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, RegisterCell)
         cell.put(hlc, at, value, self.order)
 
     def put_all(
-        self, n: int, hlc: int, nodes: Sequence[bytes], names: Sequence[str], columns: Registers
+        self,
+        n: int,
+        hlc: int,
+        nodes: Sequence[WorknodeId],
+        names: Sequence[str],
+        columns: Registers,
     ) -> None:
         """
         Join the register writes of entry *n*: `put` for each of *columns*, without the calls.
@@ -224,11 +229,11 @@ class Store:
             if key[1] == STATUS[1] and key[0] == STATUS[0]:
                 record.step(Step(stamp, dot, OP_REGISTER, b"", 0, value, ()))
 
-    def step(self, node: bytes, step: Step) -> None:
+    def step(self, node: WorknodeId, step: Step) -> None:
         """Join a step on the course of a task."""
         self._stamp(node, step.hlc, step.at).step(step)
 
-    def course(self, node: bytes) -> Course:
+    def course(self, node: WorknodeId) -> Course:
         """The course of a task, for reading; while its `top` is 0 its status field says all."""
         record = self.worknodes.get(node)
         return Course(self.order) if record is None else record.course(self.order)
@@ -239,7 +244,7 @@ class Store:
             self._keys.clear()
         return self._keys.setdefault(key, key)
 
-    def add(self, node: bytes, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
+    def add(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
         """Join an add to a multi-value register, a set or an append log."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, DotCell)
@@ -247,7 +252,7 @@ class Store:
 
     def kill(
         self,
-        node: bytes,
+        node: WorknodeId,
         key: CellKey,
         hlc: int,
         at: Dot,
@@ -259,13 +264,13 @@ class Store:
         for target, target_id in killed:
             cell.kill(target, target_id)
 
-    def increment(self, node: bytes, key: CellKey, hlc: int, at: Dot, amount: int) -> None:
+    def increment(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, amount: int) -> None:
         """Join a signed increment."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, CounterCell)
         cell.put(amount)
 
-    def move(self, moves: Iterable[tuple[Move, int, Dot]]) -> None:
+    def move(self, moves: Iterable[tuple[Move[WorknodeId], int, Dot]]) -> None:
         """Join moves, given with their stamps and dots."""
         for item, hlc, at in moves:
             self._stamp(item.child, hlc, at).moves[item.key] = item
@@ -275,11 +280,11 @@ class Store:
 
     # -- folding again --------------------------------------------------------------------------
 
-    def clear(self, node: bytes) -> None:
+    def clear(self, node: WorknodeId) -> None:
         """Forget what was folded of *node*, so that its operations can be folded again."""
         self.clear_all((node,))
 
-    def clear_all(self, nodes: Iterable[bytes]) -> None:
+    def clear_all(self, nodes: Iterable[WorknodeId]) -> None:
         """`clear` for several, with one undo and redo of moves."""
         moves: list[tuple[object, ...]] = []
         for node in nodes:
@@ -292,7 +297,9 @@ class Store:
         if moves:
             self._moved(self.tree.retract(moves))
 
-    def replace_moves(self, renamed: Iterable[tuple[tuple[object, ...], Move, int, Dot]]) -> None:
+    def replace_moves(
+        self, renamed: Iterable[tuple[tuple[object, ...], Move[WorknodeId], int, Dot]]
+    ) -> None:
         """Give provisional moves their final keys, once their entry has its id."""
         items = list(renamed)
         if not items:
@@ -306,7 +313,7 @@ class Store:
 
     # -- reading --------------------------------------------------------------------------------
 
-    def exists(self, node: bytes) -> bool:
+    def exists(self, node: WorknodeId) -> bool:
         """Whether a counted create is folded, or it is the root."""
         mark = self.worknodes.mark(node)
         if mark is not None:
@@ -314,20 +321,20 @@ class Store:
         record = self.worknodes.get(node)
         return node == self.root or (record is not None and bool(record.creates))
 
-    def creation(self, node: bytes) -> tuple[Dot, Creation] | None:
+    def creation(self, node: WorknodeId) -> tuple[Dot, Creation] | None:
         """The create that decides the kind: of several, the one with the least id."""
         creates = self._creates(node)
         if len(creates) < 2:
             return next(iter(creates.items()), None)
         return min(creates.items(), key=lambda item: self.dot_id(item[0]))
 
-    def _creates(self, node: bytes) -> Mapping[Dot, Creation]:
+    def _creates(self, node: WorknodeId) -> Mapping[Dot, Creation]:
         record = self.worknodes.seen(node)
         if record is not None:
             return record.creates
         return self.worknodes.glance(node, unpack_creates) or {}
 
-    def parent(self, node: bytes) -> bytes | None:
+    def parent(self, node: WorknodeId) -> WorknodeId | None:
         """The place where it stands now; None for the root and for what was never born here."""
         return self.tree.parent(node)
 
@@ -341,7 +348,7 @@ class Store:
         """How many moves a look at the tree may have to redo."""
         return self._tree.move_count + len(self._moves_due)
 
-    def displaced(self) -> list[bytes]:
+    def displaced(self) -> list[WorknodeId]:
         """
         Worknodes that do not stand where the moves say that were joined since the last call.
 
@@ -355,7 +362,7 @@ class Store:
         found.update(move.child for move in joined if (standing(move.child) or ()) < move.key)
         return sorted(found)
 
-    def position(self, node: bytes) -> bytes:
+    def position(self, node: WorknodeId) -> bytes:
         """Its fractional position among its siblings."""
         moved = self.tree.position(node)
         if moved is not None:
@@ -363,7 +370,7 @@ class Store:
         creation = self.creation(node)
         return creation[1].position if creation else b""
 
-    def siblings(self, parent: bytes) -> list[bytes]:
+    def siblings(self, parent: WorknodeId) -> list[WorknodeId]:
         """
         What stands under *parent*: by position, and in the order of creation where positions tie.
 
@@ -372,7 +379,7 @@ class Store:
         """
         return self._siblings.of(parent, self.tree.family(parent), self._place)
 
-    def _place(self, node: bytes) -> tuple[bytes, int, tuple[bytes, int, bytes], int, bytes]:
+    def _place(self, node: WorknodeId) -> tuple[bytes, int, tuple[bytes, int, bytes], int, bytes]:
         creation = self.creation(node)
         if creation is None:
             return self.position(node), 0, (b"", 0, b""), 0, node
@@ -380,11 +387,11 @@ class Store:
         order = self.order(dot_entry(at))
         return self.position(node), created.hlc, order, dot_index(at), node
 
-    def unfinished(self) -> list[bytes]:
+    def unfinished(self) -> list[WorknodeId]:
         """All but tasks that are known to be over, without a look into any."""
         return [*self.worknodes.resting(lambda mark: not is_over(mark)), *self.worknodes.hot()]
 
-    def note_over(self, node: bytes) -> None:
+    def note_over(self, node: WorknodeId) -> None:
         """Have a record at rest that was just read say whether it is over."""
         packed, record = self.worknodes.packed(node), self.worknodes.seen(node)
         if packed is not None and record is not None:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
+from enum import Enum, auto
 from typing import Final
 
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from capability.values import TAG_INSTANT
 from crdt.cells import REGISTER, SET, Cell, CellKey, DotCell, RegisterCell
@@ -45,11 +47,11 @@ SETTLED: Final = frozenset(
     ]
 )
 #: What nearly all rows have, once for all of them.
-_NO_NODES: Final[frozenset[bytes]] = frozenset()
+_NO_NODES: Final[frozenset[WorknodeId]] = frozenset()
 _NO_TEXTS: Final[frozenset[str]] = frozenset()
 
 
-def _nobody(_n: int) -> tuple[bytes, int, bytes]:
+def _nobody(_n: int) -> tuple[NodeKey, int, bytes]:
     """Without a step nobody has said anything."""
     raise AssertionError("a course without steps names no entry")
 
@@ -64,14 +66,14 @@ class Row:
 
     is_task: bool
     status: str
-    parent: bytes | None
+    parent: WorknodeId | None
     since_ms: int
     priority: int
     due_ms: int | None
-    needs: frozenset[bytes]
-    blocks: frozenset[bytes]
+    needs: frozenset[WorknodeId]
+    blocks: frozenset[WorknodeId]
     #: What it need not wait for, whoever says that it does.
-    waived: frozenset[bytes]
+    waived: frozenset[WorknodeId]
     skills: frozenset[str]
     #: Its own; without one it is where the next above it is that has one.
     region: str
@@ -100,21 +102,55 @@ class Row:
         return urgency_of(self.since_ms, self.priority, self.due_ms)
 
 
+class WaitReason(Enum):
+    """Why a task is not ready."""
+
+    NOT_A_TASK = auto()
+    ENDED = auto()
+    ARCHIVED = auto()
+    #: It depends, directly or indirectly, on itself.
+    CYCLE = auto()
+    DEPENDENCIES = auto()
+    SUBTASKS = auto()
+    CLAIMED = auto()
+    #: Its status says that work has started, but there is no claim.
+    MARKED = auto()
+    #: Any other status that keeps a task out of the queue.
+    STATUS = auto()
+    EXPIRED = auto()
+    #: Its retry or snooze time is still in the future.
+    DEFERRED = auto()
+    #: A swarm above it is at its limit of concurrent claims.
+    SWARM_FULL = auto()
+
+
 @frozen
 class Waits:
     """
-    Why a task is not offered: what of it, and the Worknodes that stand in the way.
+    The obstacle that keeps a task from being offered.
 
-    *may_claim*: whoever names the task may take it all the same. *is_full*: it can be started, as
-    soon as others of its swarm are done. *is_marked*: somebody has said that he is at it, and has
-    not claimed it.
+    Attributes:
+        reason: The cause, for code to branch on.
+        why: The cause as a phrase for messages.
+        on: The Worknodes that block the task, if any.
     """
 
+    reason: WaitReason
     why: str
-    on: tuple[bytes, ...] = ()
-    may_claim: bool = False
-    is_full: bool = False
-    is_marked: bool = False
+    on: tuple[WorknodeId, ...] = ()
+
+    @property
+    def may_claim(self) -> bool:
+        """Whether the task can still be claimed by id."""
+        return self.reason is WaitReason.DEFERRED
+
+    @property
+    def is_full(self) -> bool:
+        return self.reason is WaitReason.SWARM_FULL
+
+    @property
+    def is_marked(self) -> bool:
+        return self.reason is WaitReason.MARKED
 
 
 def urgency_of(since_ms: int, priority: int, due_ms: int | None) -> int:
@@ -128,7 +164,7 @@ def urgency_of(since_ms: int, priority: int, due_ms: int | None) -> int:
     return turn_ms if due_ms is None else min(turn_ms, max(since_ms, due_ms - DAY_MS))
 
 
-def row_of(store: Store, node: bytes) -> Row | None:
+def row_of(store: Store, node: WorknodeId) -> Row | None:
     """What the backlog knows of *node*; None while it does not exist."""
     record, creation = store.worknodes.get(node), store.creation(node)
     if record is None or creation is None:
@@ -231,11 +267,11 @@ def _texts(cells: dict[CellKey, Cell], name: str) -> frozenset[str]:
     return frozenset(v for v in members if isinstance(v, str)) if members else _NO_TEXTS
 
 
-def _nodes(cells: dict[CellKey, Cell], name: str) -> frozenset[bytes]:
+def _nodes(cells: dict[CellKey, Cell], name: str) -> frozenset[WorknodeId]:
     members = _members(cells, name)
     return frozenset(filter(None, map(node_of, members))) if members else _NO_NODES
 
 
-def _others(nodes: frozenset[bytes], node: bytes) -> frozenset[bytes]:
+def _others(nodes: frozenset[WorknodeId], node: WorknodeId) -> frozenset[WorknodeId]:
     # Without the question each of a hundred thousand tasks would have two empty sets of its own.
     return nodes - {node} if node in nodes else nodes

@@ -10,11 +10,12 @@ Source: docs/formats.md §The course of a task.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from capability.ids import NodeKey
 from capability.ops import OP_CLAIM, OP_REGISTER, OP_RELEASE, OP_RESULT
-from crdt.cells import Dot, Order, dot_entry, dot_index
+from crdt.cells import Dot, dot_entry, dot_index
 from crdt.classes import define, field
 from crdt.codec import Value
 
@@ -41,6 +42,9 @@ REOPENED: Final = "reopened"
 COMPLETED_MEANWHILE: Final = "completed meanwhile"
 CLAIMED_MEANWHILE: Final = "claimed meanwhile"
 
+#: Maps a local entry number to (author, seq, entry id): `crdt.cells.Order` with a typed author.
+EntryOrder = Callable[[int], tuple[NodeKey, int, bytes]]
+
 
 class Step(NamedTuple):
     """
@@ -65,7 +69,7 @@ class Step(NamedTuple):
 class Course:
     """What a task has come to; `take` is the table of transitions."""
 
-    order: Order
+    order: EntryOrder
     skipped_max: int = ATTEMPTS_SKIPPED_MAX
     status: str = "pending"
     holder: Step | None = None
@@ -81,7 +85,7 @@ class Course:
     failed_hlc: int = 0
     #: Takeovers since somebody last set the task free; each doubles the silence before the next.
     lapses: int = 0
-    claims: dict[tuple[bytes, int], Step] = field(factory=dict)
+    claims: dict[tuple[NodeKey, int], Step] = field(factory=dict)
     fates: dict[Dot, str] = field(factory=dict)
     #: Claims that came when the task had ended, and held it at no time.
     late: list[Dot] = field(factory=list)
@@ -89,7 +93,7 @@ class Course:
 
     @classmethod
     def replay(
-        cls, steps: Iterable[Step], order: Order, *, skipped_max: int = ATTEMPTS_SKIPPED_MAX
+        cls, steps: Iterable[Step], order: EntryOrder, *, skipped_max: int = ATTEMPTS_SKIPPED_MAX
     ) -> Course:
         """The course that *steps* amount to, in whatever order they are given."""
         course, steps = cls(order, skipped_max), list(steps)
@@ -120,7 +124,7 @@ class Course:
         else:
             self._word(step, step.value if isinstance(step.value, str) else "")
 
-    def _author(self, step: Step) -> bytes:
+    def _author(self, step: Step) -> NodeKey:
         return self.order(dot_entry(step.at))[0]
 
     def _let_go(self, why: str) -> None:
@@ -208,7 +212,7 @@ class Course:
         return entry_id + dot_index(step.at).to_bytes(2, "big") if entry_id else b""
 
 
-def place(step: Step, order: Order) -> tuple[object, ...]:
+def place(step: Step, order: EntryOrder) -> tuple[object, ...]:
     """Where a step stands in the total order."""
     return step.hlc, *order(dot_entry(step.at)), dot_index(step.at)
 
@@ -223,7 +227,7 @@ def is_word(step: Step) -> bool:
     return step.code == OP_REGISTER
 
 
-def token_of(claim: Step, order: Order) -> str:
+def token_of(claim: Step, order: EntryOrder) -> str:
     """
     The fencing token: 40 digits that sort as text, for resources outside the mesh.
 

@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final, TypeAlias
 
-from capability.ids import TRASH, WORKNODE_BYTES
+from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
 from capability.values import (
     TAG_DECIMAL,
     TAG_INSTANT,
@@ -50,7 +50,7 @@ _SECONDS_MAX: Final = 100 * 366 * 86_400
 _JSON_DEPTH_MAX: Final = 12
 
 
-def id_text(node: bytes) -> str:
+def id_text(node: WorknodeId) -> str:
     """The whole id of a Worknode: 26 characters of lower-case base32."""
     if len(node) != WORKNODE_BYTES:
         return base64.b32encode(node).decode().rstrip("=").lower()
@@ -59,12 +59,12 @@ def id_text(node: bytes) -> str:
     return "".join([_PAIRS[bits >> shift & 1023] for shift in _SHIFTS])
 
 
-def id_bytes(text: str) -> bytes | None:
+def id_bytes(text: str) -> WorknodeId | None:
     """The Worknode of a whole id, None when *text* is not one."""
     if len(text) != ID_CHARACTERS:
         return None
     try:
-        node = base64.b32decode(text.upper() + "======")
+        node = WorknodeId(base64.b32decode(text.upper() + "======"))
     except ValueError:
         return None
     return node if len(node) == WORKNODE_BYTES and id_text(node) == text.lower() else None
@@ -156,7 +156,7 @@ def to_json(value: Value) -> Json:
         case (1, *pairs):
             return {pair[0]: to_json(pair[1]) for pair in pairs if isinstance(pair, tuple)}
         case (2, bytes() as node):
-            return TRASH_NAME if node == TRASH else id_text(node)
+            return TRASH_NAME if node == TRASH else id_text(WorknodeId(node))
         case (3, str() as digits):
             return digits
         case (4, int() as ms):
@@ -194,16 +194,16 @@ def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
     )
 
 
-def node_value(node: bytes) -> Value:
+def node_value(node: WorknodeId) -> Value:
     """The value that names a Worknode."""
     return (TAG_NODE, node)
 
 
-def node_of(value: object) -> bytes | None:
+def node_of(value: object) -> WorknodeId | None:
     """The Worknode that a value names, None if it names none."""
     match value:
         case (tag, bytes(node)) if tag == TAG_NODE:
-            return node
+            return WorknodeId(node)
         case _:
             return None
 

@@ -9,14 +9,14 @@ and stay out. Nothing here writes; every view is a fresh JSON document.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Final
+from typing import Final, TypedDict, cast
 
 from attrs import evolve
 
-from capability.ids import TRASH
+from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_CONFIG
 from capability.values import TAG_PAIRS, Value
-from crdt.cells import COUNTER, LOG, REGISTER, CellKey
+from crdt.cells import COUNTER, LOG, REGISTER, CellKey, dot_entry
 from crdt.classes import define, field
 from crdt.codec import encode
 from crdt.hlc import milliseconds
@@ -28,13 +28,43 @@ from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_text, iso, to_json
 
 #: The name that a member goes by; empty if none is known.
-Label = Callable[[bytes], str]
+Label = Callable[[NodeKey], str]
 
 #: Fields of the doors themselves begin so.
 HIDDEN: Final = "_"
 
 
-def kind_of(store: Store, node: bytes) -> str:
+class Authorship(TypedDict):
+    """When a change was made, and by which member."""
+
+    at: str | None
+    by: str | None
+
+
+class WorknodeSummary(TypedDict):
+    """The keys that identify a Worknode in a response."""
+
+    id: str
+    short: str
+    kind: str
+    title: str
+    status: str | None
+
+
+class WorknodeView(WorknodeSummary):
+    """The whole JSON document of a Worknode."""
+
+    parent: str | None
+    path: str
+    archived: bool
+    priority: Json
+    fields: dict[str, Json]
+    created: Authorship
+    updated: Authorship
+    children: int
+
+
+def kind_of(store: Store, node: WorknodeId) -> str:
     """The kind that its create says; empty while no create counts."""
     creation = store.creation(node)
     if creation is not None:
@@ -59,11 +89,11 @@ def _is_hidden(key: CellKey) -> bool:
 
 def worknode_view(
     replica: Readable,
-    node: bytes,
+    node: WorknodeId,
     *,
     registry: KindRegistry | None = None,
     label: Label | None = None,
-) -> dict[str, Json]:
+) -> WorknodeView:
     """
     One Worknode as a JSON document with the keys that the command line documents.
 
@@ -88,19 +118,19 @@ class Views:
     registry: KindRegistry | None = None
     label: Label | None = None
     kinds: KindRegistry = field(init=False)
-    _who: dict[bytes, str] = field(factory=dict, init=False)
+    _who: dict[NodeKey, str] = field(factory=dict, init=False)
     _named: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
     #: Of what has been seen, or above it.
-    _places: dict[bytes, Place] = field(factory=dict, init=False)
+    _places: dict[WorknodeId, Place] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.kinds = self.registry or KindRegistry.from_store(self.replica.store)
 
-    def view(self, node: bytes) -> dict[str, Json]:
+    def view(self, node: WorknodeId) -> WorknodeView:
         """The whole document of one Worknode."""
         return Glance(self, node).whole()
 
-    def brief(self, node: bytes) -> dict[str, Json]:
+    def brief(self, node: WorknodeId) -> WorknodeSummary:
         """What tells whoever has just written which Worknode it was. Cost: a fifth of a view's."""
         sight = look(self.replica, node)
         name = kind_of(self.replica.store, node)
@@ -112,7 +142,7 @@ class Views:
             "status": status_of(sight, self.kinds.get(name)),
         }
 
-    def place(self, node: bytes, name: str) -> Place:
+    def place(self, node: WorknodeId, name: str) -> Place:
         """Where *node* stands; what is above it is looked up once."""
         parent = self.replica.store.parent(node)
         if parent is None:
@@ -126,7 +156,7 @@ class Views:
 
     # -- fields ---------------------------------------------------------------------------------
 
-    def fields(self, node: bytes, sight: Sight, kind: Kind) -> dict[str, Json]:
+    def fields(self, node: WorknodeId, sight: Sight, kind: Kind) -> dict[str, Json]:
         """All fields that have something to show, by name."""
         found: dict[str, Json] = {}
         for key in self._in_order(sight, kind):
@@ -151,7 +181,7 @@ class Views:
         others = [key for key in keys if key not in named and not _is_hidden(key)]
         return [key for key in keys if key in named] + others
 
-    def _cell(self, node: bytes, sight: Sight, key: CellKey) -> Json:
+    def _cell(self, node: WorknodeId, sight: Sight, key: CellKey) -> Json:
         """One cell: a register's value, a counter's total, all of a set, multi-value or log."""
         ns, name, type_code = key
         if type_code == REGISTER:
@@ -163,10 +193,10 @@ class Views:
         shown = (to_json(v) for v in sight.members(ns, name, type_code))
         return sorted(shown, key=str)
 
-    def _log(self, items: list[tuple[int, bytes, Value]]) -> list[Json]:
+    def _log(self, items: list[tuple[int, NodeKey, Value]]) -> list[Json]:
         """Records say who appended them and when, unless they say so themselves."""
         found: list[Json] = []
-        seen: dict[bytes, tuple[bytes, Value]] = {}
+        seen: dict[bytes, tuple[NodeKey, Value]] = {}
         for hlc, author, value in items:
             shown = to_json(value)
             if isinstance(value, tuple) and value[0] == TAG_PAIRS:
@@ -183,7 +213,7 @@ class Views:
 
     # -- who and when ---------------------------------------------------------------------------
 
-    def who(self, author: bytes) -> str:
+    def who(self, author: NodeKey) -> str:
         """A member's name with the beginning of its key; the beginning alone if it has no name."""
         known = self._who.get(author)
         if known is None:
@@ -192,21 +222,21 @@ class Views:
             known = self._who[author] = f"{name} ({short})" if name else short
         return known
 
-    def _stamp(self, hlc: int, author: bytes) -> dict[str, Json]:
+    def _stamp(self, hlc: int, author: NodeKey) -> Authorship:
         if not author:
             return {"at": None, "by": None}
         return {"at": iso(milliseconds(hlc)), "by": self.who(author)}
 
-    def created(self, node: bytes) -> dict[str, Json]:
+    def created(self, node: WorknodeId) -> Authorship:
         table = self.replica.table
         creation = self.replica.store.creation(node)
         if creation is not None:
-            return self._stamp(creation[1].hlc, table.authors[creation[0] >> 16])
+            return self._stamp(creation[1].hlc, table.authors[dot_entry(creation[0])])
         # The root is as old as the mesh.
         n = table.number.get(self.replica.mesh_id, 0) if node == self.replica.store.root else 0
         return self._stamp(table.hlcs[n], table.authors[n])
 
-    def updated(self, node: bytes, sight: Sight) -> dict[str, Json]:
+    def updated(self, node: WorknodeId, sight: Sight) -> Authorship:
         record = self.replica.store.worknodes.get(node)
         hlc, n = record.updated if record is not None else (0, 0)
         author = self.replica.table.authors[n]
@@ -225,7 +255,7 @@ class Glance(Mapping[str, Json]):
 
     __slots__ = ("_made", "_place", "kind", "node", "sight", "views")
 
-    def __init__(self, views: Views, node: bytes) -> None:
+    def __init__(self, views: Views, node: WorknodeId) -> None:
         self.views, self.node = views, node
         self.sight = look(views.replica, node)
         self.kind = views.kinds.get(kind_of(views.replica.store, node))
@@ -243,9 +273,9 @@ class Glance(Mapping[str, Json]):
     def __len__(self) -> int:
         return len(_PARTS)
 
-    def whole(self) -> dict[str, Json]:
+    def whole(self) -> WorknodeView:
         """All parts, in a document of its own."""
-        return {name: self[name] for name in _PARTS}
+        return cast("WorknodeView", {name: self[name] for name in _PARTS})
 
     @property
     def place(self) -> Place:
@@ -295,8 +325,8 @@ def comment_key(comment: Value) -> bytes:
 
 
 def walk(
-    store: Store, under: bytes, *, depth_max: int | None = None
-) -> Iterator[tuple[int, bytes]]:
+    store: Store, under: WorknodeId, *, depth_max: int | None = None
+) -> Iterator[tuple[int, WorknodeId]]:
     """(depth, Worknode) of all that exists below *under*, parents first, siblings in order."""
     waiting = [(0, under)]
     while waiting:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_CONFIG
 from capability.values import TAG_LIST, Value
 from crdt.cells import REGISTER, CellKey, RegisterCell
@@ -14,9 +15,9 @@ FIELD: Final = "voters"
 _CELL: Final[CellKey] = (NS_CONFIG, FIELD, REGISTER)
 
 
-def named(store: Store, node: bytes) -> tuple[bytes, tuple[bytes, ...]]:
+def named(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:
     """Where the voters for what stands at *node* are named, and their keys; none if nowhere."""
-    place: bytes | None = node
+    place: WorknodeId | None = node
     while place is not None:
         keys = named_at(store, place)
         if keys:
@@ -25,14 +26,14 @@ def named(store: Store, node: bytes) -> tuple[bytes, tuple[bytes, ...]]:
     return store.root, ()
 
 
-def named_at(store: Store, place: bytes) -> tuple[bytes, ...]:
+def named_at(store: Store, place: WorknodeId) -> tuple[NodeKey, ...]:
     """Those whom *place* itself names."""
     record = store.worknodes.get(place)
     cell = None if record is None else record.cells.get(_CELL)
     return keys_of(cell.value) if isinstance(cell, RegisterCell) else ()
 
 
-def keys_of(value: Value) -> tuple[bytes, ...]:
+def keys_of(value: Value) -> tuple[NodeKey, ...]:
     """The keys that the register holds."""
     listed = value[1:] if isinstance(value, tuple) and value[0] == TAG_LIST else ()
-    return tuple(sorted(key for key in listed if isinstance(key, bytes)))
+    return tuple(sorted(NodeKey(key) for key in listed if isinstance(key, bytes)))

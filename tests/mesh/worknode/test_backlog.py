@@ -6,13 +6,18 @@ from random import Random
 
 import pytest
 
+from capability.ops import OP_CLAIM
 from capability.values import TAG_NODE
+from crdt.cells import dot
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, Move, SetRegister
 from mesh.replica.write.writer import Submitted
-from mesh.worknode.backlog import Backlog
+from mesh.worknode.backlog import Backlog, Holders
+from mesh.worknode.task import WaitReason
+from mesh.worknode.task_state import Step
 from tests.mesh.replica.desk import Desk
 
 NOW_MS = 2_000_000_000_000
+ANNA, BEN = b"anna", b"ben"
 
 
 def worked(random: Random) -> Desk:
@@ -103,3 +108,62 @@ def test_places_that_change_places_may_be_read_one_by_one() -> None:
         while not backlog.refresh(1):
             pass
     assert list(backlog.ready(NOW_MS)) == sorted(tasks, key=backlog._rank)
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"),
+    [
+        ("in_progress", WaitReason.MARKED),
+        ("blocked", WaitReason.STATUS),
+        ("cancelled", WaitReason.ENDED),
+    ],
+)
+def test_wait_reason_follows_status(status, reason):
+    desk = Desk()
+    desk.node.write(SetRegister(desk.task, 1, "status", status))
+    assert Backlog(desk.node.replica.store).waits(desk.task, NOW_MS).reason is reason
+
+
+def test_wait_reason_distinguishes_subtasks_dependencies_and_cycles():
+    desk = Desk()
+    backlog = Backlog(desk.node.replica.store)
+    (child,) = desk.node.write(Create(desk.task, "task", shared_key=b"child")).created
+    assert backlog.waits(desk.task, NOW_MS).reason is WaitReason.SUBTASKS
+    desk.node.write(AddToSet(desk.task, 0, "depends_on", (TAG_NODE, child)))
+    assert backlog.waits(desk.task, NOW_MS).reason is WaitReason.DEPENDENCIES
+    desk.node.write(AddToSet(child, 0, "depends_on", (TAG_NODE, desk.task)))
+    assert backlog.waits(desk.task, NOW_MS).reason is WaitReason.CYCLE
+
+
+def order(n: int) -> tuple[bytes, int, bytes]:
+    """Even entries are Anna's, odd ones Ben's."""
+    return (BEN if n % 2 else ANNA), n, b""
+
+
+def claim(n: int, session: bytes) -> Step:
+    return Step(n << 16, dot(n, 0), OP_CLAIM, session, 1, 0, ())
+
+
+def test_a_session_works_since_its_last_claim_that_holds() -> None:
+    holders = Holders(order)
+    first, second = claim(2, b"one"), claim(4, b"one")
+    holders.change(b"a", None, first)
+    assert holders.sessions(ANNA) == {b"one": 2}
+    holders.change(b"b", None, second)
+    assert holders.sessions(ANNA) == {b"one": 4}
+    holders.change(b"b", second, None)
+    assert holders.sessions(ANNA) == {b"one": 2}
+    holders.change(b"a", first, None)
+    assert not holders.sessions(ANNA)
+    assert not holders.authors()
+
+
+def test_a_takeover_changes_who_holds_a_task() -> None:
+    holders = Holders(order)
+    mine, theirs = claim(2, b"one"), claim(3, b"two")
+    holders.change(b"a", None, mine)
+    holders.change(b"a", mine, theirs)
+    assert holders.authors() == {BEN}
+    assert list(holders.tasks((ANNA,))) == []
+    assert list(holders.tasks(None)) == [b"a"]
+    assert list(holders.lately) == [mine, theirs]
