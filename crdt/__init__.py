@@ -1,4 +1,32 @@
-"""Convergent data types and the byte form of their values; they know nothing of the mesh."""
+"""
+Conflict-free replicated data types (CRDTs), independent of networking and storage.
+
+Replicas of a CRDT accept writes without coordination and agree once they have received the same
+writes. Their states form a *lattice*: `a.join(b)` is the least state that includes both. Because a
+join is commutative, associative and idempotent, updates can be reordered, batched and repeated.
+
+A mutator does not modify its state. It returns a *delta*, a small state that holds only the change,
+which the caller joins locally and sends to other replicas:
+
+    >>> tags = AWSet().add(replica=b"a", value="urgent")
+    >>> removal = tags.remove(value="urgent")
+    >>> concurrent_add = tags.add(replica=b"b", value="urgent")
+    >>> tags.join(removal).values()
+    ()
+    >>> tags.join(concurrent_add).join(removal).values()
+    ('urgent',)
+
+Removal works through *dots*, unique ids of writes. A state stores its live dots and a *causal
+context*, the set of all dots it has seen. A dot that is in the context but not in the store has
+been removed. Above, the second add survives because the removal had not seen its dot.
+
+- `registers`, `sets`, `counters`, `logs`, `maps`: the lattices, built on `causal` and `dotstore`.
+- `cells`: their compact, mutable equivalents, which a running node uses. Unlike a lattice, a cell
+  must receive each operation exactly once.
+- `tree`: a tree with concurrent moves, which converges by ordered replay instead of a join.
+- `hlc`: the hybrid logical clock that orders writes.
+- `codec`: the canonical encoding, in which equal values have equal bytes.
+"""
 
 from crdt import codec, hlc, lattice
 from crdt.causal import CausalContext, Dot

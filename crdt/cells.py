@@ -1,13 +1,14 @@
 """
-Cells: the compact form of the lattices, one value per (Worknode, namespace, name, type).
+Cells: the compact, mutable form in which a node stores each field.
 
-The general lattices of `crdt` are too large and slow to hold millions of fields, so a cell keeps
-only what its type's read needs. `tests/mesh/worknode/test_equivalence.py` proves by properties that
-a cell reads as the lattice does. Dots are local integers, `n << 16 | index`: *n* is the entry's
-local number, *index* the operation in it.
+The general lattices are too large and slow for millions of fields. A cell gives the same value as
+its lattice but keeps no causal context. Operations can be applied in any order, but the caller must
+apply each exactly once: a repeated increment is counted twice, and a repeated add restores a
+removed value. docs/internals/replication.md explains how a replica guarantees this.
 
-A kill may arrive before the add that it kills, so a cell remembers the kills that have not met
-their add (`dead`); they are no part of the state's meaning and not hashed.
+Here a dot is a local integer, `n << 16 | index`, where *n* is the entry's number on this replica
+and *index* is the operation's position in the entry. Replicas exchange and hash its global id
+instead: the entry id followed by the index.
 """
 
 from __future__ import annotations
@@ -18,18 +19,19 @@ from typing import Final
 from crdt.classes import define, field
 from crdt.codec import Value
 
-#: Cell types are the op codes that add to them (docs/formats.md §Operations).
+#: A cell type is the code of the operation that adds to it (docs/formats.md §Operations).
 REGISTER: Final = 3
 MULTI: Final = 4
 SET: Final = 5
 COUNTER: Final = 7
 LOG: Final = 8
 
+#: (namespace, field name, cell type).
 CellKey = tuple[int, str, int]
 Dot = int
 DOT_INDEX_BITS: Final = 16
 DOT_INDEX_MASK: Final = (1 << DOT_INDEX_BITS) - 1
-#: (author, seq, entry id) of a local number: what breaks a tie of stamps.
+#: Maps a local entry number to (author, seq, entry id), which orders equal timestamps.
 Order = Callable[[int], tuple[bytes, int, bytes]]
 
 
@@ -44,7 +46,7 @@ def dot_entry(value: Dot) -> int:
 
 
 def dot_index(value: Dot) -> int:
-    """The operation's place in its entry."""
+    """The operation's index in its entry."""
     return value & DOT_INDEX_MASK
 
 
@@ -58,14 +60,14 @@ def later(a: tuple[int, Dot], b: tuple[int, Dot], order: Order) -> bool:
 
 @define
 class RegisterCell:
-    """Last writer wins: the greatest (stamp, dot) and its value."""
+    """A last-writer-wins register: the value, timestamp and dot of the latest write."""
 
     hlc: int = -1
     dot: Dot = -1
     value: Value = None
 
     def put(self, hlc: int, at: Dot, value: Value, order: Order) -> bool:
-        """Join one write; whether it stands now."""
+        """Apply a write and return whether it replaced the current one."""
         if self.hlc > hlc or (
             self.hlc == hlc and self.dot >= 0 and not later((hlc, at), (self.hlc, self.dot), order)
         ):
@@ -79,13 +81,15 @@ class RegisterCell:
 
 @define
 class DotCell:
-    """Live dots with stamp and value: multi-value register, add-wins set and append log."""
+    """A multi-value register, add-wins set or append log: (timestamp, value) by live dot."""
 
     dots: dict[Dot, tuple[int, Value]] = field(factory=dict)
+    #: Tombstones: global ids of dots that were removed while absent, since a removal can arrive
+    #: before its add. They depend on arrival order, so the state hash excludes them.
     dead: set[bytes] | None = None
 
     def add(self, hlc: int, at: Dot, value: Value, name: Callable[[Dot], bytes]) -> bool:
-        """Join one add, unless a kill of it came first."""
+        """Add a value, or return False if it is already removed. *name* gives global dot ids."""
         if self.dead:
             key = name(at)
             if key in self.dead:
@@ -95,7 +99,7 @@ class DotCell:
         return True
 
     def kill(self, at: Dot | None, key: bytes) -> bool:
-        """Join one kill of the dot that is *at* here (None if unknown) and *key* everywhere."""
+        """Remove the dot with global id *key* and local id *at*; return whether it was live."""
         if at is not None and self.dots.pop(at, None) is not None:
             return True
         if self.dead is None:
@@ -109,7 +113,7 @@ class DotCell:
 
 @define
 class CounterCell:
-    """A total of signed increments, each folded once."""
+    """The sum and number of signed increments."""
 
     total: int = 0
     writes: int = 0
@@ -127,7 +131,7 @@ Cell = RegisterCell | DotCell | CounterCell
 
 
 def new_cell(kind: int) -> Cell:
-    """The bottom of a cell type."""
+    """Return an empty cell of type *kind*."""
     if kind == REGISTER:
         return RegisterCell()
     if kind == COUNTER:

@@ -1,340 +1,259 @@
 """
-The compact store reads as the general lattices of crdt do, whatever the history and its delivery.
+A replica's fields equal the join of its operations' deltas, in any order, duplication and grouping.
 
-Three replicas act, meet, and receive lone operations out of causal order. Each has a lattice state,
-joined from deltas, and a store, into which every operation is folded once, in an order drawn at
-random. A kill names the dots that were live in the actor's own *store*, as the replica's planner
-does; so the store is never helped by the lattice.
+The replicas are real: they verify, store and apply signed entries. The comparison covers the values
+that readers see and the dots behind them.
 """
 
-from __future__ import annotations
-
-import hashlib
+from collections import defaultdict
+from functools import reduce
 from random import Random
-from typing import Any
 
 import pytest
-from attrs import define, field, frozen
-from hypothesis import HealthCheck, given, settings
+from attrs import evolve
+from hypothesis import given
 from hypothesis import strategies as st
 
-from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, CellKey, DotCell, dot
-from crdt.codec import Value, encode
-from crdt.counters import Counter
-from crdt.logs import AppendLog
-from crdt.maps import ORMap
-from crdt.registers import LWWRegister, MVRegister
-from crdt.sets import AWSet
-from mesh.worknode import reading, statehash
-from mesh.worknode.store import Store
-from tests.crdt.lattices import Case, Event, World, keys, ops
-from tests.crdt.strategies import BOUNDED, REPLICAS, Act, Step, few_values, histories
+from capability.entry import LANE_DATA
+from capability.ids import root_worknode
+from capability.ops import NS_COMMENT, NS_PLAIN
+from crdt import Dot, encode
+from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, dot_entry, dot_index
+from crdt.encoded import decoded
+from crdt.hlc import pack
+from mesh.core.writes import AddToSet, Append, Increment, RemoveFromSet, SetMulti, SetRegister
+from mesh.worknode import reading
+from mesh.worknode.deltas import Fields, entry_deltas
+from tests.mesh.replica.checks import observer
+from tests.mesh.replica.hand import add, append, create, hand, inc, multi, put, rem, root_hand
+from tests.mesh.replica.world import TODAY_MS, new_mesh, node_of
 
-NODE = b"w" * 16
-# How long an example takes to draw measures the machine, as a deadline does.
-STEADY = settings(BOUNDED, suppress_health_check=[HealthCheck.too_slow])
-Operation = tuple[Value, ...]
-
-
-@frozen
-class Told:
-    """An operation as it travels: its event, and the events whose dots it kills."""
-
-    event: Event
-    key: CellKey
-    kills: tuple[int, ...]
+# True and 1 are equal in Python but are different values to a replica.
+VALUES = (None, 1, True, "a")
+START = pack(TODAY_MS, 100)
+seeds = st.integers(0, 2**32)
 
 
-def entry_id(number: int) -> bytes:
-    return hashlib.blake2b(b"%d" % number, digest_size=32).digest()
+class Cluster:
+    """A mesh with three authors and two tasks."""
+
+    def __init__(self):
+        self.mesh = new_mesh()
+        self.root = root_hand(self.mesh)
+        self.authors = [hand(self.mesh, name) for name in "abc"]
+        creates = [create(root_worknode(self.mesh.id), shared=key) for key in (b"x", b"y")]
+        self.tasks = [op.node for op in creates]
+        self.setup = [*map(self.root.grant, self.authors), self.root.data(*creates)]
+
+    def observer(self):
+        node = observer(self.mesh)
+        node.receive(self.setup)
+        return node
+
+    def pick_field(self, random):
+        """Pick mostly the same field, so that operations conflict."""
+        first, second = self.tasks
+        others = [(second, NS_PLAIN, "f"), (first, NS_COMMENT, "f"), (first, NS_PLAIN, "g")]
+        return (first, NS_PLAIN, "f") if random.random() < 0.8 else random.choice(others)
+
+    def check(self, node, state):
+        assert dict(replica_contents(node.replica, self.tasks)) == dict(lattice_contents(state))
 
 
-def index(number: int) -> int:
-    return number % 5
+def deltas_of(entries):
+    """Return the deltas of *entries*, which must list each author's log in order."""
+    logs, deltas = defaultdict(list), []
+    for entry in entries:
+        if entry.header.lane == LANE_DATA:
+            deltas += entry_deltas(entry, logs[entry.header.author]).values()
+            logs[entry.header.author].append(entry.id)
+    return deltas
 
 
-def dot_name(number: int) -> bytes:
-    return entry_id(number) + index(number).to_bytes(2, "big")
+def state_of(entries):
+    return reduce(Fields.join, deltas_of(entries), Fields())
 
 
-@define
-class Compact:
-    """One replica's store with its own local numbers; as `Readable` as cells need."""
-
-    author: bytes
-    told: list[Told | None] = field(factory=lambda: [None])
-    number: dict[int, int] = field(factory=dict)
-    store: Store = field(init=False)
-
-    def __attrs_post_init__(self) -> None:
-        self.store = Store(b"r" * 16, self.order, lambda at: dot_name(self.at(at >> 16).number))
-
-    def at(self, n: int) -> Event:
-        told = self.told[n]
-        assert told is not None
-        return told.event
-
-    def order(self, n: int) -> tuple[bytes, int, bytes]:
-        event = self.at(n)
-        return event.replica, event.number + 1, entry_id(event.number)
-
-    @property
-    def table(self) -> Compact:
-        return self
-
-    @property
-    def authors(self) -> list[bytes]:
-        return [b"" if told is None else told.event.replica for told in self.told]
-
-    @property
-    def pending(self) -> Compact:
-        return self
-
-    def of_node(self, node: bytes) -> list[Any]:
-        return []
-
-    def seen(self, key: CellKey, value: Value | None, *, all_values: bool) -> tuple[int, ...]:
-        """The events whose dots are live in a cell, of one value or of all."""
-        cell = self.store.cell(NODE, key)
-        dots = cell.dots if isinstance(cell, DotCell) else {}
-        return tuple(
-            self.at(at >> 16).number
-            for at, (_, held) in dots.items()
-            if all_values or encode(held) == encode(value)
-        )
-
-    def fold(self, told: Told) -> None:
-        n = len(self.told)
-        self.told.append(told)
-        self.number[told.event.number] = n
-        self.join(n)
-
-    def join(self, n: int) -> None:
-        told = self.told[n]
-        assert told is not None
-        event, key, store = told.event, told.key, self.store
-        hlc, at, value = event.stamp, dot(n, index(event.number)), event.operation[-1]
-        if key[2] == REGISTER:
-            store.put(NODE, key, hlc, at, value)
-        elif key[2] == COUNTER:
-            assert isinstance(value, int)
-            store.increment(NODE, key, hlc, at, value)
-        else:
-            killed = [(self.local(number), dot_name(number)) for number in told.kills]
-            store.kill(NODE, key, hlc, at, killed)
-            if event.operation[0] not in {"remove", "discard"}:
-                store.add(NODE, key, hlc, at, value)
-
-    def local(self, number: int) -> int | None:
-        n = self.number.get(number)
-        return None if n is None else dot(n, index(number))
-
-    def fold_again(self, dice: Random) -> None:
-        self.store.clear(NODE)
-        again = list(range(1, len(self.told)))
-        dice.shuffle(again)
-        for n in again:
-            self.join(n)
+def lattice_contents(state):
+    """Yield (field, (encoded value, metadata)) for each non-empty field."""
+    for key, register in state.registers.cells.items():
+        # The tie-breaker ends with the entry id and the operation index.
+        winner = register.stamp - 1, register.replica[-34:]
+        yield (*decoded(key), REGISTER), (encode(register.value), winner)
+    for kind, fields in ((MULTI, state.multi_values), (SET, state.sets)):
+        for key, lattice in fields.cells.items():
+            if dots := set(lattice.store.dots()):
+                yield (*decoded(key), kind), (encode(lattice.values()), dots)
+    for key, counter in state.counters.cells.items():
+        yield (*decoded(key), COUNTER), (encode(counter.value), len(counter.store.cells))
+    for key, log in state.logs.cells.items():
+        stamps = sorted(stamp for stamp, _ in log.appends.values())
+        yield (*decoded(key), LOG), (encode(log.values()), stamps)
 
 
-@frozen
-class Pair:
-    """A lattice with its cell: where an operation goes, what it kills, and how both are read."""
-
-    case: Case
-    type: int
-    fields: bool = False
-
-    def key(self, operation: Operation) -> CellKey:
-        return 0, encode(operation[1]).hex() if self.fields else "f", self.type
-
-    def kills(self, compact: Compact, operation: Operation) -> tuple[int, ...]:
-        if self.type not in {MULTI, SET}:
-            return ()
-        key = self.key(operation)
-        return compact.seen(key, operation[-1], all_values=self.type == MULTI)
-
-    def read(self, compact: Any) -> Value:
-        match self.type:
-            case 3:
-                return reading.register(compact, NODE, 0, "f")
-            case 7:
-                return reading.look(compact, NODE).total(0, "f")
-            case 8:
-                return tuple(value for _, _, value in reading.log(compact, NODE, 0, "f"))
-        if not self.fields:
-            return tuple(reading.members(compact, NODE, 0, "f", self.type))
-        names = [name for _, name, _ in reading.look(compact, NODE).cell_keys()]
-        return tuple(
-            (name, tuple(reading.members(compact, NODE, 0, name, self.type)))
-            for name in sorted(names)
-        )
+def replica_contents(replica, tasks):
+    """Yield the same pairs as `lattice_contents`, using the replica's own readers."""
+    for task in tasks:
+        reader = reading.look(replica, task)
+        for ns, name, kind in reader.cell_keys():
+            cell = reader.cells[ns, name, kind]
+            if kind == REGISTER:
+                value = reader.register(ns, name)
+                metadata = cell.hlc, replica.store.dot_id(cell.dot)
+            elif kind == COUNTER:
+                value, metadata = reader.total(ns, name), cell.writes
+            elif kind == LOG:
+                stamps, _, value = zip(*reading.log(replica, task, ns, name), strict=True)
+                metadata = list(stamps)
+            else:
+                value, ids = tuple(reader.members(ns, name, kind)), replica.table.ids
+                metadata = {Dot(ids[dot_entry(at)], dot_index(at) + 1) for at in cell.dots}
+            yield (task, ns, name, kind), (encode(value), metadata)
 
 
-def case(name: str, bottom: Any, operations: Any, mutate: Any, read: Any) -> Case:
-    return Case(name, bottom, operations, mutate, read, naive=lambda live: None)
+def scrambled(items, random):
+    """Yield all *items*, some repeatedly, in shuffled batches of random size."""
+    pending = [*items, *random.choices(items, k=len(items) // 2)]
+    random.shuffle(pending)
+    while pending:
+        size = random.randint(1, 4)
+        yield pending[:size]
+        del pending[:size]
 
 
-def mutate_set(state: AWSet, replica: bytes, _: int, op: Operation) -> AWSet:
-    if op[0] == "add":
-        return state.add(replica=replica, value=op[-1])
-    return state.remove(value=op[-1])
+def arbitrary_entries(cluster, random):
+    """
+    Sign entries directly, to reach cases that the write path rarely or never produces.
+
+    Timestamps tie or are zero or negative. Removals cite dots of other fields, dots that do not
+    exist, and entries before the author's first.
+    """
+    entries = []
+    for number in range(12):
+        hlc = START + number
+        refs = [entry.id for entry in random.sample(entries, min(3, number))]
+        ops = []
+        for index in range(random.randint(1, 6)):
+            task, ns, name = cluster.pick_field(random)
+            dots = [
+                (ref, at) for ref in range(-2, len(refs) + 1) for at in range(6 if ref else index)
+            ]
+            kills, value = random.sample(dots, random.randrange(6)), random.choice(VALUES)
+            choices = [
+                put(task, name, value),
+                multi(task, name, value, kills),
+                add(task, name, value, kills),
+                rem(task, name, kills),
+                inc(task, name, random.randint(-3, 3)),
+                append(task, name, value),
+            ]
+            op = random.choice(choices)
+            (stamp,) = random.choices((START, hlc, 0, -1), weights=(12, 2, 2, 1))
+            ops.append(evolve(op, age=hlc - stamp, payload=evolve(op.payload, ns=ns)))
+        entries.append(random.choice(cluster.authors).data(*ops, refs=refs, hlc=hlc))
+    return entries
 
 
-def mutate_sets(state: ORMap[AWSet], replica: bytes, stamp: int, op: Operation) -> ORMap[AWSet]:
-    return state.apply(op[1], lambda inner: mutate_set(inner, replica, stamp, op))
+def random_write(cluster, random):
+    kind = random.choice((SetRegister, SetMulti, AddToSet, RemoveFromSet, Increment, Append))
+    value = random.randint(-3, 3) if kind is Increment else random.choice(VALUES)
+    return kind(*cluster.pick_field(random), value)
 
 
-def read_map(state: ORMap[Any]) -> Value:
-    return tuple(
-        sorted((encode(key).hex(), state.get(key).values()) for key in state.keys())  # noqa: SIM118
-    )
+def mutate(state, write, stamp):
+    """Perform *write* with the lattice's own mutator, bypassing operations and entries."""
+    me = b"local"
+    name, mutator = {
+        SetRegister: ("registers", lambda s: s.write(replica=me, stamp=stamp, value=write.value)),
+        SetMulti: ("multi_values", lambda s: s.write(replica=me, value=write.value)),
+        AddToSet: ("sets", lambda s: s.add(replica=me, value=write.value)),
+        RemoveFromSet: ("sets", lambda s: s.remove(value=write.value)),
+        Increment: ("counters", lambda s: s.increment(replica=me, amount=write.amount)),
+        Append: ("logs", lambda s: s.append(replica=me, stamp=stamp, value=write.value)),
+    }[type(write)]
+    delta = getattr(state, name).apply((write.node, write.ns, write.name), mutator)
+    return state.join(Fields(**{name: delta}))
 
 
-set_ops = ops("add", few_values) | ops("add", few_values) | ops("remove", few_values)
-PAIRS = [
-    Pair(
-        case(
-            "last-writer-wins register",
-            LWWRegister(),
-            ops("write", few_values),
-            lambda s, replica, stamp, op: s.write(replica=replica, stamp=stamp, value=op[1]),
-            lambda s: s.value,
-        ),
-        REGISTER,
-    ),
-    Pair(
-        case(
-            "multi-value register",
-            MVRegister(),
-            ops("write", few_values),
-            lambda s, replica, _, op: s.write(replica=replica, value=op[1]),
-            lambda s: s.values(),
-        ),
-        MULTI,
-    ),
-    Pair(case("add-wins set", AWSet(), set_ops, mutate_set, lambda s: s.values()), SET),
-    Pair(
-        case(
-            "counter",
-            Counter(),
-            ops("increment", st.integers(-3, 3)),
-            lambda s, replica, _, op: s.increment(replica=replica, amount=op[1]),
-            lambda s: s.value,
-        ),
-        COUNTER,
-    ),
-    Pair(
-        case(
-            "append log",
-            AppendLog(),
-            ops("append", few_values),
-            lambda s, replica, stamp, op: s.append(replica=replica, stamp=stamp, value=op[1]),
-            lambda s: s.values(),
-        ),
-        LOG,
-    ),
-    Pair(
-        case(
-            "map of sets",
-            ORMap(AWSet()),
-            ops("add", keys, keys) | ops("add", keys, keys) | ops("discard", keys, keys),
-            mutate_sets,
-            read_map,
-        ),
-        SET,
-        fields=True,
-    ),
-    Pair(
-        case(
-            "map of multi-value registers",
-            ORMap(MVRegister()),
-            ops("write", keys, few_values),
-            lambda s, replica, _, op: s.apply(
-                op[1], lambda inner: inner.write(replica=replica, value=op[2])
-            ),
-            read_map,
-        ),
-        MULTI,
-        fields=True,
-    ),
-]
-every_pair = pytest.mark.parametrize("pair", PAIRS, ids=lambda pair: pair.case.name)
+def values_of(state):
+    return {field: value for field, (value, _) in lattice_contents(state)}
 
 
-@define
-class Both:
-    """The lattices of three replicas and their stores, driven by one history."""
-
-    pair: Pair
-    dice: Random
-    world: World = field(init=False)
-    compacts: list[Compact] = field(init=False)
-    told: list[Told] = field(factory=list)
-
-    def __attrs_post_init__(self) -> None:
-        self.world = World.after(self.pair.case, ())
-        self.compacts = [Compact(b"xyz"[at : at + 1]) for at in range(REPLICAS)]
-
-    def take(self, step: Step) -> None:
-        kills: tuple[int, ...] = ()
-        if isinstance(step, Act):
-            kills = self.pair.kills(self.compacts[step.replica], step.operation)
-        self.world.take(step)
-        if isinstance(step, Act):
-            event = self.world.events[-1]
-            self.told.append(Told(event, self.pair.key(step.operation), kills))
-        self.deliver(step.replica)
-
-    def deliver(self, at: int) -> None:
-        """Fold what the lattice has and the store has not, in any order."""
-        missing = sorted(self.world.held[at] - self.compacts[at].number.keys())
-        self.dice.shuffle(missing)
-        for number in missing:
-            self.compacts[at].fold(self.told[number])
-
-    def check(self, at: int) -> None:
-        lattice = self.pair.case.read(self.world.states[at])
-        store = self.pair.read(self.compacts[at])
-        assert encode(store) == encode(lattice), (store, lattice)
+@given(seeds)
+def test_replica_equals_the_join_after_every_batch(seed):
+    cluster, random = Cluster(), Random(seed)
+    entries, hashes = arbitrary_entries(cluster, random), set()
+    for node in (cluster.observer(), cluster.observer()):
+        for batch in scrambled(entries, random):
+            node.receive(batch)
+            cluster.check(node, state_of(node.log()))
+        cluster.check(node, state_of(entries))
+        hashes.add(node.replica.state_hash())
+    assert len(hashes) == 1
 
 
-@every_pair
-@STEADY
-@given(data=st.data())
-def test_a_store_reads_as_the_lattice_does(pair: Pair, data: st.DataObject) -> None:
-    both = Both(pair, data.draw(st.randoms(use_true_random=False)))
-    for step in data.draw(histories(pair.case.operations)):
-        both.take(step)
-        both.check(step.replica)
+@given(seeds)
+def test_join_ignores_order_duplication_and_grouping(seed):
+    random = Random(seed)
+    entries = arbitrary_entries(Cluster(), random)
+    groups = deltas_of(entries)
+    for _ in range(3):
+        groups = [reduce(Fields.join, batch) for batch in scrambled(groups, random)]
+    assert reduce(Fields.join, groups, Fields()) == state_of(entries)
 
 
-@every_pair
-@STEADY
-@given(data=st.data())
-def test_stores_that_were_told_the_same_are_the_same(pair: Pair, data: st.DataObject) -> None:
-    both = Both(pair, data.draw(st.randoms(use_true_random=False)))
-    for step in data.draw(histories(pair.case.operations)):
-        both.take(step)
-    for at in range(REPLICAS):
-        for number in sorted(set(range(len(both.told))) - both.world.held[at]):
-            both.world.states[at] = both.world.states[at].join(both.world.deltas[number])
-        both.world.held[at] = frozenset(range(len(both.told)))
-        both.deliver(at)
-        both.check(at)
-    leaves = {statehash.leaf(compact.store, NODE) for compact in both.compacts}
-    assert len(leaves) == 1
+@given(seeds)
+def test_snapshots_restarts_and_rebuilds_apply_nothing_twice(seed):
+    cluster, random = Cluster(), Random(seed)
+    entries, node = arbitrary_entries(cluster, random), cluster.observer()
+    for batch in scrambled(entries, random):
+        node.receive(batch)
+        if random.random() < 0.4:
+            node.run(node.replica.snapshot(least=1))
+        if random.random() < 0.4:
+            node.reload()
+        if random.random() < 0.2:
+            node.replica.held.fold.fold_again(cluster.tasks)
+        cluster.check(node, state_of(node.log()))
+    node.receive(entries)
+    cluster.check(node, state_of(entries))
 
 
-@every_pair
-@STEADY
-@given(data=st.data())
-def test_folding_again_in_any_order_gives_the_same(pair: Pair, data: st.DataObject) -> None:
-    both = Both(pair, data.draw(st.randoms(use_true_random=False)))
-    for step in data.draw(histories(pair.case.operations)):
-        both.take(step)
-    for at, compact in enumerate(both.compacts):
-        before = statehash.leaf(compact.store, NODE)
-        compact.fold_again(both.dice)
-        both.check(at)
-        assert statehash.leaf(compact.store, NODE) == before
+@given(seeds)
+def test_concurrent_local_writes_match_the_lattice_mutators(seed):
+    cluster, random = Cluster(), Random(seed)
+    nodes = [node_of(cluster.mesh, author.signer, cluster.setup) for author in cluster.authors]
+    for _ in range(10):
+        node, peer = random.sample(nodes, 2)
+        node.receive([entry for entry in peer.log() if random.random() < 0.6])
+        node.tick(random.randrange(2))
+        writes = [random_write(cluster, random) for _ in range(random.randint(1, 4))]
+        expected = state_of(node.log())
+        for stamp, write in enumerate(writes, start=2 * START):
+            expected = mutate(expected, write, stamp)
+        node.write(*writes)
+        state = state_of(node.log())
+        assert values_of(state) == values_of(expected)
+        cluster.check(node, state)
+
+    merged = reduce(Fields.join, (state_of(node.log()) for node in nodes))
+    entries = [entry for node in nodes for entry in node.log()]
+    for node in nodes:
+        for batch in scrambled(entries, random):
+            node.receive(batch)
+        cluster.check(node, merged)
+
+
+@pytest.mark.parametrize("revocation_first", [False, True])
+def test_revocation_leaves_the_join_of_the_remaining_deltas(revocation_first):
+    cluster = Cluster()
+    author, task, node = cluster.authors[0], cluster.tasks[0], cluster.observer()
+    valid = author.data(inc(task, "f", 1), add(task, "f", "a"), hlc=START)
+    revocation = cluster.root.cut(author.leaf, [author])
+    revoked = author.data(inc(task, "f", 10), rem(task, "f", [(-1, 1)]))
+    if not revocation_first:
+        node.receive([valid, revoked])
+        cluster.check(node, state_of([valid, revoked]))
+    node.receive([revocation, valid, revoked])
+    cluster.check(node, state_of([valid]))
+    assert reading.members(node.replica, task, NS_PLAIN, "f", SET) == ["a"]
