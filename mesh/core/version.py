@@ -8,4 +8,4 @@ headers) and a client command 15 ms. A test compares the two.
 from typing import Final
 
 DISTRIBUTION: Final = "worknode-mesh"
-VERSION: Final = "0.1.0"
+VERSION: Final = "0.2.0"

@@ -18,7 +18,6 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -64,7 +63,7 @@ async def _views(home: Path) -> dict[str, Any]:
         await trio.lowlevel.checkpoint()
 
     async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
-        context = Context(node, is_running=True, tell=tell, is_heard=True)
+        context = Context(node, is_running=True, emit=tell, has_listener=True)
 
         async def ask(name: str, **arguments: object) -> Any:
             return await perform(context, OPERATIONS[name], arguments)
@@ -154,24 +153,26 @@ def pack(name: str) -> None:
             mesh(other, "down")
         # As it was left, before anybody opens it again.
         with tarfile.open(HERE / f"{name}.tar.xz", "w:xz") as archive:
-            archive.add(home, "home", filter=_kept)
+            archive.add(home, "home", filter=archived_file)
         shown = json.dumps(views(home), indent=1, ensure_ascii=False)
         (HERE / f"{name}.json").write_text(shown + "\n")
 
 
-def _kept(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
+def archived_file(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
     file.uid = file.gid = 0
     file.uname = file.gname = ""
     return None if Path(file.name).name in PASSING else file
 
 
-def is_within(old: object, new: object) -> bool:
-    """Whether *new* says all that *old* says; an object may have more keys."""
-    if isinstance(old, Mapping) and isinstance(new, Mapping):
-        return all(key in new and is_within(value, new[key]) for key, value in old.items())
-    if isinstance(old, list) and isinstance(new, list):
-        return len(old) == len(new) and all(map(is_within, old, new))
-    return old == new
+def extract(path: Path, folder: Path) -> None:
+    """Extract an archive that contains a folder named `home`."""
+    with tarfile.open(path) as archive:
+        # Early versions of Python 3.11 have no extraction filters.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(folder)
+    # The filter drops folder modes, and a node refuses a home that others can read.
+    (folder / "home").chmod(0o700)
+    (folder / "home/identity.key").chmod(0o600)
 
 
 if __name__ == "__main__":

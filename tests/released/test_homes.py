@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import tarfile
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +13,8 @@ from mesh.api.offline import perform
 from mesh.node.node import open_node
 from mesh.storage.salvage import salvage
 from mesh.worknode.store import STATUS
-from tests.released.home import HERE, is_within, views
+from tests.released.compare import differences
+from tests.released.home import HERE, extract, views
 
 
 @pytest.fixture(params=sorted(path.name.split(".")[0] for path in HERE.glob("*.tar.xz")))
@@ -24,13 +24,7 @@ def release(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def home(release: str, tmp_path: Path) -> Path:
-    with tarfile.open(HERE / f"{release}.tar.xz") as archive:
-        # Early versions of Python 3.11 know no filters.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(tmp_path)
-    # A checkout or an archive may have lost it, and a home that others can read is refused.
-    (tmp_path / "home").chmod(0o700)
-    (tmp_path / "home/identity.key").chmod(0o600)
+    extract(HERE / f"{release}.tar.xz", tmp_path)
     return tmp_path / "home"
 
 
@@ -38,8 +32,7 @@ def test_all_is_shown_as_it_was(release: str, home: Path) -> None:
     before: dict[str, Any] = json.loads((HERE / f"{release}.json").read_text())
     now = views(home)
     assert now["status"]["state_hash"] == before["status"]["state_hash"]
-    for view, shown in before.items():
-        assert is_within(shown, now[view]), view
+    assert differences(before, now) == []
 
 
 def test_it_is_written_to_and_opened_again(release: str, home: Path) -> None:

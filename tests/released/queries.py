@@ -1,0 +1,49 @@
+"""
+The queries whose results are compared between the release and the current code.
+
+`record.py` runs this file against the release, so it imports nothing from `tests`.
+"""
+
+import json
+
+import mesh
+
+WITHOUT_ARGUMENTS = """
+    status list tree ready backlog agents board regions roles voters_list levels_list recall
+    trigger_list escalation_show plan_show view_list kind_list token_list
+"""
+
+
+def _queries(ids):
+    yield from ((name, {}) for name in WITHOUT_ARGUMENTS.split())
+    for name in ("design", "build", "flaky", "review", "deploy", "checked", "soup", "stolen"):
+        yield "show", {"node": ids[name]}
+        yield "history", {"node": ids[name]}
+    yield "list", {"archived": True}
+    yield "search", {"text": "logo"}
+    yield "view_show", {"name": "urgent"}
+    yield "sql", {"query": "SELECT title, status FROM tasks ORDER BY id"}
+    yield "report", {"since": "2020-01-01T00:00:00Z"}
+    yield "dep_tree", {"node": ids["ship"]}
+    yield "artifacts", {"node": ids["design"]}
+    yield "error_find", {"text": "error[E0308]: mismatched types"}
+    yield "gate_list", {"on": ids["gated"]}
+    yield "membrane_show", {"node": ids["swarm"]}
+    yield "audit", {"what": "stolen"}
+    yield "ps", {"all": True}
+    yield "inbox", {"session": "builder", "keep": True}
+    yield "prime", {"session": "builder"}
+
+
+def read_home(perform, home, ids):
+    """Run every query on a stopped home, with *perform* from the version under test."""
+    results = {
+        " ".join([name, *map(str, arguments.values())]): perform(home, name, arguments)
+        for name, arguments in _queries(ids)
+    }
+    return json.loads(json.dumps(results))
+
+
+def read_task_file(path):
+    with mesh.connect(f"sqlite:{path}", session="reader") as session:
+        return {task.title: dict(session.show(task)) for task in session.list()}

@@ -1,0 +1,33 @@
+"""The sample written by the release: a home, backups, a task file, service files and hooks."""
+
+import json
+import shlex
+import sys
+from pathlib import Path
+
+from tests.released.home import HERE, extract
+from tests.released.release import RELEASE
+
+SAMPLES = HERE / RELEASE
+#: The folder that paths inside the sample refer to.
+RECORDED_IN = Path("/srv/sample")
+AGENTS = ("claude", "codex", "cursor", "gemini", "opencode")
+
+
+def write_launchers(folder: Path) -> None:
+    """Create the `python` and `mesh` programs that service files and hooks call."""
+    folder.mkdir()
+    python = shlex.quote(sys.executable)
+    for name, command in (("python", python), ("mesh", f"{python} -P -m cli")):
+        (folder / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        (folder / name).chmod(0o755)
+
+
+def unpack(folder: Path) -> dict:
+    """Install the sample in *folder*, adjust the paths in its text files, and return its facts."""
+    extract(SAMPLES / "sample.tar.xz", folder)
+    for path in folder.rglob("*"):
+        if path.is_file() and b"\0" not in (content := path.read_bytes()):
+            path.write_bytes(content.replace(bytes(RECORDED_IN), bytes(folder)))
+    write_launchers(folder / "bin")
+    return json.loads((folder / "facts.json").read_text())

@@ -1,0 +1,94 @@
+"""Nodes and commands of the release work together with the current ones."""
+
+import json
+import time
+
+import pytest
+
+from mesh.core.version import VERSION
+from tests.cli.machine import APART, RUN_S_MAX, Machine
+from tests.released.release import RELEASE, ReleasedMachine
+
+pytestmark = pytest.mark.integration
+
+VERSIONS = {ReleasedMachine: RELEASE, Machine: VERSION}
+
+
+@pytest.fixture(params=[1, -1], ids=["old-founder", "new-founder"])
+def machines(request, tmp_path):
+    """A running founder, and a machine of the other version that has no home yet."""
+    founder, other = [ReleasedMachine(tmp_path / "old"), Machine(tmp_path / "new")][
+        :: request.param
+    ]
+    try:
+        founder.ok("init", "--name", "acme", "--node-name", "founder")
+        founder.ok("up", *APART)
+        yield founder, other
+    finally:
+        founder.end()
+        other.end()
+
+
+def converge(first, second):
+    """Wait until both nodes have the same entries, then require the same state."""
+    deadline = time.monotonic() + RUN_S_MAX
+    while True:
+        first.ok("sync", "--wait")
+        ours, theirs = first.ok("status"), second.ok("status")
+        if ours["frontier_hash"] == theirs["frontier_hash"]:
+            break
+        assert time.monotonic() < deadline
+    assert ours["state_hash"] == theirs["state_hash"]
+
+
+def test_old_and_new_node_share_a_backlog(machines):
+    founder, member = machines
+    design = founder.ok("create", "Design")["id"]
+    member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *APART)
+    for machine, peer in (machines, reversed(machines)):
+        [row] = machine.ok("upgrade", "--check")["members"]
+        assert row["version"] == VERSIONS[type(peer)]
+
+    build = member.ok("create", "Build", "--after", design)["id"]
+    member.ok("claim", design, "--session", "designer")
+    converge(member, founder)
+    assert founder.ok("ready") == []
+    founder.fails(4, "claim", design, "--session", "builder")
+    member.ok("done", design, "--result", "Two columns", "--session", "designer")
+    converge(member, founder)
+    assert [task["id"] for task in founder.ok("ready")] == [build]
+
+    founder.ok("voters", "add", "founder")
+    deploy = founder.ok("create", "Deploy", "--exclusive")["id"]
+    converge(founder, member)
+    member.ok("claim", deploy, "--session", "deployer")
+    member.ok("done", deploy, "--session", "deployer")
+
+    member.ok("down")
+    for machine in machines:
+        label = machine.home.name
+        machine.ok("update", build, "--set", f"title={label}", "--add", f"labels={label}")
+    founder.ok("done", build, "--session", "builder")
+    member.ok("up", *APART)
+    converge(member, founder)
+    for machine in machines:
+        assert sorted(machine.ok("show", build)["fields"]["labels"]) == ["new", "old"]
+        assert [task["status"] for task in machine.ok("list", "--kind", "task")] == [
+            "completed"
+        ] * 3
+
+
+def test_command_drives_a_node_of_the_other_version_with_a_warning(machines):
+    node, client = machines
+    client.home = node.home
+    run = client.run("--json", "create", "Design")
+    assert run.returncode == 0, run
+    assert RELEASE in run.stderr and VERSION in run.stderr
+    task = json.loads(run.stdout)["data"]["id"]
+    # Without --json, so that the other version's results are also rendered.
+    for command in ("ready --claim", "status", "agents", "list", f"show {task}", f"done {task}"):
+        run = client.run(*command.split(), "--session", "designer")
+        assert run.returncode == 0 and run.stdout, run
+    client.ok("down")
+    assert not node.ok("status")["running"]
+    assert node.ok("show", task)["status"] == "completed"

@@ -1,0 +1,94 @@
+"""The current code reads and extends the home, backups and task file that the release wrote."""
+
+import json
+import sqlite3
+import time
+from contextlib import closing
+
+import pytest
+
+import mesh
+from mesh.api.offline import perform
+from mesh.node.restore import restore_home
+from tests.released.compare import differences
+from tests.released.queries import read_home, read_task_file
+from tests.released.sample import SAMPLES, unpack
+
+#: Keys that hold sentences for people. They must stay, but may be reworded.
+PROSE = {"why", "help", "caveats", "revoked"}
+#: Keys of `status` that describe the installation rather than the stored data.
+INSTALLATION = ("version", "home", "free_bytes", "disk")
+
+
+@pytest.fixture(autouse=True)
+def facts(tmp_path, monkeypatch):
+    """Unpack the sample, and stop the wall clock at the time when its results were recorded."""
+    facts = unpack(tmp_path)
+    monkeypatch.setattr(time, "time_ns", lambda: facts["now_ms"] * 1_000_000)
+    monkeypatch.setattr(time, "time", lambda: facts["now_ms"] / 1_000)
+    return facts
+
+
+def recorded(name):
+    return json.loads((SAMPLES / f"{name}.json").read_text())
+
+
+def without_prose(value, key=None):
+    if isinstance(value, list):
+        return [without_prose(item, key) for item in value]
+    # Text under `fields` is stored data, so it is compared exactly.
+    if isinstance(value, dict) and key != "fields":
+        return {name: without_prose(item, name) for name, item in value.items()}
+    return "<text>" if key in PROSE and isinstance(value, str) and value else value
+
+
+def shape(value):
+    if isinstance(value, dict):
+        return {key: shape(item) for key, item in value.items()}
+    return type(value).__name__
+
+
+def by_name(items):
+    return {item["name"]: item for item in items}
+
+
+def comparable(results):
+    results = without_prose(results)
+    results["status"] |= {key: shape(results["status"][key]) for key in INSTALLATION}
+    # A new version may ship more roles, kinds and fields.
+    kinds = [kind | {"fields": by_name(kind["fields"])} for kind in results["kind_list"]]
+    return results | {"kind_list": by_name(kinds), "roles": by_name(results["roles"])}
+
+
+def test_home_gives_the_released_results(tmp_path, facts):
+    results = read_home(perform, tmp_path / "home", facts["ids"])
+    assert differences(comparable(recorded("home")), comparable(results)) == []
+
+
+def test_replaying_the_log_gives_the_released_state(tmp_path):
+    with closing(sqlite3.connect(tmp_path / "home/mesh.db")) as database, database:
+        assert database.execute("DELETE FROM snapshot").rowcount
+    status = perform(tmp_path / "home", "status", {})
+    assert status["state_hash"] == recorded("home")["status"]["state_hash"]
+
+
+def test_released_claim_is_completed_and_unblocks_its_dependant(tmp_path, facts):
+    home, ids = tmp_path / "home", facts["ids"]
+    perform(home, "done", {"node": ids["build"], "session": "builder"})
+    assert [task["id"] for task in perform(home, "ready", {"under": ids["shop"]})] == [ids["ship"]]
+
+
+@pytest.mark.parametrize("name", ["plain.backup", "encrypted.backup"])
+def test_backup_restores_the_released_state(tmp_path, facts, name):
+    home = tmp_path / "restored"
+    passphrase = tmp_path / "passphrase" if name == "encrypted.backup" else None
+    restore_home(tmp_path / name, home, facts["now_ms"], passphrase_file=passphrase)
+    assert perform(home, "status", {})["state_hash"] == facts[name]
+
+
+def test_task_file_gives_the_released_results_and_accepts_work(tmp_path):
+    tasks = read_task_file(tmp_path / "tasks.db")
+    assert differences(without_prose(recorded("tasks")), without_prose(tasks)) == []
+    with mesh.connect(f"sqlite:{tmp_path / 'tasks.db'}", session="builder") as session:
+        session.done(tasks["Draft"])
+        assert [task.title for task in session.ready()] == ["Print"]

@@ -1,0 +1,22 @@
+"""The public surface may grow, but keeps everything that was released."""
+
+import json
+from pathlib import Path
+
+from tests.released.release import RELEASE
+from tests.released.surface import breaks, surface
+
+
+def test_released_surface_is_kept():
+    snapshot = json.loads((Path(__file__).parent / RELEASE / "surface.json").read_text())
+    released = {name: set(facts.split()) for name, facts in snapshot.items()}
+    assert breaks(released, surface()) == []
+
+
+def test_additions_and_relaxed_requirements_are_allowed():
+    assert breaks({"a": {"x", "!x"}}, {"a": {"x", "y"}, "b": {"z", "!z"}}) == []
+
+
+def test_removals_and_new_requirements_are_reported():
+    lines = breaks({"a": {"x"}, "b": set()}, {"a": {"y", "!y"}})
+    assert lines == ["a: lost x", "a: now requires y", "b: removed"]
