@@ -11,10 +11,11 @@ READY  := $(VENV)/.ready
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test slow seeds coverage mutants bench docs clean distclean
+.PHONY: help setup generate demo lint quick test slow seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    the main job on this machine (DATA=folder: with your own data)"
+	@echo "make quick   lint and the fast tests"
 	@echo "make test    everything CI runs: format, lint, types, tests"
 	@echo "make slow    the long tests, with new random examples on every run"
 	@echo "make coverage  which lines the tests run; make mutants: whether they notice changes"
@@ -46,6 +47,12 @@ $(READY): $(RUNS)
 	@$(PIP) install --no-compile --upgrade --editable '.[dev,docs]'
 	@touch $@
 
+# Rewrite the files that are derived from the operation specs and the SDK.
+generate: $(READY)
+	@$(BIN)/python -m tools.argument_types
+	@$(BIN)/python -m tools.blocking_sdk
+	@$(BIN)/python -m tools.cli_reference
+
 demo: $(RUNS)
 	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)")
 
@@ -57,13 +64,24 @@ JOBS  ?= $(shell expr 2 '*' $(CORES))
 # Thousands of commands are started: what Python has compiled is kept, also where the shell says
 # otherwise. One process compiles the tests beside the type checker, or each of many would do it for
 # itself. pytest comes last, so that its closing line is the last one printed.
-test: export PYTHONDONTWRITEBYTECODE :=
-test: $(READY)
-	$(BIN)/ruff format --check .
-	$(BIN)/ruff check .
+test quick: export PYTHONDONTWRITEBYTECODE :=
+test: lint
 	@$(BIN)/python -m pytest -n 0 --collect-only --quiet >/dev/null 2>&1 & \
 	  echo $(BIN)/mypy; $(BIN)/mypy; status=$$?; wait; exit $$status
 	$(BIN)/python -m pytest -n $(JOBS) --maxprocesses=8 --dist worksteal
+
+lint: $(READY)
+	$(BIN)/ruff format --check .
+	$(BIN)/ruff check .
+	$(BIN)/lint-imports
+
+# In-process tests, selected by path so that the others are not even collected.
+QUICK := tests/crdt tests/capability tests/vectors \
+  $(addprefix tests/mesh/,worknode channel gossip triggers replica consensus operations features)
+
+quick: lint
+	$(BIN)/python -m pytest --quiet -n $(CORES) --maxprocesses=8 --dist worksteal \
+	  --hypothesis-profile=few -m 'not (integration or slow or bench)' $(QUICK)
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)
@@ -76,7 +94,7 @@ slow: $(READY) $(VENV)/.fuzz
 	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml
 
 # Not part of `make test`, which it would make half as fast. What the lines are is printed, too.
-COVERING := tests/crdt tests/capability tests/vectors tests/mesh/test_*.py tests/mesh/replica \
+COVERING := tests/crdt tests/capability tests/vectors tests/mesh/engine tests/mesh/replica \
   tests/mesh/gossip tests/mesh/storage tests/mesh/worknode tests/mesh/channel tests/mesh/node \
   tests/attack tests/crash tests/worst tests/replay tests/fuzz
 

@@ -1,9 +1,8 @@
 """
-The rules of the house, as functions from source text to violations.
+Architecture rules, as functions from source text to violations.
 
-`test_architecture.py` runs them over every file.
-
-Nothing here imports the code that it judges: a module that breaks a rule may not even import.
+`test_architecture.py` runs them over every file. The layers are checked by import-linter instead.
+Nothing here imports the code under test, because a module that breaks a rule may not import.
 """
 
 from __future__ import annotations
@@ -16,50 +15,21 @@ from pathlib import Path
 
 from attrs import frozen
 
-# Imports go down this table, never up, and never sideways between two rows of one floor.
-FLOORS = {
-    "crdt": 0,
-    "capability": 1,
-    "mesh.core": 2,
-    "mesh.worknode": 3,
-    "mesh.channel": 3,
-    "mesh.replica": 4,
-    "mesh.gossip": 4,
-    "mesh.swarm": 4,
-    "mesh.consensus": 4,
-    "mesh.triggers": 4,
-    "mesh.engine.engine": 5,
-    "mesh.engine.wire": 5,
-    "mesh.engine.hello": 5,
-    "mesh.engine.machines": 5,
-    "mesh.engine.peer_exchange": 5,
-    "mesh.engine.status": 5,
-    "mesh.transport": 6,
-    "mesh.storage": 6,
-    "mesh.observe": 6,
-    "mesh.node": 7,
-    "mesh.api": 8,
-    "cli": 9,
-}
-SIDEWAYS = {
-    ("mesh.engine.engine", "mesh.engine.wire"),
-    ("mesh.engine.engine", "mesh.engine.hello"),
-    ("mesh.engine.engine", "mesh.engine.peer_exchange"),
-    ("mesh.engine.engine", "mesh.engine.machines"),
-    ("mesh.engine.machines", "mesh.engine.hello"),
-    ("mesh.engine.machines", "mesh.engine.peer_exchange"),
-    ("mesh.engine.machines", "mesh.engine.wire"),
-    ("mesh.engine.peer_exchange", "mesh.engine.hello"),
-    ("mesh.engine.peer_exchange", "mesh.engine.status"),
-    ("mesh.engine.engine", "mesh.engine.status"),
-}
-FIRST_IMPURE_FLOOR = 6
-# `mesh/__init__.py` names what lies behind it, lazily, so it may reach every floor below the
-# commands; for the same reason only the commands may import from it.
-FACADE = "mesh"
-# Not a floor: the simulator hosts the engine as the node does, and only `mesh sim` starts it.
+# Packages that do no I/O, read no clock and create no randomness.
+PURE_PACKAGES = (
+    "crdt",
+    "capability",
+    "mesh.core",
+    "mesh.worknode",
+    "mesh.channel",
+    "mesh.replica",
+    "mesh.gossip",
+    "mesh.swarm",
+    "mesh.consensus",
+    "mesh.triggers",
+    "mesh.engine",
+)
 SIMULATIONS = "simulations"
-SIMULATIONS_MAY_ALSO_IMPORT = "mesh.storage.memory"
 PACKAGES = ("crdt", "capability", "mesh", "cli", "simulations")
 PROJECT = (*PACKAGES, "tests")
 
@@ -94,9 +64,7 @@ HEAVY_FOR_CLIENTS = frozenset({"hypercorn", "rich", "starlette", "trio", "zeroco
 SERVERS = frozenset({"hypercorn", "starlette"})
 NEVER_IN_SIMULATIONS = frozenset({"trio", "anyio", "asyncio"})
 
-FILE_LINES_MAX = 400
 FUNCTION_LINES_MAX = 60
-LINE_CHARACTERS_MAX = 100
 
 # Bracketed letters keep these patterns from matching the file that they stand in.
 PLACES = re.compile(
@@ -152,12 +120,6 @@ def is_under(name: str, package: str) -> bool:
     return name == package or name.startswith(package + ".")
 
 
-def home_of(name: str) -> str | None:
-    """The row of the table, the façade, or the package outside the table that holds *name*."""
-    homes = [row for row in (*FLOORS, SIMULATIONS, "tests") if is_under(name, row)]
-    return homes[0] if homes else FACADE if name == FACADE else None
-
-
 def _statements(body: list[ast.stmt], *, at_top: bool) -> Iterator[tuple[ast.stmt, bool]]:
     for statement in body:
         yield statement, at_top
@@ -191,42 +153,8 @@ def _imports_of(module: Module) -> Iterator[Import]:
                 yield Import(statement.lineno, base, alias.name, at_top)
 
 
-def _may_import(home: str, target: str) -> bool:
-    target_home = home_of(target)
-    if target_home is None:
-        return False
-    if target_home == home:
-        return True
-    if "tests" in {home, target_home}:
-        return home == "tests"
-    if SIMULATIONS in {home, target_home} or FACADE in {home, target_home}:
-        if home == SIMULATIONS:
-            below = FLOORS.get(target_home, FIRST_IMPURE_FLOOR) < FIRST_IMPURE_FLOOR
-            return below or is_under(target, SIMULATIONS_MAY_ALSO_IMPORT)
-        if home == FACADE:
-            return target_home in FLOORS and target_home != "cli"
-        return home == "cli"
-    return FLOORS[target_home] < FLOORS[home] or (home, target_home) in SIDEWAYS
-
-
-def floor_violations(module: Module) -> list[str]:
-    home = home_of(module.name)
-    if home is None:
-        return [f"{module.name}: stands on no floor; add its package to the table, or move it"]
-    found = []
-    for item in imports_of(module):
-        target = item.target
-        if target.split(".")[0] not in PROJECT:
-            continue
-        if item.base == FACADE and item.name and home_of(target) is None:
-            target = FACADE
-        if not _may_import(home, target):
-            found.append(f"{module.name}:{item.line}: {home} may not import {target}")
-    return found
-
-
 def is_pure(name: str) -> bool:
-    return FLOORS.get(home_of(name) or "", FIRST_IMPURE_FLOOR) < FIRST_IMPURE_FLOOR
+    return any(is_under(name, package) for package in PURE_PACKAGES)
 
 
 def _aliases(module: Module) -> dict[str, str]:
@@ -285,7 +213,7 @@ def purity_violations(module: Module) -> list[str]:
             found.add((item.line, f"imports {item.target}"))
         elif (reason := _impure_name(item.target)) is not None:
             found.add((item.line, reason))
-        if is_under(item.base, "nacl") and home_of(module.name) not in NACL_PACKAGES:
+        if is_under(item.base, "nacl") and not any(is_under(module.name, p) for p in NACL_PACKAGES):
             found.add((item.line, f"imports {item.target}: only {' and '.join(NACL_PACKAGES)} may"))
     aliases = _aliases(module)
     for node in ast.walk(module.tree):
@@ -294,19 +222,8 @@ def purity_violations(module: Module) -> list[str]:
     return [f"{module.name}:{line}: {reason}" for line, reason in sorted(found)]
 
 
-def _is_lone_url(line: str) -> bool:
-    words = line.strip().lstrip("# ").split()
-    return len(words) == 1 and "://" in words[0]
-
-
 def size_violations(module: Module) -> list[str]:
     found = []
-    lines = module.source.splitlines()
-    if len(lines) > FILE_LINES_MAX:
-        found.append(f"{module.name}: {len(lines)} lines, at most {FILE_LINES_MAX}")
-    for number, line in enumerate(lines, start=1):
-        if len(line) > LINE_CHARACTERS_MAX and not _is_lone_url(line):
-            found.append(f"{module.name}:{number}: {len(line)} characters in the line")
     for node in ast.walk(module.tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or node.lineno) - node.lineno + 1

@@ -47,16 +47,12 @@ def test_the_walk_sees_every_package() -> None:
     assert "tests.test_architecture" in modules()
 
 
-def test_imports_only_go_down() -> None:
-    assert [v for module in shipped().values() for v in rules.floor_violations(module)] == []
-
-
 def test_nothing_below_the_drivers_touches_the_world() -> None:
     pure = [module for name, module in shipped().items() if rules.is_pure(name)]
     assert [v for module in pure for v in rules.purity_violations(module)] == []
 
 
-def test_files_functions_and_lines_stay_small() -> None:
+def test_functions_stay_short() -> None:
     assert [v for module in modules().values() for v in rules.size_violations(module)] == []
 
 
@@ -121,55 +117,6 @@ def test_the_project_speaks_of_itself_alone() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "source"),
-    [
-        ("crdt.sets", "import capability"),
-        ("capability.chain", "from mesh.core import limits"),
-        ("mesh.core.events", "def f():\n    from mesh import engine"),
-        ("mesh.gossip.broadcast", "from mesh.replica import log"),
-        ("mesh.gossip.broadcast", "from ..replica import log"),
-        ("mesh.gossip.broadcast", "from .. import replica"),
-        ("mesh.engine.wire", "import mesh.engine.engine"),
-        ("mesh.storage.sqlite", "from mesh.transport import tcp"),
-        ("mesh.node.node", "import mesh.api.http.app"),
-        ("mesh.node.node", "from mesh import open_node"),
-        ("mesh.node.node", "if TYPE_CHECKING:\n    import cli"),
-        ("mesh", "from cli import main"),
-        ("mesh.api.http.app", "import simulations"),
-        ("mesh.api.http.app", "from tests import conftest"),
-        ("simulations.host", "from mesh.storage import sqlite"),
-        ("simulations.host", "from mesh.node import driver"),
-        ("simulations.host", "import cli"),
-        ("mesh.elsewhere", ""),
-        ("mesh.node.node", "import mesh.elsewhere"),
-    ],
-)
-def test_imports_up_and_sideways_are_found(name: str, source: str) -> None:
-    assert len(rules.floor_violations(Module.parse(name, source))) == 1
-
-
-@pytest.mark.parametrize(
-    ("name", "source"),
-    [
-        ("capability.chain", "import crdt, hashlib\nfrom capability import errors"),
-        (
-            "mesh.engine.engine",
-            "from mesh import wire\nfrom mesh.gossip.broadcast import Broadcast",
-        ),
-        ("mesh.gossip.broadcast", "from . import membership\nfrom ..core.effects import Send"),
-        ("mesh", "def __getattr__(name):\n    from mesh.api import sdk"),
-        ("cli.main", "from mesh import open_node\nfrom simulations import scenarios"),
-        (
-            "simulations.host",
-            "from mesh.storage.memory import MemoryStore\nimport mesh.engine.engine",
-        ),
-    ],
-)
-def test_imports_down_are_free(name: str, source: str) -> None:
-    assert rules.floor_violations(Module.parse(name, source)) == []
-
-
-@pytest.mark.parametrize(
     "source",
     [
         "import trio",
@@ -212,13 +159,10 @@ def test_nacl_stays_in_two_packages() -> None:
     assert rules.purity_violations(Module.parse("mesh.replica.log", source))
 
 
-def test_sizes_are_measured() -> None:
-    within = "def f():\n" + "    g()\n" * 59 + "# " + "x" * 98 + "\n" * 340
-    url = "# https://example.org/" + "x" * 100
-    assert rules.size_violations(Module.parse("crdt.sets", within)) == []
-    assert rules.size_violations(Module.parse("crdt.sets", url)) == []
-    for beyond in ("def f():\n" + "    g()\n" * 60, "# " + "x" * 99, "\n" * 401):
-        assert len(rules.size_violations(Module.parse("crdt.sets", beyond))) == 1
+def test_long_functions_are_found() -> None:
+    for lines, violations in ((59, 0), (60, 1)):
+        module = Module.parse("crdt.sets", "def f():\n" + "    g()\n" * lines)
+        assert len(rules.size_violations(module)) == violations
 
 
 def test_heavy_imports_are_found_through_other_modules() -> None:

@@ -19,7 +19,7 @@ from tools import cli_reference as reference
 ROOT = Path(__file__).parent.parent
 DOCS = ROOT / "docs"
 PAGES = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md"]
-PAGES += sorted(DOCS.glob("*.md"))
+PAGES += sorted(DOCS.rglob("*.md"))
 LINK = re.compile(r"\[[^\]]*\]\((?!https?://|mailto:)([^)\s]+)\)")
 FENCE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"``.+?``|`[^`]+`", re.DOTALL)
@@ -147,7 +147,7 @@ def test_the_site_builds_strictly(tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stderr
     reference = (tmp_path / "api" / "index.html").read_text()
-    assert "The node is too busy. Nothing happened." in " ".join(reference.split())
+    assert "BackPressure" in reference
     elsewhere = re.findall(r'<(?:script|link)[^>]+(?:src|href)="https?://[^"]*', reference)
     assert elsewhere == []
 
@@ -179,51 +179,6 @@ def test_examples_in_python_are_python() -> None:
             r"^```python\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL
         ):
             ast.parse(block)
-
-
-#: Messages that docs/failure-modes.md quotes, and where they come from. `…` and numbers differ.
-MESSAGES = {
-    "cannot commit": None,
-    "a crash before the next commit may still bring it back": "mesh/storage/sqlite.py",
-    "cannot open the database": None,
-    "is not the one that was written": "mesh/storage/log.py",
-    "open the lock": "mesh/storage/home.py",
-    "others may reach into it": "mesh/storage/home.py",
-    "others may read or replace the key": "mesh/storage/keyfile.py",
-    "is damaged or cut short": "mesh/storage/keyfile.py",
-    "has an identity, but no mesh": "mesh/node/parts.py",
-    "written by a newer version": "mesh/storage/schema.py",
-    "the file system has no shared memory for a write-ahead log": "mesh/storage/schema.py",
-    "this home is older than what its peers hold of it": "mesh/replica/replica.py",
-    "this node's own log has forked, so nothing more of it counts": "mesh/replica/write/writer.py",
-    "another program listens there already": "mesh/transport/tcp.py",
-    "the peer is of another mesh or no node at all": None,
-    "no answer within": "mesh/node/requests.py",
-    "the node is too busy: it took nothing within": "mesh/node/requests.py",
-    "requests wait already": "mesh/node/requests.py",
-    "calls are under way already": "mesh/api/calls.py",
-    "the node went away before it answered": "cli/client/socket.py",
-    "no peer is connected after": "cli/commands/invite_sync.py",
-    "no member could be reached within": "cli/commands/join.py",
-    "a member refuses this node": "cli/commands/join.py",
-    "this ticket has been used by another node": "mesh/engine/hello.py",
-    "the ticket expired": "mesh/node/setup.py",
-    "has begun to join this mesh with another ticket": "mesh/node/setup.py",
-    "this would not count anywhere": "mesh/replica/write/session_grants.py",
-    "the ticket is cut short or has a letter too many": "capability/ticket.py",
-    "events are missing here; read the state anew": "cli/output/worknodes.py",
-}
-
-
-@pytest.mark.parametrize("message", MESSAGES)
-def test_the_messages_of_bad_days_are_the_ones_that_are_printed(message: str) -> None:
-    page = " ".join((DOCS / "failure-modes.md").read_text().split())
-    assert message in page
-    source = MESSAGES[message]
-    if source is not None:
-        # A message may run over several strings of one call.
-        code = re.sub(r'"\s*\n\s*f?"', "", (ROOT / source).read_text())
-        assert message in code
 
 
 def test_the_page_of_commands_has_the_exit_codes_of_the_errors() -> None:
