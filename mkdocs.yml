@@ -52,7 +52,9 @@ nav:
       - benchmarks.md
       - testing.md
       - literature.md
-      - limits-internal.md
+      - internals/replication.md
+      - internals/engine.md
+      - internals/simulator.md
 
 validation:
   omitted_files: warn
