@@ -23,10 +23,10 @@ from cli.coding_agents.mesh_command import mesh_command
 from cli.output.render import short
 from cli.parsing.options import command
 from cli.worker.programs import git
-from mesh.core.errors import LocalError, MeshError, Precondition, UsageError
+from mesh.core.errors import LocalError, MeshError, PlanViolation, Precondition, UsageError
 from mesh.operations.arguments import ITEMS_MAX
 
-#: Lines of a failing check that the task keeps.
+#: Final lines of a failing check kept on the task: enough to show the failure, not a full log.
 LINES_MAX: Final = 100
 #: Files that it names.
 FILES_MAX: Final = 200
@@ -120,7 +120,7 @@ def _is_planned(app: App) -> bool:
             some = {"paths": paths[at : at + ITEMS_MAX], "folder": top}
             app.call("plan_check", some, is_write=True)
     except MeshError as error:
-        if error.exit_code == Precondition.exit_code and "plan_violation" in error.message:
+        if error.code == PlanViolation.code:
             app.warn(error)
             return False
         app.note(f"the mesh was not asked for its plan: {error}")

@@ -1,8 +1,8 @@
 """
 The node's process before it knows how to run: it loads its program while the command loads its own.
 
-That is a seventh of `mesh up`. Until `cli.daemon.spawn` hands it options and the home's lock it touches
-nothing, and if the command ends without that, so does it.
+This saves a seventh of the time of `mesh up`. The process does nothing until `cli.daemon.spawn`
+sends it the options and the home's lock, and it exits if the command ends first.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ from typing import Final, NamedTuple
 
 from worknode_mesh import FOLDER
 
-#: `python -m cli.daemon.main`, with our packages first, as this command has them. PYTHONPATH would do it,
-#: too, and would reach whatever the node starts.
-_RUN: Final = f"import sys; sys.path.insert(0, {FOLDER!r}); from cli.daemon.main import main; sys.exit(main())"
+#: Runs the node with this command's packages. PYTHONPATH would leak into the node's children.
+_RUN: Final = (
+    f"import sys; sys.path.insert(0, {FOLDER!r}); "
+    "from cli.daemon.main import main; sys.exit(main())"
+)
 
 
 class Launched(NamedTuple):

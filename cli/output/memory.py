@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.output.render import done, known, one_line, short
 from mesh.features.coding_agents.briefing import text_of
 
+if TYPE_CHECKING:
+    from mesh.features.coding_agents.prime import Briefing
 
-def prime(data: dict[str, Any]) -> str:
+
+def prime(data: Briefing) -> str:
     return text_of(data)
 
 

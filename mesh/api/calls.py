@@ -78,7 +78,9 @@ class Calls:
                 await trio.sleep(GRACE_S / 2)
             scope.cancel()
 
-        context = Context(self.node, True, tell, is_heard=True, stop=self.stop.set, web=self.web)
+        context = Context(
+            self.node, True, tell, has_listener=True, stop=self.stop.set, web=self.web
+        )
         found = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(end, nursery.cancel_scope)

@@ -36,7 +36,7 @@ def perform(
 
     async def work() -> Any:
         async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
-            context = Context(node, is_running=False, tell=tell, is_heard=told is not None)
+            context = Context(node, is_running=False, emit=tell, has_listener=told is not None)
             operation = OPERATIONS[name]
             if operation.acts:
                 await give_back(node)

@@ -1,16 +1,18 @@
-"""What a handler of an operation is given besides its arguments."""
+"""The context of one call: the node, the caller's identity, and how to report progress."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from crdt.classes import define, field
+from capability.ids import NodeKey, WorknodeId
+from crdt.classes import field, frozen
 from mesh.node.node import Node
-from mesh.worknode.view import Views
+from mesh.node.services import Services
+from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
 
 
-async def _tell_nobody(_: object) -> None:
+async def _discard(_: object) -> None:
     return
 
 
@@ -18,40 +20,56 @@ def _cannot_stop() -> None:
     raise AssertionError("only a running node can be stopped")
 
 
-@define(eq=False)
+@frozen(eq=False)
 class Context:
     """
-    One call.
+    Everything that a handler receives besides its arguments.
 
     Attributes:
-        is_running: Whether the node is up, or was only opened for this one operation.
-        tell: Says something on the way: progress, or an item of a stream.
-        is_heard: Whether somebody listens to what is told.
+        is_running: False if the node was opened for this one operation, without networking.
+        emit: Sends the caller a progress report or an item of a stream.
+        has_listener: Whether the caller receives what is emitted.
         stop: Asks the running node to stop.
-        web: Opens the page's door if need be, and says where it is; None if the node is not up.
-        is_short: Whether what a Worknode is called is all that the caller wants of it.
+        web: Starts the web UI if necessary and returns its URL; None if the node is not running.
+        is_short: Whether the caller asked for summaries instead of whole Worknodes.
+        session: The calling agent's session; empty for the node's default session.
+        process: The process whose exit ends the session; empty if there is none.
+        is_person: Whether the caller is a person at a terminal.
     """
 
     node: Node
     is_running: bool
-    tell: Callable[[Any], Awaitable[None]] = field(default=_tell_nobody)
-    is_heard: bool = False
+    emit: Callable[[Any], Awaitable[None]] = field(default=_discard)
+    has_listener: bool = False
     stop: Callable[[], None] = field(default=_cannot_stop)
     web: Callable[[], Awaitable[str]] | None = None
     is_short: bool = False
+    session: str = ""
+    process: str = ""
+    is_person: bool = False
 
-    def view(self, node: bytes) -> Any:
-        """One Worknode as a JSON document."""
-        # The replica is asked for anew: it is replaced when a commit fails.
-        views = Views(self.node.replica, label=self.labels())
-        return views.brief(node) if self.is_short else views.view(node)
+    @property
+    def services(self) -> Services:
+        return self.node.services
 
-    def labels(self) -> Callable[[bytes], str]:
-        """Names of authors: this node's own, those of grants, else what peers call themselves."""
+    def views(self) -> Views:
+        """Return a view builder. Do not keep it across an await: the replica may change."""
+        return Views(self.node.replica, label=self.labels())
+
+    def view(self, worknode_id: WorknodeId) -> WorknodeView:
+        """Return the whole JSON document of a Worknode."""
+        return self.views().view(worknode_id)
+
+    def response(self, worknode_id: WorknodeId) -> WorknodeSummary:
+        """Return a Worknode in the detail that the caller asked for: a summary or all of it."""
+        return self.views().brief(worknode_id) if self.is_short else self.view(worknode_id)
+
+    def labels(self) -> Callable[[NodeKey], str]:
+        """Return a lookup of member names: from the grant, else as the peer announced it."""
         node = self.node
-        known = {**node.peer_names(), node.node_key: node.name}
+        announced = {**node.peer_names(), node.node_key: node.name}
 
-        def label(author: bytes) -> str:
-            return node.replica.label(author) or known.get(author, "")
+        def label(author: NodeKey) -> str:
+            return node.replica.label(author) or announced.get(author, "")
 
         return label

@@ -6,6 +6,8 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
+from attrs import evolve
+
 from capability.errors import CapabilityError
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.operations.arguments import check
@@ -41,7 +43,13 @@ async def perform(context: Context, operation: Operation, given: object) -> Any:
         MeshError: What was wrong; for UsageError nothing was done.
     """
     arguments = check(operation.arguments, given)
-    context.is_short = arguments["answer"] == "short"
+    context = evolve(
+        context,
+        is_short=arguments.pop("answer") == "short",
+        session=arguments.pop("session") or "",
+        process=arguments.pop("process", None) or "",
+        is_person=arguments.pop("person", False),
+    )
     several = next((each.name for each in operation.arguments if each.is_several), "")
     if not isinstance(arguments.get(several), tuple):
         return await _perform_one(context, operation, arguments)

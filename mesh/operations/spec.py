@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from mesh.operations.context import Context
 
 ArgumentType: TypeAlias = Literal["text", "int", "number", "flag", "texts", "pairs"]
-Handler: TypeAlias = "Callable[[Context, dict[str, Any]], Awaitable[Any]]"
+Handler: TypeAlias = "Callable[[Context, Any], Awaitable[object]]"
 
 
 class Argument(NamedTuple):

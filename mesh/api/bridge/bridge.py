@@ -38,7 +38,7 @@ from mesh.worknode.text import id_bytes, id_text
 SESSION: Final = "claude-flow"
 #: How often the files there are looked at. A guess: agents take minutes for a task.
 LOOK_S: Final = 0.5
-#: Tasks that are asked for, or change sides, at once.
+#: Tasks fetched or moved in one step, so that events are handled between steps.
 MOVED_MAX: Final = 100
 _PAGE: Final = 5_000
 _PRIORITIES: Final = ("critical", "high", "medium", "low", "low")

@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+#: Bytes forwarded at a time; the sender waits until they have been passed on.
 READ_BYTES: Final = 64 * 1024
 
 

@@ -28,6 +28,7 @@ from mesh.api.http.request import HEADERS, admitted, answering, ask, object_of
 from mesh.api.sdk.documents import assigned
 from mesh.core.errors import UsageError
 from mesh.features.events.watch import Following
+from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.operations.version import JSON_TYPE
 
@@ -140,14 +141,20 @@ class Paths:
         context = Context(self.calls.node, is_running=True)
         # Numbers of events are small, and stamps are milliseconds since 1970 with more behind.
         is_stamp = since > 1 << 40
-        given = {"types": (), "cursor": 0 if is_stamp else since, "marks": False}
-        given["node"] = asked.get("node")
-        following = Following.begin(context, given)
+        args = WatchArgs(
+            node=asked.get("node"),
+            cursor=0 if is_stamp else since,
+            types=(),
+            limit=None,
+            outside=False,
+            marks=False,
+        )
+        following = Following.begin(context, args)
         found: list[dict[str, Any]] = []
         try:
             while len(found) < EVENTS_MAX:
                 with trio.move_on_after(_QUIET_S) as scope:
-                    event = await following.next()
+                    event: dict[str, Any] = dict(await following.next())
                 if scope.cancelled_caught:
                     break
                 if not is_stamp or event.get("hlc", 0) > since:

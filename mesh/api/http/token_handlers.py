@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import secrets
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from capability.bodies import CAVEAT_SESSION, SESSION
-from capability.ids import session_id
+from capability.ids import WorknodeId, session_id
 from capability.limits import CHAIN_DEPTH_MAX
 from capability.permissions import ALL, DELEGATE, READ
 from mesh.api.http.tokens import Token, Tokens, unknown
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.node.node import Node
+from mesh.operations.args import TokenCreateArgs, TokenListArgs, TokenRevokeArgs, UiArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tokens import MAY
 from mesh.worknode.resolve import resolve
@@ -28,19 +29,43 @@ PAGES_MAX: Final = 16
 _LABEL_CHARACTERS: Final = 16
 
 
-async def token_create(context: Context, given: dict[str, Any]) -> Any:
-    may = given["may"] or ("work",)
+class TokenView(TypedDict):
+    """An HTTP token without its secret."""
+
+    name: str
+    session: str
+    may: list[str]
+    under: str | None
+    created_at: str
+    expires_at: str
+
+
+class NewToken(TokenView):
+    """A new token with its secret, which is shown only once."""
+
+    token: str
+
+
+class UiResult(TypedDict):
+    """A single-use sign-in link for the web UI."""
+
+    url: str
+    expires_at: str
+
+
+async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
+    may = args["may"] or ("work",)
     if wrong := unknown(may, MAY):
         raise UsageError(
             f"{wrong[0]!r:.60} is no operation", hint=f"say {', '.join(MAY)} or `create`, `done`, …"
         )
-    ttl_ms = 1_000 * parse_duration(given["ttl"])
+    ttl_ms = 1_000 * parse_duration(args["ttl"])
     if ttl_ms == 0:
         raise UsageError("ttl is 0: nobody could use the token")
     now_ms = context.node.now().wall_ms
-    name = given["name"] or f"token-{secrets.token_hex(3)}"
-    session = given["as"] or name
-    under = given["under"] and resolve(context.node.replica, given["under"])
+    name = args["name"] or f"token-{secrets.token_hex(3)}"
+    session = args["as"] or name
+    under = args["under"] and resolve(context.node.replica, args["under"])
     if under:
         perms = READ if set(may) == {"read"} else ALL
         await confine_session(context.node, session, under, perms, exp_ms=now_ms + ttl_ms)
@@ -56,7 +81,7 @@ async def token_create(context: Context, given: dict[str, Any]) -> Any:
 
 
 async def confine_session(
-    node: Node, session: str, under: bytes, perms: int, *, exp_ms: int
+    node: Node, session: str, under: WorknodeId, perms: int, *, exp_ms: int
 ) -> None:
     """
     Give a session of this node a grant for one part of the mesh, and nothing besides.
@@ -83,17 +108,17 @@ async def confine_session(
     )
 
 
-async def token_list(context: Context, _: dict[str, Any]) -> Any:
+async def token_list(context: Context, _: TokenListArgs) -> list[TokenView]:
     valid = Tokens.of(context.node.home.path).valid(context.node.now().wall_ms)
     return [_shown(token) for token in valid]
 
 
-async def token_revoke(context: Context, given: dict[str, Any]) -> Any:
+async def token_revoke(context: Context, args: TokenRevokeArgs) -> TokenView:
     tokens = Tokens.of(context.node.home.path)
-    return _shown(tokens.revoke(given["name"], context.node.now().wall_ms))
+    return _shown(tokens.revoke(args["name"], context.node.now().wall_ms))
 
 
-async def ui(context: Context, given: dict[str, Any]) -> Any:
+async def ui(context: Context, _: UiArgs) -> UiResult:
     """
     The page's address, with a code behind the `#`, which no server is sent.
 
@@ -108,7 +133,7 @@ async def ui(context: Context, given: dict[str, Any]) -> Any:
     now_ms = context.node.now().wall_ms
     code, token = Tokens.of(context.node.home.path).create(
         f"code-{secrets.token_hex(3)}",
-        session=given["session"] or PAGE,
+        session=context.session or PAGE,
         may=(ENTER,),
         now_ms=now_ms,
         expires_ms=now_ms + CODE_MS,
@@ -132,7 +157,7 @@ def enter(tokens: Tokens, code: Token, now_ms: int) -> str:
     return secret
 
 
-def _shown(token: Token) -> dict[str, Any]:
+def _shown(token: Token) -> TokenView:
     return {
         "name": token.name,
         "session": token.session,

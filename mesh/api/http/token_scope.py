@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from capability.ids import TRASH
+from capability.ids import TRASH, WorknodeId
 from mesh.api.http.tokens import Token
 from mesh.core.errors import Denied
 from mesh.replica.replica import Replica
@@ -58,13 +58,13 @@ def confined(replica: Replica, token: Token, operation: str, given: dict[str, An
     return given
 
 
-def _is_in(store: Store, node: bytes, home: bytes) -> bool:
-    """Whether *node* was born below *home*, or stands there."""
-    here: bytes | None = node
+def _is_in(store: Store, worknode_id: WorknodeId, home: WorknodeId) -> bool:
+    """Whether *worknode_id* was born below *home*, or stands there."""
+    here: WorknodeId | None = worknode_id
     while here is not None and here != home:
         birth = store.births.get(here)
         here = None if birth is None else birth.parent
-    there: bytes | None = node
+    there: WorknodeId | None = worknode_id
     while here is None and there not in {None, home, TRASH}:
         assert there is not None
         there = store.parent(there)

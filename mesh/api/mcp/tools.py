@@ -11,12 +11,13 @@ import json
 import re
 from collections.abc import Awaitable, Callable
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from mesh.api.mcp.protocol import TOOLS, Call, answer, read
 from mesh.core.errors import UsageError
 from mesh.features.coding_agents.briefing import text_of
-from mesh.features.tasks.ready import offered
+from mesh.features.tasks.ready import TaskFilter, offered
+from mesh.operations.args import McpArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error
@@ -35,19 +36,24 @@ _STEPS: Final = (
 )
 
 
-async def mcp(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+class McpResult(TypedDict):
+    """The JSON-RPC response; None for a notification."""
+
+    reply: dict[str, object] | None
+
+
+async def mcp(context: Context, args: McpArgs) -> McpResult:
     """Answer one message; `reply` is null where none is expected."""
     try:
-        message = json.loads(given["message"])
+        message = json.loads(args["message"])
     except (ValueError, RecursionError):
         message = None
     found = read(message)
     if not isinstance(found, Call):
         return {"reply": found}
-    common = {name: given[name] for name in ("session", "process", "branch")}
     try:
         _check(found)
-        text = await _DO[found.tool](_Desk(context, common), found.arguments)
+        text = await _DO[found.tool](_Desk(context, args["branch"]), found.arguments)
     except Exception as error:  # noqa: BLE001 - what the model does not read it cannot mend
         told = as_mesh_error(error)
         hint = told.hint
@@ -74,9 +80,10 @@ def _check(call: Call) -> None:
 class _Desk:
     """Does operations for one caller."""
 
-    def __init__(self, context: Context, common: dict[str, Any]) -> None:
+    def __init__(self, context: Context, branch: str | None) -> None:
         self._context = context
-        self._common = common
+        # `perform` reads the caller's identity from the arguments of each call.
+        self._common = {"session": context.session, "process": context.process, "branch": branch}
 
     async def do(self, name: str, **given: Any) -> Any:
         """An operation of the table; what is None is not given."""
@@ -91,12 +98,12 @@ class _Desk:
         """What is ready behind *after*; only what is shown is looked at as a whole."""
         context = self._context
         await context.node.settled()
-        nodes = offered(context, {"under": under, "skills": None})
+        nodes = offered(context, TaskFilter(under=under))
         if after:
             last = resolve(context.node.replica, after)
             if last not in nodes:  # It is taken from the iterator with all before it.
                 raise UsageError(f"{after!r:.60} is not ready any more", hint="begin without after")
-        return [context.view(node) for node in islice(nodes, limit)]
+        return [context.view(task_id) for task_id in islice(nodes, limit)]
 
 
 # -- the tools ----------------------------------------------------------------------------------

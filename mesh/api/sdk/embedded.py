@@ -15,6 +15,7 @@ from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.features.events.watch import Following
 from mesh.features.tasks.claim_reaper import give_back
 from mesh.node import node as plain
+from mesh.operations.args import WatchArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
@@ -54,7 +55,15 @@ class Node(plain.Node, Session):
 
     async def follow(self, arguments: dict[str, Any]) -> Followed:
         given = check(OPERATIONS["watch"].arguments, arguments)
-        return Followed(Following.begin(self._context(), given))
+        args = WatchArgs(
+            node=given["node"],
+            cursor=given["cursor"],
+            types=given["types"],
+            limit=given["limit"],
+            outside=given["outside"],
+            marks=given["marks"],
+        )
+        return Followed(Following.begin(self._context(), args))
 
     def _context(self) -> Context:
         return Context(self, is_running=True, stop=_refuse_to_stop)
@@ -67,7 +76,7 @@ class Followed:
     following: Following
 
     async def next(self) -> dict[str, Any]:
-        return await self.following.next()
+        return dict(await self.following.next())
 
     async def aclose(self) -> None:
         self.following.close()

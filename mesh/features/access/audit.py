@@ -6,22 +6,24 @@ import re
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import trio
 
 from capability.data_body import parse_op
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
+from capability.ids import NodeKey
 from capability.links import Act
 from capability.notary import data_of
 from capability.verdict import Verdict
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, UsageError
-from mesh.features.access.audit_export import write_export
-from mesh.features.access.grant_chains import chain_of
+from mesh.features.access.audit_export import AuditEntry, AuditOperation, write_export
+from mesh.features.access.grant_chains import ChainLink, chain_of
 from mesh.features.access.history import described, why
 from mesh.features.agents.principals import Target, agents_of, nodes_of
 from mesh.features.agents.registry import called
+from mesh.operations.args import AuditArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.authorize import judge
@@ -39,18 +41,28 @@ SCANNED_MAX: Final = 20_000
 _TURN_ENTRIES: Final = 50
 
 
-async def audit(context: Context, given: dict[str, Any]) -> Any:
-    target = given["export"] and Path(given["export"])
+class AuditResult(TypedDict):
+    """The matching entries, and the delegation chain of each grant that they use."""
+
+    what: str
+    name: str
+    entries: list[AuditEntry]
+    chains: dict[str, list[ChainLink]]
+    file: str | None
+
+
+async def audit(context: Context, args: AuditArgs) -> AuditResult:
+    target = args["export"] and Path(args["export"])
     if target and not target.is_absolute():
-        raise UsageError(f"{given['export']!r:.80} is no whole path", hint="begin with /")
-    what, name, numbers = await _meant(context, given["what"], given["limit"])
+        raise UsageError(f"{args['export']!r:.80} is no whole path", hint="begin with /")
+    what, name, numbers = await _meant(context, args["what"], args["limit"])
     rows = []
     for at, n in enumerate(numbers):
         rows.append(_row(context, n))
         if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
     leaves = dict.fromkeys(row["grant"] for row in rows if row["grant"])
-    answer = {
+    answer: AuditResult = {
         "what": what,
         "name": name,
         "entries": rows,
@@ -82,8 +94,8 @@ async def _meant(context: Context, words: str | None, limit: int) -> tuple[str, 
         if len(entries) > 1:
             raise Conflict(f"{len(entries)} entries begin with {words}", hint="give more of the id")
         return "operation", replica.table.ids[entries[0]].hex(), entries
-    node = resolve(replica, words)
-    return "worknode", title_of(replica, node), replica.held.touching(node)[-limit:]
+    worknode_id = resolve(replica, words)
+    return "worknode", title_of(replica, worknode_id), replica.held.touching(worknode_id)[-limit:]
 
 
 def _by_id(replica: Replica, words: str) -> list[int]:
@@ -118,7 +130,7 @@ async def _of_author(held: Held, target: Target, limit: int) -> list[int]:
     return found
 
 
-def _back(held: Held, author: bytes, lane: int) -> Iterator[int]:
+def _back(held: Held, author: NodeKey, lane: int) -> Iterator[int]:
     """The entries of a lane, the last first, those beside its main chain included."""
     log = held.ledger.lane(author, lane)
     if log is None:
@@ -132,7 +144,7 @@ def _back(held: Held, author: bytes, lane: int) -> Iterator[int]:
     yield from (number[entry_id] for _, entry_id in beside)
 
 
-def _row(context: Context, n: int) -> dict[str, Any]:
+def _row(context: Context, n: int) -> AuditEntry:
     """One entry: whose, by which grant, and what of it counts."""
     replica = context.node.replica
     entry, table = replica.held.read(n), replica.table
@@ -164,26 +176,36 @@ def _special(n: int, replica: Replica) -> str | None:
     return "adopted" if n in replica.table.adopted else None
 
 
-def _acts(context: Context, act: Act | None) -> list[dict[str, Any]]:
+def _acts(context: Context, act: Act | None) -> list[AuditOperation]:
     """What an entry of the authority lane does."""
-    label, row = context.labels(), {"field": None, "worknode": None, "counts": True, "reason": None}
+    label = context.labels()
     if act is None:
         return []
     acts = context.node.replica.held.ledger.links.acts
-    verb, whom = "pin", b""
+    whom: NodeKey | None
+    verb, whom = "pin", None
     if act.grant is not None:
         verb, whom = "grant", act.grant.audience
     elif act.cut is not None:
         target = acts.get(act.cut.target)
         verb = "revoke"
-        whom = target.grant.audience if target is not None and target.grant is not None else b""
+        whom = target.grant.audience if target is not None and target.grant is not None else None
     elif act.adopt is not None:
-        verb, whom = "adopt", act.adopt.ranges[0].author if act.adopt.ranges else b""
-    name = label(whom) if whom else ""
-    return [{**row, "did": verb, "value": f"{name} ({whom.hex()[:8]})" if name else whom.hex()[:8]}]
+        verb, whom = "adopt", act.adopt.ranges[0].author if act.adopt.ranges else None
+    name, short = (label(whom), whom.hex()[:8]) if whom else ("", "")
+    return [
+        {
+            "field": None,
+            "worknode": None,
+            "counts": True,
+            "reason": None,
+            "did": verb,
+            "value": f"{name} ({short})" if name else short,
+        }
+    ]
 
 
-def _operations(replica: Replica, entry: Entry, n: int) -> list[dict[str, Any]]:
+def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
     """Each operation of an entry of data, and why it does not count if it does not."""
     data, ledger = data_of(entry), replica.held.ledger
     assert data is not None
@@ -193,12 +215,20 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[dict[str, Any]]:
         if n in replica.table.adopted
         else ledger.authority(entry.header.leaf, entry.header.author)
     )
-    found: list[dict[str, Any]] = []
+    found: list[AuditOperation] = []
     for index in range(len(data.ops)):
         op = parse_op(data, index)
         if op is None:
-            found.append({"did": "unknown", "field": None, "value": None, "worknode": None})
-            found[-1] |= {"counts": False, "reason": "this version cannot read it"}
+            found.append(
+                {
+                    "did": "unknown",
+                    "field": None,
+                    "value": None,
+                    "worknode": None,
+                    "counts": False,
+                    "reason": "this version cannot read it",
+                }
+            )
             continue
         reason = None
         if counts and under is not None:

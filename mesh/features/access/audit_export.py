@@ -10,15 +10,18 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, Literal, TypedDict
 
 import trio
 
 from capability.entry import LANE_DATA
+from capability.ids import NodeKey, WorknodeId
 from capability.notary import data_of
 from mesh.core.errors import Conflict, Precondition, StorageError
+from mesh.features.access.history import Change
+from mesh.features.access.references import WorknodeRef
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.fold import touched_by
@@ -30,8 +33,33 @@ EXPORTED_MAX: Final = 200_000
 _TURN_ENTRIES: Final = 50
 
 
+class AuditOperation(Change):
+    """One operation of an entry, and the reason if it was rejected."""
+
+    worknode: WorknodeRef | None
+    counts: bool
+    reason: str | None
+
+
+class AuditEntry(TypedDict):
+    """A log entry with its author, its grant and its verdict."""
+
+    entry: str
+    at: str
+    by: str
+    node_id: str
+    session: str | None
+    session_name: str | None
+    lane: Literal["work", "rights"]
+    seq: int
+    grant: str | None
+    counts: bool
+    reason: str | None
+    did: list[AuditOperation]
+
+
 async def write_export(
-    context: Context, target: Path, rows: Sequence[dict[str, Any]], about: dict[str, str]
+    context: Context, target: Path, rows: Sequence[AuditEntry], about: dict[str, str]
 ) -> None:
     """
     Write what an audit has found, with all that shows it, into a new file.
@@ -77,7 +105,7 @@ async def write_export(
     await trio.to_thread.run_sync(_write, target, json.dumps(found, indent=1))
 
 
-async def _encoded(replica: Replica, numbers: Iterable[int]) -> Any:
+async def _encoded(replica: Replica, numbers: Iterable[int]) -> AsyncIterator[bytes]:
     for at, n in enumerate(numbers):
         yield replica.held.read(n).encode()
         if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
@@ -87,7 +115,7 @@ async def _encoded(replica: Replica, numbers: Iterable[int]) -> Any:
 def _headers_beside(replica: Replica, asked: Sequence[int]) -> list[int]:
     """The other entries of logs that were cut, pinned or adopted, from the first one asked on."""
     table, ledger = replica.table, replica.held.ledger
-    first: dict[bytes, int] = {}
+    first: dict[NodeKey, int] = {}
     for n in asked:
         if table.lanes[n] == LANE_DATA:
             first[table.authors[n]] = min(first.get(table.authors[n], 1 << 62), table.seqs[n])
@@ -101,26 +129,31 @@ def _headers_beside(replica: Replica, asked: Sequence[int]) -> list[int]:
     return sorted(set(found) - set(asked))
 
 
-def _proof(replica: Replica, author: bytes, lane: int) -> list[list[str]]:
+def _proof(replica: Replica, author: NodeKey, lane: int) -> list[list[str]]:
     halves = replica.port.fork_proof(author, lane) or ()
     return [[half.header_bytes.hex(), half.signature.hex()] for half in halves]
 
 
-def _births(replica: Replica, asked: Sequence[int]) -> list[list[Any]]:
+def _births(replica: Replica, asked: Sequence[int]) -> list[list[str | int]]:
     """Where the Worknodes that these entries touch were born, up to the root."""
     births = replica.store.births
-    found: dict[bytes, list[Any]] = {}
+    found: dict[WorknodeId, list[str | int]] = {}
 
-    def path(node: bytes) -> Iterator[bytes]:
-        while node not in found and (birth := births.get(node)) is not None:
-            yield node
-            node = birth.parent
+    def path(worknode_id: WorknodeId) -> Iterator[WorknodeId]:
+        while worknode_id not in found and (birth := births.get(worknode_id)) is not None:
+            yield worknode_id
+            worknode_id = birth.parent
 
     for n in asked:
         for touched in touched_by(data_of(replica.held.read(n))):
-            for node in path(touched):
-                birth = births[node]
-                found[node] = [node.hex(), birth.parent.hex(), birth.key_class, birth.key.hex()]
+            for worknode_id in path(touched):
+                birth = births[worknode_id]
+                found[worknode_id] = [
+                    worknode_id.hex(),
+                    birth.parent.hex(),
+                    birth.key_class,
+                    birth.key.hex(),
+                ]
     return list(found.values())
 
 

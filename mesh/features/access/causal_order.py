@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Literal, TypedDict
 
 from crdt.hlc import milliseconds
 from mesh.core.errors import NotFound
+from mesh.operations.args import OrderArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import has_seen
@@ -16,11 +17,30 @@ from mesh.worknode.view import Views
 #: Digits of an entry's id that are taken for one; an id of a Worknode has other characters, too.
 _DIGITS_MIN = 12
 
+Order = Literal["same", "before", "after", "concurrent"]
 
-async def order(context: Context, given: dict[str, Any]) -> Any:
+
+class EntryRef(TypedDict):
+    """A log entry with its time and author."""
+
+    entry: str
+    at: str
+    by: str
+
+
+class OrderResult(TypedDict):
+    """The causal order of `first` relative to `second`."""
+
+    order: Order
+    first: EntryRef
+    second: EntryRef
+
+
+async def order(context: Context, args: OrderArgs) -> OrderResult:
     """By what each author had seen, not by clocks."""
     replica = context.node.replica
-    first, second = _entry(replica, given["first"]), _entry(replica, given["second"])
+    first, second = _entry(replica, args["first"]), _entry(replica, args["second"])
+    found: Order
     if first == second:
         found = "same"
     elif has_seen(replica.held, second, first):
@@ -48,7 +68,7 @@ def _entry(replica: Replica, text: str) -> int:
     return record.updated[1]
 
 
-def _shown(replica: Replica, views: Views, n: int) -> dict[str, Any]:
+def _shown(replica: Replica, views: Views, n: int) -> EntryRef:
     table = replica.table
     return {
         "entry": table.ids[n].hex(),

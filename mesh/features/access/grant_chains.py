@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from capability import bodies, ops, permissions
 from capability.limits import NEVER_MS
 from capability.links import Act
 from crdt.hlc import milliseconds
+from mesh.features.access.references import WorknodeRef
 from mesh.operations.context import Context
 from mesh.replica.write.grants import revoked_by
 from mesh.worknode.names import short_id, title_of
@@ -27,7 +28,31 @@ _CAVEATS: Final = {
 _CODES: Final = {code: name[3:].lower() for name, code in vars(ops).items() if name[:3] == "OP_"}
 
 
-def chain_of(context: Context, leaf: bytes) -> list[dict[str, Any]]:
+class GrantTerms(TypedDict, total=False):
+    """The contents of a grant; absent from a link that is not a readable grant."""
+
+    to: str
+    to_name: str
+    kind: str
+    allows: list[str]
+    on: list[WorknodeRef]
+    expires_at: str | None
+    caveats: list[str]
+    revoked: list[str]
+
+
+class ChainLink(GrantTerms):
+    """One link of a delegation chain."""
+
+    grant: str
+    at: str
+    by: str
+    by_name: str
+    counts: bool
+    reason: str | None
+
+
+def chain_of(context: Context, leaf: bytes) -> list[ChainLink]:
     """The links from the founder to the grant *leaf*, as far as they are held."""
     acts = context.node.replica.held.ledger.links.acts
     found = []
@@ -37,10 +62,10 @@ def chain_of(context: Context, leaf: bytes) -> list[dict[str, Any]]:
     return found[::-1]
 
 
-def _link(context: Context, act: Act) -> dict[str, Any]:
+def _link(context: Context, act: Act) -> ChainLink:
     replica, label = context.node.replica, context.labels()
     ledger, grant = replica.held.ledger, act.grant
-    link: dict[str, Any] = {
+    link: ChainLink = {
         "grant": act.id.hex(),
         "at": iso(milliseconds(act.header.hlc)),
         "by": act.header.author.hex(),
@@ -51,7 +76,8 @@ def _link(context: Context, act: Act) -> dict[str, Any]:
     if grant is None:
         return link
     cuts = [cut for cut in ledger.cuts_of(act.id) if cut.cut and cut.cut.target == act.id]
-    return link | {
+    return {
+        **link,
         "to": grant.audience.hex(),
         # The key in a ticket has no name; the role is said in its place.
         "to_name": label(grant.audience) or grant.label,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, NotRequired, TypedDict
 
 import trio
 
@@ -11,20 +11,21 @@ from capability.data_body import parse_op
 from capability.decision import Decision
 from capability.entry import Entry
 from capability.errors import FormError
-from capability.ids import TRASH, session_id
+from capability.ids import TRASH, WorknodeId, session_id
 from capability.notary import data_of
 from capability.ops import Op
 from capability.verdict import Reason, Verdict
 from crdt.hlc import milliseconds
 from mesh.core import sessions
 from mesh.features.agents.registry import called
+from mesh.operations.args import HistoryArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.levels import DECISIONS
 from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import NAMESPACE_NAMES
 from mesh.worknode.store import Store
-from mesh.worknode.text import TRASH_NAME, id_text, iso, to_json
+from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
 from mesh.worknode.view import Views
 
 #: Why a move that counts has moved nothing.
@@ -42,35 +43,63 @@ _VERBS: Final = {
 }
 
 
-async def history(context: Context, given: dict[str, Any]) -> Any:
+class Change(TypedDict):
+    """The effect of one operation; only a task result has `text`."""
+
+    did: str
+    field: str | None
+    value: Json
+    text: NotRequired[str | None]
+
+
+class HistoryRow(Change):
+    """A change with its author and verdict; `entry` is None until it is sealed."""
+
+    at: str
+    by: str
+    session: str | None
+    session_name: str | None
+    entry: str | None
+    counts: bool
+    reason: str | None
+
+
+async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
     replica = context.node.replica
-    node = resolve(replica, given["node"])
-    views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, node)
-    rows = _waiting_rows(replica, views, node)
-    for count, n in enumerate(replica.held.touching(node)[-given["limit"] :]):
-        rows += _rows_of(replica, views, node, n, skipped)
+    worknode_id = resolve(replica, args["node"])
+    views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, worknode_id)
+    rows = _waiting_rows(replica, views, worknode_id)
+    for count, n in enumerate(replica.held.touching(worknode_id)[-args["limit"] :]):
+        rows += _rows_of(replica, views, worknode_id, n, skipped)
         if count % _TURN_ROWS == 0:
             await trio.lowlevel.checkpoint()
             await context.node.settled()
             # Asked anew: after a commit that failed the one before shows what is not on disk.
             replica = context.node.replica
-            views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, node)
+            views, skipped = (
+                Views(replica, label=context.labels()),
+                _skipped(replica.store, worknode_id),
+            )
     rows.sort(key=lambda row: (row["at"], row["entry"] or ""))
     return rows
 
 
-def _skipped(store: Store, node: bytes) -> frozenset[tuple[object, ...]]:
-    """The moves of *node* that came to nothing, as (entry, index): the tree skips them."""
-    record = store.worknodes.get(node)
-    stands = store.tree.effective_move_key(node) or ()
+def _skipped(store: Store, worknode_id: WorknodeId) -> frozenset[tuple[object, ...]]:
+    """The moves of *worknode_id* that came to nothing, as (entry, index): the tree skips them."""
+    record = store.worknodes.get(worknode_id)
+    stands = store.tree.effective_move_key(worknode_id) or ()
     moves = record.moves if record is not None else ()
     return frozenset((key[3], key[4]) for key in moves if key > stands)
 
 
 def _rows_of(
-    replica: Replica, views: Views, node: bytes, n: int, skipped: frozenset[tuple[object, ...]]
-) -> list[dict[str, Any]]:
-    """One row for each operation of entry *n* on *node*, stamped with its own time."""
+    replica: Replica,
+    views: Views,
+    worknode_id: WorknodeId,
+    n: int,
+    skipped: frozenset[tuple[object, ...]],
+) -> list[HistoryRow]:
+    """One row for each operation of entry *n* on *worknode_id*, stamped with its own time."""
     entry = replica.held.read(n)
     data = data_of(entry)
     if data is None:
@@ -78,11 +107,11 @@ def _rows_of(
     is_good = Verdict(replica.table.verdicts[n]) is Verdict.COUNTS
     counts = is_good and n not in replica.table.parked
     reason = why(replica, views, entry)
-    rows = []
+    rows: list[HistoryRow] = []
     session = called(replica, entry.header.author, data.session)
     for index in range(len(data.ops)):
         op = parse_op(data, index)
-        if op is None or op.node != node:
+        if op is None or op.node != worknode_id:
             continue
         is_skipped = (entry.id, index) in skipped
         rows.append(
@@ -113,7 +142,7 @@ def why(replica: Replica, views: Views, entry: Entry) -> str:
     return f"{told}: {cut.cut.text}" if cut.cut.text else told
 
 
-def described(op: Op) -> dict[str, Any]:
+def described(op: Op) -> Change:
     payload = op.payload
     match payload:
         case ops.Create():
@@ -133,7 +162,7 @@ def described(op: Op) -> dict[str, Any]:
         case ops.SetAdd() if (decision := _decision(payload)) is not None:
             return {"did": "decide", "field": decision.name, "value": to_json(decision.value)}
         case ops.Increment():
-            found: Any = payload.amount
+            found: Json = payload.amount
         case ops.SetRemove():
             found = None
         case ops.Register() | ops.MultiValue() | ops.SetAdd() | ops.Append():
@@ -158,10 +187,10 @@ def _field(ns: int, name: str) -> str:
     return f"{NAMESPACE_NAMES.get(ns, ns)}:{name}" if ns else name
 
 
-def _waiting_rows(replica: Replica, views: Views, node: bytes) -> list[dict[str, Any]]:
+def _waiting_rows(replica: Replica, views: Views, worknode_id: WorknodeId) -> list[HistoryRow]:
     """LOCAL writes that are not sealed yet: durable here, shared with nobody."""
-    rows = []
-    for row in replica.pending.of_node(node):
+    rows: list[HistoryRow] = []
+    for row in replica.pending.of_node(worknode_id):
         write = row.write
         value = getattr(write, "amount", getattr(write, "value", None))
         rows.append(

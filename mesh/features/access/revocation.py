@@ -4,23 +4,26 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Any, Final, cast
+from typing import Final, TypedDict
 
 import trio
 from attrs import evolve
 
 from capability.bodies import MEMBER
+from capability.ids import NodeKey, WorknodeId
 from capability.notary import data_of
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import Adopt, Revoke
+from mesh.features.access.references import MemberRef, WorknodeRef, worknode_ref
 from mesh.features.agents.principals import Target, givers, node_of, target_of
+from mesh.operations.args import AdoptArgs, RevokeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.replica.authority.adopt import left_out, may_adopt
 from mesh.replica.authority.revoke import Plan, plan_of, revocable
 from mesh.replica.replica import Replica
 from mesh.worknode.dates import parse_instant
-from mesh.worknode.names import short_id, title_of
+from mesh.worknode.names import title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
@@ -31,15 +34,59 @@ _TURN_ENTRIES: Final = 50
 _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
-async def revoke(context: Context, given: dict[str, Any]) -> Any:
+class AuthorEntries(MemberRef):
+    """The number of affected entries by one author."""
+
+    entries: int
+
+
+class Impact(TypedDict):
+    """The entries and Worknodes affected by a change of authority."""
+
+    entries: int
+    authors: list[AuthorEntries]
+    worknodes: int
+    named: list[WorknodeRef]
+
+
+class Scope(TypedDict):
+    """The Worknode to which a revocation is limited."""
+
+    id: str
+    title: str
+
+
+class RevokeResult(Impact):
+    """A revocation, or its preview if `done` is false."""
+
+    what: str
+    name: str
+    node_id: str | None
+    on: Scope | None
+    since: str | None
+    out: list[MemberRef]
+    remains: str | None
+    outdated: list[MemberRef]
+    done: bool
+    revocations: list[str]
+
+
+class AdoptResult(MemberRef, Impact):
+    """An adoption, or its preview if `done` is false."""
+
+    done: bool
+    adoption: str | None
+
+
+async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     await context.node.settled()
     replica = context.node.replica
-    target = target_of(context, given["who"])
-    on = resolve(replica, given["on"]) if given["on"] else None
+    target = target_of(context, args["who"])
+    on = resolve(replica, args["on"]) if args["on"] else None
     if on is not None:
         target = _only_for(replica, target, on)
     now = context.node.now()
-    since_ms = since_of(given["since"], now.wall_ms)
+    since_ms = since_of(args["since"], now.wall_ms)
     mine = {each: revocable(replica.writer, each, target.node, now) for each in target.grants}
     grants = [grant for found in mine.values() for grant in found]
     if not grants:
@@ -50,7 +97,7 @@ async def revoke(context: Context, given: dict[str, Any]) -> Any:
         )
     plans = [plan_of(replica.held, grant, since_ms) for grant in grants]
     left = [grant for grant, found in mine.items() if not found and on is None]
-    answer = {
+    answer: RevokeResult = {
         "what": target.what,
         "name": target.name,
         "node_id": target.node.hex() if target.node is not None else None,
@@ -59,26 +106,27 @@ async def revoke(context: Context, given: dict[str, Any]) -> Any:
         "out": _out(context, plans),
         "remains": givers(context, left) if left else None,
         **await touched(context, sorted({n for plan in plans for n in plan.lost})),
-        "outdated": context.node.status().get("outdated") or [],
+        "outdated": _outdated(context),
         "done": False,
         "revocations": [],
     }
-    if given["yes"] and not given["dry_run"]:
+    if args["yes"] and not args["dry_run"]:
         made = await context.node.request(
-            lambda number: Revoke(number, tuple(grants), since_ms, given["reason"] or "")
+            lambda number: Revoke(number, tuple(grants), since_ms, args["reason"] or "")
         )
-        ids = cast("tuple[bytes, ...]", made)
-        answer |= {"done": True, "revocations": [entry_id.hex() for entry_id in ids]}
+        assert isinstance(made, tuple)
+        answer |= {"done": True, "revocations": [entry_id.hex() for entry_id in made]}
     return answer
 
 
-async def adopt(context: Context, given: dict[str, Any]) -> Any:
+async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
     await context.node.settled()
     node = context.node
     replica = node.replica
-    member = node_of(context, given["who"])
-    author = cast("bytes", member.node)
-    on = resolve(replica, given["on"]) if given["on"] else None
+    member = node_of(context, args["who"])
+    author = member.node
+    assert author is not None
+    on = resolve(replica, args["on"]) if args["on"] else None
     entries = left_out(replica.held, author, on)
     if not entries:
         raise Precondition(
@@ -95,27 +143,35 @@ async def adopt(context: Context, given: dict[str, Any]) -> Any:
             f"this node may not take in what {member.name} wrote: it does not stand above it",
             hint="ask whoever invited that member, or the founder of the mesh",
         )
-    answer = {
+    answer: AdoptResult = {
         "name": member.name,
         "node_id": author.hex(),
         **await touched(context, entries),
         "done": False,
         "adoption": None,
     }
-    if given["yes"] and not given["dry_run"]:
+    if args["yes"] and not args["dry_run"]:
         made = await node.request(lambda number: Adopt(number, author, tuple(entries)))
-        answer |= {"done": True, "adoption": cast("bytes", made).hex()}
+        assert isinstance(made, bytes)
+        answer |= {"done": True, "adoption": made.hex()}
     return answer
 
 
-def _only_for(replica: Replica, target: Target, node: bytes) -> Target:
+def _outdated(context: Context) -> list[MemberRef]:
+    """Return the connected peers whose version ignores revocations."""
+    peers = context.node.status()["outdated"]
+    assert isinstance(peers, list)
+    return peers
+
+
+def _only_for(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
     """The same with the grants alone that are for this one Worknode."""
     links = replica.held.ledger.links
     theirs = ((each, links.acts[each].passes) for each in target.grants)
-    only = tuple(each for each, passes in theirs if passes and passes.scopes == (node,))
-    if not only or node == replica.store.root:
+    only = tuple(each for each, passes in theirs if passes and passes.scopes == (worknode_id,))
+    if not only or worknode_id == replica.store.root:
         raise Precondition(
-            f"{target.name} was granted nothing for {title_of(replica, node)} alone",
+            f"{target.name} was granted nothing for {title_of(replica, worknode_id)} alone",
             hint="what it may do everywhere ends without --on",
         )
     return evolve(target, grants=only)
@@ -137,11 +193,11 @@ def since_of(text: str | None, now_ms: int) -> int | None:
     return found
 
 
-def _out(context: Context, plans: list[Plan]) -> list[dict[str, str]]:
+def _out(context: Context, plans: list[Plan]) -> list[MemberRef]:
     """The members that are none any more: also those that the one had let in."""
     ledger, label = context.node.replica.held.ledger, context.labels()
     gone = {grant for plan in plans for grant in plan.grants}
-    found = []
+    found: list[MemberRef] = []
     for author in dict.fromkeys(author for plan in plans for author in plan.authors):
         left = [
             act
@@ -154,18 +210,18 @@ def _out(context: Context, plans: list[Plan]) -> list[dict[str, str]]:
     return found
 
 
-async def touched(context: Context, entries: Sequence[int]) -> dict[str, Any]:
+async def touched(context: Context, entries: Sequence[int]) -> Impact:
     """Of entries, by local number: whose they are, and on which Worknodes."""
     replica, label = context.node.replica, context.labels()
-    by: dict[bytes, int] = {}
-    nodes: dict[bytes, None] = {}
+    by: dict[NodeKey, int] = {}
+    nodes: dict[WorknodeId, None] = {}
     for at, n in enumerate(entries):
         by[replica.table.authors[n]] = by.get(replica.table.authors[n], 0) + 1
         data = data_of(replica.held.read(n))
         nodes.update(dict.fromkeys(data.nodes if data is not None else ()))
         if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
-    shown = [node for node in nodes if replica.store.exists(node)]
+    shown = [worknode_id for worknode_id in nodes if replica.store.exists(worknode_id)]
     return {
         "entries": sum(by.values()),
         "authors": [
@@ -173,8 +229,5 @@ async def touched(context: Context, entries: Sequence[int]) -> dict[str, Any]:
             for author, count in by.items()
         ],
         "worknodes": len(shown),
-        "named": [
-            {"id": id_text(n), "short": short_id(replica, n), "title": title_of(replica, n)}
-            for n in shown[:NAMED_MAX]
-        ],
+        "named": [worknode_ref(replica, worknode_id) for worknode_id in shown[:NAMED_MAX]],
     }

@@ -5,8 +5,8 @@ from __future__ import annotations
 import getpass
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from mesh.core import sessions
@@ -18,36 +18,36 @@ from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.reading import look
 
 
-def mine(context: Context, given: dict[str, Any]) -> Callable[[bytes], bool]:
+def mine(context: Context) -> Callable[[WorknodeId], bool]:
     """Whether the caller holds a Worknode, or is assigned to it."""
-    replica, caller = context.node.replica, Caller.of(context, given)
-    names = names_of(context, caller, given)
+    replica, caller = context.node.replica, Caller.of(context)
+    names = names_of(context, caller)
 
-    def is_mine(node: bytes) -> bool:
-        holder = replica.store.course(node).holder
+    def is_mine(worknode_id: WorknodeId) -> bool:
+        holder = replica.store.course(worknode_id).holder
         if holder is not None and caller.has_made(replica, holder):
             return True
-        return any(searchable(one) in names for one in assignees(replica, node))
+        return any(searchable(one) in names for one in assignees(replica, worknode_id))
 
     return is_mine
 
 
-def assignees(replica: Replica, node: bytes) -> list[str]:
+def assignees(replica: Replica, worknode_id: WorknodeId) -> list[str]:
     """Who is to do it, as they were named."""
-    found = look(replica, node).members(NS_PLAIN, "assignees", SET)
+    found = look(replica, worknode_id).members(NS_PLAIN, "assignees", SET)
     return sorted(one for one in found if isinstance(one, str))
 
 
-def name_of(context: Context, given: dict[str, Any]) -> str:
+def name_of(context: Context) -> str:
     """What the caller is called where tasks are assigned."""
-    return sessions.label(given["session"] or "") or context.node.name
+    return sessions.label(context.session) or context.node.name
 
 
-def names_of(context: Context, caller: Caller, given: dict[str, Any]) -> frozenset[str]:
+def names_of(context: Context, caller: Caller) -> frozenset[str]:
     """All that the caller is called, as names are compared."""
     replica = context.node.replica
     agent = agent_name(replica, agent_of(replica, caller.author, caller.session))
-    names = {context.node.name, sessions.label(given["session"] or ""), agent}
+    names = {context.node.name, sessions.label(context.session), agent}
     with suppress(OSError, KeyError):  # Nobody here has the number of this process's user.
         names.add(getpass.getuser())
     return frozenset(searchable(name) for name in names if name)

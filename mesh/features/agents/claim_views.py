@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final, Literal, TypedDict
 
-from capability.ids import session_id
+from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import OP_RESULT
-from crdt.cells import dot_entry
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.features.agents.registry import agent_name, agent_of, agent_text, session_name
@@ -20,7 +19,7 @@ from mesh.worknode.store import STATUS
 from mesh.worknode.task import Waits
 from mesh.worknode.task_state import HOLDS, Course, Step, is_ok, token_of
 from mesh.worknode.text import id_text, iso, node_of
-from mesh.worknode.view import Views
+from mesh.worknode.view import Views, WorknodeSummary
 
 #: Beats of its node that an agent may miss before others are offered its task.
 LEASE_BEATS: Final = 3
@@ -28,21 +27,67 @@ LEASE_BEATS: Final = 3
 _NAMED_MAX: Final = 3
 
 
+LeaseState = Literal["held", "silent", "over"]
+
+
+class ClaimView(TypedDict):
+    """A claim as a JSON document; see `claim_view`."""
+
+    agent: str | None
+    name: str
+    session: str | None
+    node_id: str
+    attempt: int
+    token: str
+    since: str
+    lease: LeaseState
+    away: bool
+    won: bool
+    told: str | None
+
+
+class ResultView(TypedDict):
+    """The result of one attempt: a line of text, or the id of a document."""
+
+    by: str
+    attempt: int
+    at: str
+    text: str | None
+    document: str | None
+
+
+class WorkView(WorknodeSummary):
+    """A task with its claim, its accepted result, and the results of duplicate attempts."""
+
+    claim: ClaimView | None
+    result: ResultView | None
+    alternates: list[ResultView]
+
+
+class TaskRef(TypedDict):
+    """A task that another document refers to."""
+
+    id: str
+    short: str
+    title: str
+    status: str | None
+
+
 @frozen
 class Caller:
     """Whoever asks: this node, and one of its sessions."""
 
-    author: bytes
+    author: NodeKey
     session: bytes
 
     @classmethod
-    def of(cls, context: Context, given: dict[str, Any]) -> Caller:
-        """The caller of an operation that was *given* these arguments."""
-        return cls(context.node.node_key, session_id(given["session"] or ""))
+    def of(cls, context: Context) -> Caller:
+        """Return the caller of the current operation."""
+        return cls(context.node.node_key, session_id(context.session))
 
     def has_made(self, replica: Replica, claim: Step) -> bool:
         """Whether a claim is this caller's."""
-        author = replica.store.order(dot_entry(claim.at))[0]
+        author = replica.author_of(claim.at)
         return author == self.author and claim.session == self.session
 
     def last_claim(self, replica: Replica, course: Course) -> Step | None:
@@ -54,24 +99,24 @@ class Caller:
 def who_holds(context: Context, claim: Step) -> str:
     """The agent that made a claim, as people call it."""
     replica = context.node.replica
-    author = replica.store.order(dot_entry(claim.at))[0]
+    author = replica.author_of(claim.at)
     named = agent_name(replica, agent_of(replica, author, claim.session))
     return named or Views(replica, label=context.labels()).who(author)
 
 
-def claim_view(context: Context, node: bytes, caller: Caller) -> dict[str, Any] | None:
+def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimView | None:
     """
-    The claim that holds *node*, or the caller's own that holds no more; None if there is neither.
+    Return the task's current claim, else the caller's last claim on it, else None.
 
     `lease` is `held`, `silent` while others are offered the task, or `over`; `away` whether the
     holder's machine is not heard; `told` is what became of a claim that is over.
     """
     replica = context.node.replica
-    course = replica.store.course(node)
+    course = replica.store.course(task_id)
     claim = course.holder or caller.last_claim(replica, course)
     if claim is None:
         return None
-    author = replica.store.order(dot_entry(claim.at))[0]
+    author = replica.author_of(claim.at)
     agent = agent_of(replica, author, claim.session)
     is_over = claim is not course.holder
     return {
@@ -82,19 +127,19 @@ def claim_view(context: Context, node: bytes, caller: Caller) -> dict[str, Any] 
         "attempt": claim.attempt,
         "token": token_of(claim, replica.store.order),
         "since": iso(milliseconds(claim.hlc)),
-        "lease": "over" if is_over else "silent" if is_silent(context, node) else "held",
+        "lease": "over" if is_over else "silent" if is_silent(context, task_id) else "held",
         "away": not is_over and is_away(context, author),
         "won": not is_over and caller.has_made(replica, claim),
         "told": None if not is_over else told(course, claim),
     }
 
 
-def is_silent(context: Context, node: bytes) -> bool:
+def is_silent(context: Context, task_id: WorknodeId) -> bool:
     """Whether others are offered what somebody holds, because he has not been heard for long."""
-    return offers.is_silent(context.node.beats, context.node.replica.store, node)
+    return offers.is_silent(context.node.beats, context.node.replica.store, task_id)
 
 
-def is_away(context: Context, author: bytes) -> bool:
+def is_away(context: Context, author: NodeKey) -> bool:
     """Whether a machine is not heard: others are not offered what a person holds there."""
     beats = context.node.beats
     return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
@@ -106,19 +151,13 @@ def told(course: Course, claim: Step) -> str | None:
     return None if fate == HOLDS else fate
 
 
-def work_view(context: Context, node: bytes, given: dict[str, Any]) -> dict[str, Any]:
+def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     """A task with its claim and its results, as the caller sees them."""
-    claim = claim_view(context, node, Caller.of(context, given))
-    return {**context.view(node), "claim": claim, **_results(context, node)}
-
-
-def _results(context: Context, node: bytes) -> dict[str, Any]:
-    """The result that stands, and those that do not: work that was done twice."""
     replica = context.node.replica
-    course = replica.store.course(node)
+    course = replica.store.course(task_id)
 
-    def shown(result: Step) -> dict[str, Any]:
-        author = replica.store.order(dot_entry(result.at))[0]
+    def shown(result: Step) -> ResultView:
+        author = replica.author_of(result.at)
         claim = course.claims[author, result.attempt]
         account = result.value[1] if isinstance(result.value, tuple) else None
         document = node_of(account)
@@ -131,9 +170,16 @@ def _results(context: Context, node: bytes) -> dict[str, Any]:
         }
 
     return {
+        **context.response(task_id),
+        "claim": claim_view(context, task_id, Caller.of(context)),
         "result": shown(course.result) if course.result is not None else None,
         "alternates": [shown(result) for result in course.alternates],
     }
+
+
+def task_ref(task: WorknodeSummary) -> TaskRef:
+    """Reduce a task to the keys that identify it inside another document."""
+    return TaskRef(id=task["id"], short=task["short"], title=task["title"], status=task["status"])
 
 
 def account_in(replica: Replica, result: Step) -> str | None:
@@ -145,7 +191,7 @@ def account_in(replica: Replica, result: Step) -> str | None:
     return None if document is None else title_of(replica, document)
 
 
-def last_failure(replica: Replica, task: bytes) -> str | None:
+def last_failure(replica: Replica, task: WorknodeId) -> str | None:
     """What was said when work on *task* failed last."""
     record = replica.store.worknodes.get(task)
     steps = sorted(record.steps if record else (), key=lambda step: step.hlc)
@@ -175,13 +221,13 @@ def in_words(replica: Replica, waits: Waits) -> str:
     return f"{waits.why} {_named(replica, waits.on)}".rstrip()
 
 
-def _named(replica: Replica, nodes: Sequence[bytes]) -> str:
-    shown = ", ".join(_with_end(replica, node) for node in nodes[:_NAMED_MAX])
-    more = len(nodes) - _NAMED_MAX
+def _named(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:
+    shown = ", ".join(_with_end(replica, task_id) for task_id in task_ids[:_NAMED_MAX])
+    more = len(task_ids) - _NAMED_MAX
     return f"{shown} and {more} more" if more > 0 else shown
 
 
-def _with_end(replica: Replica, node: bytes) -> str:
+def _with_end(replica: Replica, task_id: WorknodeId) -> str:
     """Its short id; what has failed for good, nobody need wait for."""
-    has_failed = look(replica, node).register(*STATUS) == "failed"
-    return short_id(replica, node) + (" (failed)" if has_failed else "")
+    has_failed = look(replica, task_id).register(*STATUS) == "failed"
+    return short_id(replica, task_id) + (" (failed)" if has_failed else "")

@@ -6,8 +6,10 @@ from collections.abc import Iterable
 from typing import Final
 
 from capability.bodies import MEMBER
+from capability.ids import NodeKey
 from capability.ticket import TICKET_PREFIX, decode_ticket
 from crdt.classes import frozen
+from crdt.hlc import milliseconds
 from mesh.core import sessions
 from mesh.core.errors import Conflict, NotFound, Precondition
 from mesh.features.agents.registry import agent_name, folder, session_name
@@ -30,7 +32,7 @@ class Target:
     what: str
     name: str
     grants: tuple[bytes, ...]
-    node: bytes | None = None
+    node: NodeKey | None = None
     #: Of an agent: `H16(session, name)`.
     session: bytes = b""
 
@@ -84,7 +86,7 @@ def _ticket(replica: Replica, words: str) -> Target:
     act = replica.held.ledger.links.acts.get(ticket.grant)
     if act is None or act.grant is None:
         raise NotFound("this node does not know that ticket", hint="`mesh sync`, and try again")
-    return Target("ticket", f"the ticket of {iso(act.header.hlc >> 16)}", (ticket.grant,))
+    return Target("ticket", f"the ticket of {iso(milliseconds(act.header.hlc))}", (ticket.grant,))
 
 
 def node_of(context: Context, words: str) -> Target:
@@ -102,26 +104,30 @@ def nodes_of(context: Context, words: str) -> list[Target]:
     ledger, label = context.node.replica.held.ledger, context.labels()
     known = {a for a in ledger.links.audiences() if _is_node(context.node.replica, a)}
     known |= ledger.links.roots
-    names = {node: name for node in known if (name := label(node))}
-    found = [node for node, name in names.items() if name == words]
-    found = found or [node for node, name in names.items() if searchable(name) == searchable(words)]
+    names = {peer_key: name for peer_key in known if (name := label(peer_key))}
+    found = [peer_key for peer_key, name in names.items() if name == words]
+    found = found or [
+        peer_key for peer_key, name in names.items() if searchable(name) == searchable(words)
+    ]
     if not found and len(words) >= _PREFIX_CHARACTERS_MIN:
-        found = [node for node in known if node.hex().startswith(words.lower())]
+        found = [peer_key for peer_key in known if peer_key.hex().startswith(words.lower())]
     if len(found) > 1:
         # An old key has the name of the new one, and has nothing more to lose.
-        found = [node for node in found if membership_of(context.node.replica.held, node)] or found
+        found = [
+            peer_key for peer_key in found if membership_of(context.node.replica.held, peer_key)
+        ] or found
     return [
         Target(
             "node",
-            named(context, node),
-            tuple(membership_of(context.node.replica.held, node)),
-            node,
+            named(context, peer_key),
+            tuple(membership_of(context.node.replica.held, peer_key)),
+            peer_key,
         )
-        for node in sorted(found)
+        for peer_key in sorted(found)
     ]
 
 
-def _is_node(replica: Replica, author: bytes) -> bool:
+def _is_node(replica: Replica, author: NodeKey) -> bool:
     granted = replica.held.ledger.grants_held(author)
     return any(act.counts and act.grant and act.grant.akind == MEMBER for act in granted)
 
@@ -136,7 +142,7 @@ def agents_of(context: Context, words: str) -> list[Target]:
         birth = replica.store.births.get(agent)
         is_called = searchable(words) in {searchable(name) for name in (title, known) if name}
         if (is_called or is_id) and birth is not None:
-            author, nonce = birth.key[:32], birth.key[32:]
+            author, nonce = NodeKey(birth.key[:32]), birth.key[32:]
             grants = session_grants_of(replica.held, author, nonce)
             name = title or short_id(replica, agent)
             # The node itself works without a session: a nonce of zeros.
@@ -145,9 +151,9 @@ def agents_of(context: Context, words: str) -> list[Target]:
     return found
 
 
-def named(context: Context, node: bytes) -> str:
-    name = context.labels()(node)
-    return f"{name} ({node.hex()[:8]})" if name else node.hex()[:8]
+def named(context: Context, peer_key: NodeKey) -> str:
+    name = context.labels()(peer_key)
+    return f"{name} ({peer_key.hex()[:8]})" if name else peer_key.hex()[:8]
 
 
 def givers(context: Context, grants: Iterable[bytes]) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from typing import Final
 
-from capability.ids import CLASS_OWN, own_key, session_id, worknode_id
+from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, session_id, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core import sessions
 from mesh.core.writes import Create, Increment, SetRegister, Write
@@ -29,12 +29,12 @@ _REGION: Final = "region"
 _HELPED: Final = "helped "
 
 
-def folder(replica: Readable) -> bytes:
+def folder(replica: Readable) -> WorknodeId:
     """The folder of agents, whether it exists or not."""
     return folder_of(replica.store.root)
 
 
-def agent_of(replica: Readable, author: bytes, session: bytes) -> bytes:
+def agent_of(replica: Readable, author: NodeKey, session: bytes) -> WorknodeId:
     """The agent that a session of a node is; *session* is `H16(session, name)` or empty."""
     return worknode_id(folder(replica), CLASS_OWN, own_key(author, session or NO_SESSION))
 
@@ -85,13 +85,13 @@ def helped(replica: Readable) -> dict[str, Counter[str]]:
     return dict(found)
 
 
-def session_name(replica: Readable, agent: bytes) -> str:
+def session_name(replica: Readable, agent: WorknodeId) -> str:
     """The name of the session that an agent is, empty if it is not known here."""
     found = look(replica, agent).register(NS_SELF, _SESSION)
     return found if isinstance(found, str) else ""
 
 
-def called(replica: Replica, author: bytes, session: bytes) -> str | None:
+def called(replica: Replica, author: NodeKey, session: bytes) -> str | None:
     """The name of a session of any node, None if it has none, or it is not known here."""
     if not session:
         return None
@@ -104,18 +104,18 @@ def called(replica: Replica, author: bytes, session: bytes) -> str | None:
     return None
 
 
-def process_of(replica: Readable, agent: bytes) -> sessions.Process | None:
+def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
     """The process with which the session of an agent ends, None if it outlives processes."""
     found = look(replica, agent).register(NS_SELF, _PROCESS)
     return sessions.read_process(found) if isinstance(found, str) else None
 
 
-def agent_name(replica: Readable, agent: bytes) -> str:
+def agent_name(replica: Readable, agent: WorknodeId) -> str:
     """What people call an agent, empty if it is not known here."""
     found = look(replica, agent).register(NS_PLAIN, "title")
     return found if isinstance(found, str) else ""
 
 
-def agent_text(replica: Readable, agent: bytes) -> str | None:
+def agent_text(replica: Readable, agent: WorknodeId) -> str | None:
     """Its id, None where no such Worknode is held: whoever may not create it works without."""
     return id_text(agent) if replica.store.exists(agent) else None

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import os
-from typing import Any
+from typing import TypedDict
 
-from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, worknode_id
+from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
 from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
 from capability.values import TAG_PAIRS
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, SetRegister, Write
 from mesh.features.memory.messages import address_of
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.operations.args import (
+    EscalateArgs,
+    EscalationEndArgs,
+    EscalationSetArgs,
+    EscalationShowArgs,
+)
 from mesh.operations.context import Context
 from mesh.triggers.effects import ESCALATES, PERSON
 from mesh.triggers.escalations import KIND, PATH, path_of
@@ -18,37 +25,61 @@ from mesh.worknode.compose import checked_title
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import look
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import from_json, node_value, parse_duration
-from mesh.worknode.view import kind_of, walk
+from mesh.worknode.text import Json, from_json, node_value, parse_duration
+from mesh.worknode.view import WorknodeSummary, kind_of, walk
 
 
-async def set_(context: Context, given: dict[str, Any]) -> Any:
+class EscalationStep(TypedDict):
+    """A recipient, and the delay after the previous step."""
+
+    whom: str
+    after_s: int
+
+
+class OpenEscalation(WorknodeRef):
+    """An unresolved escalation, and the recipients notified so far."""
+
+    about: Json
+    since: str | None
+    called: list[Json]
+
+
+class Escalations(TypedDict):
+    """The escalation path of a subtree, and its open escalations."""
+
+    of: WorknodeRef
+    said_at: str | None
+    path: list[EscalationStep]
+    open: list[OpenEscalation]
+
+
+async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
     """The path for a place and all below it; it ends with a person."""
     replica = context.node.replica
-    place = resolve(replica, given["on"]) if given["on"] else replica.store.root
-    if not given["whom"] or not given["whom"][-1].startswith(PERSON):
+    place = resolve(replica, args["on"]) if args["on"] else replica.store.root
+    if not args["whom"] or not args["whom"][-1].startswith(PERSON):
         raise UsageError(
             "the last to be called must be a person", hint="name one as @NAME, such as @anna"
         )
-    every_s, stations = parse_duration(given["every"]), []
-    for number, whom in enumerate(given["whom"]):
+    every_s, stations = parse_duration(args["every"]), []
+    for number, whom in enumerate(args["whom"]):
         to, called = await address_of(context, whom)
         stations.append({"to": to, "called": called, "after_s": every_s if number else 0})
     write = SetRegister(place, NS_PLAIN, PATH, from_json(stations))
-    await context.node.submit([write], session=given["session"] or "")
+    await context.node.submit([write], session=context.session)
     return _shown(context, place)
 
 
-async def show(context: Context, given: dict[str, Any]) -> Any:
+async def show(context: Context, args: EscalationShowArgs) -> Escalations:
     replica = context.node.replica
-    return _shown(context, resolve(replica, given["node"]) if given["node"] else replica.store.root)
+    return _shown(context, resolve(replica, args["node"]) if args["node"] else replica.store.root)
 
 
-def _shown(context: Context, node: bytes) -> dict[str, Any]:
+def _shown(context: Context, node: WorknodeId) -> Escalations:
     """Whom to call for *node*, and what people are called for below it now."""
     replica = context.node.replica
     place, stations = path_of(replica, node)
-    found = []
+    found: list[OpenEscalation] = []
     for _, alert in walk(replica.store, node):
         if kind_of(replica.store, alert) != KIND:
             continue
@@ -62,52 +93,52 @@ def _shown(context: Context, node: bytes) -> dict[str, Any]:
             ]
             found.append(
                 {
-                    **{name: shown[name] for name in ("id", "short", "title")},
+                    **reference(replica, alert),
                     "about": (shown["fields"].get("related") or [None])[0],
                     "since": shown["created"]["at"],
                     "called": called,
                 }
             )
     return {
-        "of": {name: context.view(node)[name] for name in ("id", "short", "title")},
+        "of": reference(replica, node),
         "said_at": None if place is None else context.view(place)["path"],
         "path": [{"whom": one.called, "after_s": one.after_s} for one in stations],
         "open": found,
     }
 
 
-async def escalate(context: Context, given: dict[str, Any]) -> Any:
+async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
     """Call people for a task, beginning with the first of its path."""
     replica = context.node.replica
-    about = resolve(replica, given["node"])
+    about = resolve(replica, args["node"])
     if not path_of(replica, about)[1]:
         raise Precondition("nobody has said whom to call", hint="mesh escalation set WHOM… @PERSON")
     parent, nonce = replica.store.parent(about), os.urandom(NONCE_BYTES)
     if parent is None:
         raise Precondition("people are called for something below the root", hint="name a task")
     alert = worknode_id(parent, CLASS_OWN, own_key(replica.author, nonce))
-    title = checked_title(given["reason"] or f"Help is needed: {title_of(replica, about)}")
+    title = checked_title(args["reason"] or f"Help is needed: {title_of(replica, about)}")
     writes: list[Write] = [
         Create(parent, KIND, nonce=nonce),
         SetRegister(alert, NS_PLAIN, "title", title),
         SetRegister(alert, NS_PLAIN, ESCALATES, True),
         AddToSet(alert, NS_PLAIN, "related", node_value(about)),
     ]
-    await context.node.submit(writes, session=given["session"] or "")
-    return context.view(alert)
+    await context.node.submit(writes, session=context.session)
+    return context.response(alert)
 
 
-async def end(context: Context, given: dict[str, Any]) -> Any:
+async def end(context: Context, args: EscalationEndArgs) -> WorknodeSummary:
     """Somebody has seen to it: nobody else is called. Any other alert is over, too."""
     replica = context.node.replica
-    alert = resolve(replica, given["alert"])
+    alert = resolve(replica, args["alert"])
     if kind_of(replica.store, alert) != KIND:
         raise Precondition(
             f"{short_id(replica, alert)} is no escalation", hint="mesh escalation show"
         )
     writes: list[Write] = [SetRegister(alert, NS_WORK, "status", "over")]
-    if given["note"]:
-        said = (TAG_PAIRS, ("text", given["note"]))
+    if args["note"]:
+        said = (TAG_PAIRS, ("text", args["note"]))
         writes.append(Append(alert, NS_COMMENT, "comments", said))
-    await context.node.submit(writes, session=given["session"] or "")
-    return context.view(alert)
+    await context.node.submit(writes, session=context.session)
+    return context.response(alert)

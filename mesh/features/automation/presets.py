@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from mesh.core.errors import UsageError
+from mesh.operations.args import TriggerAddArgs
 from mesh.worknode.fuzzy_match import alternatives
 
 _MEND: Final = (
@@ -95,20 +96,19 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
 }
 
 
-def of_template(given: dict[str, Any]) -> list[dict[str, Any]]:
+def of_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     """
     What to add for a template, one by one.
 
     Raises:
         UsageError: There is no such template, or it makes several and one of them was changed.
     """
-    name = given["template"]
     rows = TEMPLATES.get(name)
     if rows is None:
         raise UsageError(f"no template {name!r:.60}", hint=alternatives(name, list(TEMPLATES)))
-    said = {key: value for key, value in given.items() if value not in (None, (), False)}
-    if len(rows) > 1 and (set(said) - {"template", "under", "zone", "session", "answer"}):
+    said = {key: value for key, value in args.items() if value not in (None, (), False)}
+    if len(rows) > 1 and (set(said) - {"template", "under", "zone"}):
         raise UsageError(
             f"{name} makes {len(rows)} triggers", hint="change them when they are there"
         )
-    return [{**given, **row, **said, "template": None} for row in rows]
+    return [cast("TriggerAddArgs", {**args, **row, **said, "template": None}) for row in rows]

@@ -6,6 +6,7 @@ from typing import Final
 
 import trio
 
+from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, MeshError
@@ -98,7 +99,7 @@ class Runner:
             self._said[act.by] = problem
             node.log(Log("warning", "trigger.not_done", (by, ("error", problem))))
 
-    def _live(self) -> list[bytes]:
+    def _live(self) -> list[NodeKey]:
         """The members that are heard, this one among them."""
         node, now = self.node, self.node.now()
         heard = (

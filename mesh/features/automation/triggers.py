@@ -7,17 +7,25 @@ import re
 import shlex
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any, Final
+from typing import Final, TypedDict
 
-from capability.ids import NONCE_BYTES
+from capability.ids import NONCE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from mesh.core.errors import BackPressure, Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.automation.presets import of_template
 from mesh.features.memory.messages import address_of
 from mesh.features.processes.service import keeper_of
-from mesh.features.query.listing import door_of
+from mesh.features.query.listing import WorknodeRef, door_of, reference
 from mesh.features.tree.handlers import archive
+from mesh.operations.args import (
+    TriggerAddArgs,
+    TriggerListArgs,
+    TriggerPauseArgs,
+    TriggerRemoveArgs,
+    TriggerResumeArgs,
+    TriggerTestArgs,
+)
 from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
 from mesh.triggers.effects import ASSIGNEES, Cause, effects
@@ -41,39 +49,68 @@ _PERCENT: Final = re.compile(r"\d{1,4}%")
 _DERIVED: Final = frozenset({"failures"})
 
 
-async def add(context: Context, given: dict[str, Any]) -> Any:
+class TriggerView(WorknodeRef):
+    """A trigger, with its next firing and any reason why it cannot fire."""
+
+    status: str | None
+    path: str
+    type: str
+    when: str
+    span_s: int | None
+    zone: str
+    action: Json
+    program: Json
+    next: str | None
+    problem: str | None
+
+
+class Firing(TypedDict):
+    """One predicted firing, and the titles or commands that it would produce."""
+
+    at: str | None
+    about: str | None
+    makes: list[Json]
+
+
+class TriggerTest(TriggerView):
+    """A trigger with its predicted firings."""
+
+    firings: list[Firing]
+
+
+async def add(context: Context, args: TriggerAddArgs) -> TriggerView | list[TriggerView]:
     """A new trigger, or those of a template."""
-    if given["template"] is None:
-        return await _add(context, given)
-    return [await _add(context, one) for one in of_template(given)]
+    if args["template"] is None:
+        return await _add(context, args)
+    return [await _add(context, one) for one in of_template(args["template"], args)]
 
 
-async def _add(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+async def _add(context: Context, args: TriggerAddArgs) -> TriggerView:
     """One, which has been tried with what it would do now."""
     replica = context.node.replica
     if len(_all(context)) >= TRIGGERS_MAX:
         raise BackPressure(f"there are {TRIGGERS_MAX} triggers already", hint="remove some")
-    fields = {**_when(context, given), "zone": given["zone"] or zone_name()}
-    fields |= {"action": await _action(context, given), "program": _program(context, given)}
+    fields = {**_when(context, args), "zone": args["zone"] or zone_name()}
+    fields |= {"action": await _action(context, args), "program": _program(context, args)}
     zone_of(fields["zone"])
-    parent = resolve(replica, given["under"]) if given["under"] else replica.store.root
+    parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
     composed = create_writes(
         door_of(context),
         author=replica.author,
         parent=parent,
         kind=KIND,
-        title=given["name"] or _name(given),
+        title=args["name"] or _name(args),
         fields={name: value for name, value in fields.items() if value not in (None, "")},
         nonce=os.urandom(NONCE_BYTES),
     )
     _try(context, composed.node, parent, fields)
-    await context.node.submit(composed.writes, session=given["session"] or "")
+    await context.node.submit(composed.writes, session=context.session)
     return _shown(context, composed.node)
 
 
-def _when(context: Context, given: dict[str, Any]) -> dict[str, Json]:
+def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     """What makes it fire, read and checked."""
-    kind, text, where = given["type"], given["when"], given["where"]
+    kind, text, where = args["type"], args["when"], args["where"]
     if not kind or not text:
         raise UsageError(
             "when is it to fire?",
@@ -81,7 +118,7 @@ def _when(context: Context, given: dict[str, Any]) -> dict[str, Json]:
         )
     found: dict[str, Json] = {"type": kind, "span": None, "condition": where}
     if kind == "cron":
-        following(text, given["zone"] or zone_name(), context.node.now().wall_ms)
+        following(text, args["zone"] or zone_name(), context.node.now().wall_ms)
         found["schedule"] = text
     elif kind == "event":
         found["condition"] = text if where is None else f"({text}) and ({where})"
@@ -89,10 +126,10 @@ def _when(context: Context, given: dict[str, Any]) -> dict[str, Json]:
         found["schedule"] = text
     else:
         found["span"] = parse_duration(text)
-    if given["for"] is not None:
+    if args["for"] is not None:
         if kind != "event":
             raise UsageError(f"--for is for events, not for {kind}")
-        found["span"] = parse_duration(given["for"])
+        found["span"] = parse_duration(args["for"])
     if found["condition"]:
         if kind in {"cron", "idle"}:
             raise UsageError(f"a trigger of type {kind} looks at no Worknode", hint="no --where")
@@ -105,46 +142,46 @@ def _when(context: Context, given: dict[str, Any]) -> dict[str, Json]:
     return found
 
 
-async def _action(context: Context, given: dict[str, Any]) -> dict[str, Json]:
+async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     """What it does, as `mesh.triggers.effects` reads it."""
     found: dict[str, Json] = {}
-    if given["create"]:
-        found["create"] = {"title": given["create"], "fields": dict(given["set"])}
-    elif given["set"]:
+    if args["create"]:
+        found["create"] = {"title": args["create"], "fields": dict(args["set"])}
+    elif args["set"]:
         raise UsageError("--set is for what is created", hint="--create TITLE")
-    if given["notify"]:
+    if args["notify"]:
         to = [
             one if one == ASSIGNEES else (await address_of(context, one))[0]
-            for one in given["notify"]
+            for one in args["notify"]
         ]
-        found["notify"] = {"to": to, "text": given["text"] or ""}
-    if given["escalate"]:
-        found["escalate"] = {"text": given["text"] or ""}
-    if not found and not given["spawn"]:
+        found["notify"] = {"to": to, "text": args["text"] or ""}
+    if args["escalate"]:
+        found["escalate"] = {"text": args["text"] or ""}
+    if not found and not args["spawn"]:
         raise UsageError("what is it to do?", hint="--create TITLE, or --notify WHOM --text TEXT")
     return found
 
 
-def _program(context: Context, given: dict[str, Any]) -> dict[str, Json] | None:
+def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
     """The words of the program that is to be started here."""
-    if not given["spawn"]:
+    if not args["spawn"]:
         return None
     try:
-        words = shlex.split(given["spawn"])
+        words = shlex.split(args["spawn"])
     except ValueError as error:
-        raise UsageError(f"{given['spawn']!r:.80} cannot be read: {error}") from None
+        raise UsageError(f"{args['spawn']!r:.80} cannot be read: {error}") from None
     if context.is_running:
         keeper_of(context.node).refuse(words[0] if words else "")
-    return {"command": words, "time_s": parse_duration(given["time"]) if given["time"] else 0}
+    return {"command": words, "time_s": parse_duration(args["time"]) if args["time"] else 0}
 
 
-def _name(given: dict[str, Any]) -> str:
-    if given["create"] or given["text"] or given["spawn"]:
-        return str(given["create"] or given["text"] or f"start {given['spawn']}")[:200]
-    return f"tell {', '.join(given['notify'])}"[:200] if given["notify"] else "call people"
+def _name(args: TriggerAddArgs) -> str:
+    if args["create"] or args["text"] or args["spawn"]:
+        return str(args["create"] or args["text"] or f"start {args['spawn']}")[:200]
+    return f"tell {', '.join(args['notify'])}"[:200] if args["notify"] else "call people"
 
 
-def _try(context: Context, node: bytes, place: bytes, fields: dict[str, Json]) -> None:
+def _try(context: Context, node: WorknodeId, place: WorknodeId, fields: dict[str, Json]) -> None:
     """Compose what it would make now, so that a mistake is said to whoever makes it."""
     now_ms = context.node.now().wall_ms
     trigger = Trigger(
@@ -162,17 +199,17 @@ def _try(context: Context, node: bytes, place: bytes, fields: dict[str, Json]) -
     list(effects(context.node.replica, trigger, Cause("", now_ms)))
 
 
-def _all(context: Context) -> list[bytes]:
+def _all(context: Context) -> list[WorknodeId]:
     """The triggers that stand in the tree."""
     store = context.node.replica.store
     return [node for _, node in walk(store, store.root) if kind_of(store, node) == KIND]
 
 
-async def list_(context: Context, _: dict[str, Any]) -> Any:
+async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
     return [_shown(context, node) for node in _all(context)]
 
 
-def _shown(context: Context, node: bytes) -> dict[str, Any]:
+def _shown(context: Context, node: WorknodeId) -> TriggerView:
     """A trigger with when it fires next, if that can be told."""
     replica = context.node.replica
     found, trigger = context.view(node), read_trigger(replica, node, is_any=True)
@@ -187,7 +224,9 @@ def _shown(context: Context, node: bytes) -> dict[str, Any]:
     if "escalate" in trigger.action and not path_of(replica, trigger.place)[1]:
         problem = "nobody has said whom to call: mesh escalation set WHOM… @PERSON"
     return {
-        **{name: found[name] for name in ("id", "short", "title", "status", "path")},
+        **reference(replica, node),
+        "status": found["status"],
+        "path": found["path"],
         "type": trigger.type,
         "when": trigger.schedule or trigger.condition,
         "span_s": trigger.span_s or None,
@@ -199,21 +238,21 @@ def _shown(context: Context, node: bytes) -> dict[str, Any]:
     }
 
 
-def _resolve(context: Context, given: dict[str, Any]) -> bytes:
+def _resolve(context: Context, name: str) -> WorknodeId:
     replica = context.node.replica
-    node = resolve(replica, given["node"])
+    node = resolve(replica, name)
     if kind_of(replica.store, node) != KIND:
         raise Precondition(f"{short_id(replica, node)} is no trigger", hint="mesh trigger list")
     return node
 
 
-async def test(context: Context, given: dict[str, Any]) -> Any:
+async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
     """What it would do, and when or because of what; nothing is done."""
-    replica, node = context.node.replica, _resolve(context, given)
+    replica, node = context.node.replica, _resolve(context, args["node"])
     trigger = read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
     causes = list(islice(_causes(context, trigger), SHOWN_MAX))
-    firings = []
+    firings: list[Firing] = []
     for cause in causes:
         made = list(effects(replica, trigger, cause))
         titles = [
@@ -250,27 +289,27 @@ def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
             yield Cause("", now_ms, node)
 
 
-async def pause(context: Context, given: dict[str, Any]) -> Any:
-    return await _set_status(context, given, "disabled")
+async def pause(context: Context, args: TriggerPauseArgs) -> TriggerView:
+    return await _set_status(context, args["node"], "disabled")
 
 
-async def resume(context: Context, given: dict[str, Any]) -> Any:
+async def resume(context: Context, args: TriggerResumeArgs) -> TriggerView:
     """From now on: what it has missed meanwhile is not made up for."""
-    return await _set_status(context, given, "enabled")
+    return await _set_status(context, args["node"], "enabled")
 
 
-async def _set_status(context: Context, given: dict[str, Any], status: str) -> Any:
-    node = _resolve(context, given)
+async def _set_status(context: Context, name: str, status: str) -> TriggerView:
+    node = _resolve(context, name)
     if is_archived(context.node.replica.store, node):
         raise Precondition("it was removed", hint="mesh trigger add")
     if context.view(node)["status"] != status:
         write = SetRegister(node, NS_WORK, "status", status)
-        await context.node.submit([write], session=given["session"] or "")
+        await context.node.submit([write], session=context.session)
     return _shown(context, node)
 
 
-async def remove(context: Context, given: dict[str, Any]) -> Any:
+async def remove(context: Context, args: TriggerRemoveArgs) -> TriggerView:
     """Into the trash, with the messages that it has sent."""
-    node = _resolve(context, given)
-    await archive(context, {**given, "node": id_text(node)})
+    node = _resolve(context, args["node"])
+    await archive(context, {"node": id_text(node)})
     return _shown(context, node)

@@ -12,7 +12,7 @@ from mesh.core.errors import MeshError
 from mesh.core.progress import Report
 from mesh.node.node import Node
 
-#: How often it is looked.
+#: Interval between checks for a due snapshot. A guess.
 LOOK_S: Final = 1.0
 #: The state is saved after so many entries: 0.15 s of a start. Beyond a million entries after the
 #: same part of the log, since each time all Worknodes are written.

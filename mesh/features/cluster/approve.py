@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition
 from mesh.features.cluster.handlers import invite
 from mesh.node.pairing import Offered
+from mesh.operations.args import ApproveArgs, InviteArgs
 from mesh.operations.context import Context
 from mesh.transport.discovery import Request
 from mesh.transport.tcp import text_of
@@ -15,15 +16,24 @@ from mesh.transport.tcp import text_of
 _TTL: Final = "15m"
 
 
-async def approve(context: Context, given: dict[str, Any]) -> Any:
+class ApproveResult(TypedDict):
+    """A pairing request: the code to compare, and whether the node was admitted."""
+
+    name: str
+    address: str | None
+    code: str
+    done: bool
+
+
+async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
     node, offered = context.node, context.node.offered
     if not context.is_running:
         raise Precondition("the node is not running, so it hears nobody", hint="start it: mesh up")
-    if not given["code"]:
+    if not args["code"]:
         if offered is not None:
             node.offered = None
             await offered.end()
-        request = _wanted(node.requests, given["who"])
+        request = _wanted(node.requests, args["who"])
         offered = await Offered.to(
             request.address, request.name, mesh=node.replica.name, by=node.name
         )
@@ -34,17 +44,19 @@ async def approve(context: Context, given: dict[str, Any]) -> Any:
             "code": offered.code,
             "done": False,
         }
-    if offered is None or (given["who"] and given["who"] != offered.name):
+    if offered is None or (args["who"] and args["who"] != offered.name):
         raise Precondition("nobody waits for that code", hint="begin again: mesh approve")
     node.offered = None
     try:
-        if _digits(given["code"]) != _digits(offered.code):
+        if _digits(args["code"]) != _digits(offered.code):
             raise Denied(
                 "that is not the code: somebody may stand between the two machines",
                 hint="let nobody in; try again, or carry a ticket over: mesh invite",
             )
-        asked = {"role": given["role"], "under": given["under"], "ttl": _TTL}
-        made = await invite(context, {**asked, "uses": 1, "no_address": False})
+        made = await invite(
+            context,
+            InviteArgs(role=args["role"], under=args["under"], ttl=_TTL, uses=1, no_address=False),
+        )
         await offered.admit(made["ticket"])
     finally:
         await offered.end()

@@ -4,29 +4,31 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Mapping
-from typing import Any, Final, cast
+from typing import Any, Final, TypedDict
 
 import trio
 
 from capability import permissions
 from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE, JOIN
+from capability.ids import NodeKey, WorknodeId
 from capability.keys import SEED_BYTES, SeedSigner
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS, TICKET_ADDRESSES_MAX
 from capability.ticket import Ticket
 from crdt.codec import decode
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
-from mesh.features.monitoring.disk import disk
+from mesh.features.access.references import WorknodeRef, worknode_ref
+from mesh.features.monitoring.disk import DiskUsage, disk
+from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import over
+from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
 from mesh.operations.context import Context
 from mesh.operations.version import VERSION
 from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.names import short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import Role, role_of
-from mesh.worknode.text import id_text, iso, parse_duration
+from mesh.worknode.text import iso, parse_duration
 
 #: How often `sync --wait` looks whether the digests agree.
 SYNC_POLL_S: Final = 0.05
@@ -37,64 +39,63 @@ INVITE_DEPTH: Final = CHAIN_DEPTH_MAX
 #: Worknodes that went astray and are named in the status; `list --astray` has all.
 _ASTRAY_NAMED_MAX: Final = 3
 
-#: Keys that `status` always has; what is not measured is null.
-_STATUS_KEYS: Final = (
-    "mesh_id",
-    "node_id",
-    "name",
-    "running",
-    "listen",
-    "state_hash",
-    "worknodes",
-    "entries",
-    "frontier_hash",
-    "peers",
-    "clock",
-    "deferred",
-    "parked",
-)
-_PEER_KEYS: Final = (
-    "node_id",
-    "name",
-    "address",
-    "state",
-    "region",
-    "rtt_ms",
-    "in_sync",
-    "last_heard_s",
-)
+
+class Orphans(TypedDict):
+    """Worknodes added under an archived parent: their number and the first few."""
+
+    count: int
+    worknodes: list[WorknodeRef]
 
 
-def _plain(value: object) -> Any:
-    """What JSON can hold: bytes as hexadecimal digits, tuples as lists."""
-    if isinstance(value, bytes):
-        return value.hex()
-    if isinstance(value, Mapping):
-        return {str(key): _plain(item) for key, item in value.items()}
-    if isinstance(value, list | tuple):
-        return [_plain(item) for item in value]
-    return value
+class StatusResult(NodeStatus):
+    """The status of a node and its home directory."""
+
+    version: str
+    region: str
+    unsent: int
+    astray: Orphans
+    home: str
+    free_bytes: int
+    disk: DiskUsage
 
 
-def status_of(context: Context) -> dict[str, Any]:
-    """The status as a JSON object; without a running node nothing of the network is claimed."""
-    found = cast("dict[str, Any]", _plain(context.node.status()))
-    for key in _STATUS_KEYS:
-        found.setdefault(key, None)
-    found["running"] = context.is_running
-    found["version"] = VERSION
+class SyncResult(TypedDict):
+    """The connected peers, and whether all of them are in sync."""
+
+    in_sync: bool
+    peers: list[PeerStatus]
+
+
+class InviteResult(TypedDict):
+    """Single-use tickets; `ticket` is the first of `tickets`."""
+
+    ticket: str
+    tickets: list[str]
+    expires_at: str
+    role: str
+
+
+class DownResult(TypedDict):
+    """The node that was asked to stop."""
+
+    node_id: str
+    was_running: bool
+
+
+def status_of(context: Context) -> NodeStatus:
+    """Return the node's status, without network figures if it is not running."""
+    report = node_status(context.node)
     if not context.is_running:
-        found.update(listen=[], peers=[], clock={**found["clock"], "skew_ms": None}, mdns="off")
-    for peer in found["peers"] or ():
-        for key in _PEER_KEYS:
-            peer.setdefault(key, None)
-    return found
+        report.update({"running": False, "listen": [], "peers": [], "mdns": "off"})
+        report["clock"]["skew_ms"] = None
+    return report
 
 
-async def status(context: Context, _: dict[str, Any]) -> Any:
+async def status(context: Context, _: StatusArgs) -> StatusResult:
     home = context.node.home.path
     return {
         **status_of(context),
+        "version": VERSION,
         "region": context.node.beats.region,
         "unsent": unsent(context),
         "astray": _astray(context),
@@ -114,28 +115,23 @@ def unsent(context: Context) -> int:
     return sum(max(0, held - sent) for held, sent in zip(own, left, strict=True))
 
 
-def _astray(context: Context) -> dict[str, Any]:
+def _astray(context: Context) -> Orphans:
     """How much came into a folder after that had been archived, and the first of it."""
     replica, found = context.node.replica, context.node.astray.find()
-    named = [
-        {"id": id_text(node), "short": short_id(replica, node), "title": title_of(replica, node)}
-        for node in found[:_ASTRAY_NAMED_MAX]
-    ]
+    named = [worknode_ref(replica, worknode_id) for worknode_id in found[:_ASTRAY_NAMED_MAX]]
     return {"count": len(found), "worknodes": named}
 
 
-async def peers(context: Context, _: dict[str, Any]) -> Any:
-    found = _plain(context.node.status()).get("peers") or []
-    for peer in found:
-        for key in _PEER_KEYS:
-            peer.setdefault(key, None)
-        if not context.is_running:
-            peer.update(state="unknown", rtt_ms=None, in_sync=None, last_heard_s=None)
+async def peers(context: Context, _: PeersArgs) -> list[PeerStatus]:
+    found = node_status(context.node)["peers"]
+    if not context.is_running:
+        for peer in found:
+            peer.update({"state": "unknown", "rtt_ms": None, "in_sync": None, "last_heard_s": None})
     return found
 
 
-async def forget(context: Context, given: dict[str, Any]) -> Any:
-    wanted = given["peer"]
+async def forget(context: Context, args: ForgetArgs) -> PeerStatus:
+    wanted = args["peer"]
     known = await peers(context, {})
     found = [peer for peer in known if peer["name"] == wanted]
     found = found or [p for p in known if searchable(p["name"] or "") == searchable(wanted)]
@@ -152,55 +148,55 @@ async def forget(context: Context, given: dict[str, Any]) -> Any:
         raise Precondition(
             f"{wanted!r:.80} is connected, so it is not gone", hint="stop its node first"
         )
-    await context.node.forget(bytes.fromhex(peer["node_id"]))
+    await context.node.forget(NodeKey(bytes.fromhex(peer["node_id"])))
     # That it is down is no news to anybody any more.
     if writes := over(context.node.replica, peer["node_id"]):
-        await context.node.submit(writes, session=given["session"] or "")
+        await context.node.submit(writes, session=context.session)
     return peer
 
 
-async def sync(context: Context, given: dict[str, Any]) -> Any:
+async def sync(context: Context, args: SyncArgs) -> SyncResult:
     if not context.is_running:
         raise Precondition(
             "the node is not running, so it is in touch with nobody", hint="start it: mesh up"
         )
     await context.node.seal()
     await context.node.sync_now()
-    if given["wait"]:
-        with trio.move_on_after(given["timeout"]):
+    if args["wait"]:
+        with trio.move_on_after(args["timeout"]):
             while not _is_in_sync(peers := _connected(context)):
-                await context.tell({"peers": len(peers), "in_sync": _agreeing(peers)})
+                await context.emit({"peers": len(peers), "in_sync": _agreeing(peers)})
                 await trio.sleep(SYNC_POLL_S)
     peers = _connected(context)
     return {"in_sync": _is_in_sync(peers), "peers": peers}
 
 
-def _connected(context: Context) -> list[dict[str, Any]]:
+def _connected(context: Context) -> list[PeerStatus]:
     return [peer for peer in status_of(context)["peers"] if peer["state"] == "connected"]
 
 
-def _agreeing(peers: list[dict[str, Any]]) -> int:
+def _agreeing(peers: list[PeerStatus]) -> int:
     return sum(1 for peer in peers if peer["in_sync"])
 
 
-def _is_in_sync(peers: list[dict[str, Any]]) -> bool:
+def _is_in_sync(peers: list[PeerStatus]) -> bool:
     """Whether digests were exchanged with all who are connected, and agreed; not for nobody."""
     return bool(peers) and _agreeing(peers) == len(peers)
 
 
-async def invite(context: Context, given: dict[str, Any]) -> Any:
+async def invite(context: Context, args: InviteArgs) -> InviteResult:
     node = context.node
     replica = node.replica
-    under = resolve(replica, given["under"]) if given["under"] else replica.store.root
-    ttl_ms = parse_duration(given["ttl"]) * 1_000
+    under = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    ttl_ms = parse_duration(args["ttl"]) * 1_000
     if ttl_ms == 0:
         raise UsageError("ttl is 0: nobody could use the ticket")
     exp_ms = node.now().wall_ms + ttl_ms
-    role = role_of(replica.store, given["role"])
-    addresses = () if given["no_address"] else _addresses(context)
+    role = role_of(replica.store, args["role"])
+    addresses = () if args["no_address"] else _addresses(context)
     tickets = [
         await _ticket(context, under=under, role=role, exp_ms=exp_ms, addresses=addresses)
-        for _ in range(given["uses"])
+        for _ in range(args["uses"])
     ]
     return {
         "ticket": tickets[0],
@@ -211,7 +207,7 @@ async def invite(context: Context, given: dict[str, Any]) -> Any:
 
 
 async def _ticket(
-    context: Context, *, under: bytes, role: Role, exp_ms: int, addresses: tuple[Address, ...]
+    context: Context, *, under: WorknodeId, role: Role, exp_ms: int, addresses: tuple[Address, ...]
 ) -> str:
     """One ticket for one use: two uses of one join key would fork its log."""
     node = context.node
@@ -265,7 +261,7 @@ def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
     return tuple(ranked[:TICKET_ADDRESSES_MAX])
 
 
-async def down(context: Context, _: dict[str, Any]) -> Any:
+async def down(context: Context, _: DownArgs) -> DownResult:
     if not context.is_running:
         return {"node_id": context.node.node_key.hex(), "was_running": False}
     context.stop()

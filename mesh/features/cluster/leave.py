@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from capability.limits import LABEL_BYTES_MAX
 from capability.ops import NS_PLAIN, NS_SELF
+from capability.values import Value
 from mesh.core.errors import Conflict, Denied, Precondition, Unavailable, UsageError
 from mesh.core.writes import ReleaseTask, SetRegister
+from mesh.features.access.references import MemberRef
 from mesh.features.agents.principals import nodes_of
 from mesh.features.agents.registry import agent_of, agent_writes, session_name
 from mesh.features.cluster.handlers import status_of, unsent
 from mesh.node.node import Node
+from mesh.operations.args import LeaveArgs, RenameArgs
 from mesh.operations.context import Context
 from mesh.worknode.node_profile import LEFT, NAME, card_of, has_left
 from mesh.worknode.text import instant_value
@@ -22,11 +25,26 @@ from mesh.worknode.text import instant_value
 _POLL_S: Final = 0.05
 
 
-async def rename(context: Context, given: dict[str, Any]) -> Any:
-    node, name = context.node, given["name"].strip()
+class RenameResult(MemberRef):
+    """The node with its new and previous names."""
+
+    was: str
+
+
+class LeaveResult(MemberRef):
+    """A departure, or its preview if `done` is false."""
+
+    mesh: str
+    members: int
+    home: str
+    done: bool
+
+
+async def rename(context: Context, args: RenameArgs) -> RenameResult:
+    node, name = context.node, args["name"].strip()
     if not name.isprintable() or not 0 < len(name.encode()) <= LABEL_BYTES_MAX:
         raise UsageError(
-            f"{given['name']!r:.80} cannot be the name of a node", hint="give a word or a few"
+            f"{args['name']!r:.80} cannot be the name of a node", hint="give a word or a few"
         )
     if any(other.node != node.node_key for other in nodes_of(context, name)):
         raise Conflict(f"another member is {name!r:.80}", hint="`mesh peers` lists their names")
@@ -36,7 +54,7 @@ async def rename(context: Context, given: dict[str, Any]) -> Any:
     return {"node_id": node.node_key.hex(), "name": name, "was": was}
 
 
-async def _say(node: Node, field: str, value: Any, *, title: str = "") -> None:
+async def _say(node: Node, field: str, value: Value, *, title: str = "") -> None:
     """Write on this node's own card, which is made if there is none."""
     card = card_of(node.replica.store.root, node.node_key)
     writes = agent_writes(node.replica, "", "", node_name=title or node.name, region="")
@@ -45,12 +63,12 @@ async def _say(node: Node, field: str, value: Any, *, title: str = "") -> None:
     await node.submit([*writes, SetRegister(card, NS_SELF, field, value)])
 
 
-async def leave(context: Context, given: dict[str, Any]) -> Any:
+async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
     node = context.node
     held = node.replica.held.ledger
     others = [each for each in held.members() if each != node.node_key]
     others = [each for each in others if not has_left(node.replica.store, each)]
-    if not given["force"]:
+    if not args["force"]:
         if not others:
             raise Precondition(
                 "nobody else is in this mesh: it would be gone", hint="if it may be: --force"
@@ -65,7 +83,7 @@ async def leave(context: Context, given: dict[str, Any]) -> Any:
                 "the node is not running, so nobody would get what was written last",
                 hint="start it (`mesh up`), or give that up: --force",
             )
-    answer = {
+    answer: LeaveResult = {
         "node_id": node.node_key.hex(),
         "name": node.name,
         "mesh": node.replica.name,
@@ -73,14 +91,14 @@ async def leave(context: Context, given: dict[str, Any]) -> Any:
         "home": str(node.home.path),
         "done": False,
     }
-    if given["yes"]:
+    if args["yes"]:
         # Whoever may write nothing any more has nothing to say, and leaves all the same.
         with suppress(Denied, Precondition):
             await _give_back(node)
             await _say(node, LEFT, instant_value(node.now().wall_ms))
-        if not given["force"]:
+        if not args["force"]:
             try:
-                await _spread(context, given["timeout"])
+                await _spread(context, args["timeout"])
             except Unavailable:
                 await _say(node, LEFT, None)
                 raise
@@ -94,7 +112,7 @@ async def _give_back(node: Node) -> None:
     for task in node.tasks.claimed():
         replica = node.replica
         claim = replica.store.course(task).holder
-        if claim is not None and replica.table.authors[claim.at >> 16] == node.node_key:
+        if claim is not None and replica.author_of(claim.at) == node.node_key:
             agent = agent_of(replica, node.node_key, claim.session)
             await node.submit([ReleaseTask(task)], session=session_name(replica, agent))
 
@@ -107,7 +125,7 @@ async def _spread(context: Context, timeout_s: float) -> None:
     await context.node.sync_now()
     with trio.move_on_after(timeout_s):
         while unsent(context) or not any(p["in_sync"] for p in status_of(context)["peers"]):
-            await context.tell({"unsent": unsent(context)})
+            await context.emit({"unsent": unsent(context)})
             await trio.sleep(_POLL_S)
         return
     raise Unavailable(

@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from capability.entry import LANE_AUTHORITY
 from capability.errors import TicketError
+from capability.ids import NodeKey
 from capability.recovery import recovery_key
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import TakeIn
-from mesh.features.access.revocation import since_of, touched
+from mesh.features.access.references import MemberRef
+from mesh.features.access.revocation import Impact, since_of, touched
 from mesh.features.cluster.handlers import status_of
+from mesh.operations.args import RecoverArgs
 from mesh.operations.context import Context
 from mesh.replica.authority.rotate import signed, takeover_of
 from mesh.replica.replica import Replica
 from mesh.worknode.text import iso
 
 
-async def recover(context: Context, given: dict[str, Any]) -> Any:
+class RecoverResult(Impact):
+    """A takeover, or its preview if `done` is false."""
+
+    name: str
+    mesh: str
+    since: str | None
+    out: list[MemberRef]
+    done: bool
+
+
+async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     node = context.node
     await node.settled()
     genesis = node.replica.held.ledger.genesis
@@ -28,7 +39,7 @@ async def recover(context: Context, given: dict[str, Any]) -> Any:
             hint="a steward can let in and put out those whom others let in: mesh roles",
         )
     try:
-        signer = recovery_key(given["code"] or "")
+        signer = recovery_key(args["code"] or "")
     except TicketError as error:
         raise UsageError(str(error), hint="it was shown once, by `mesh init`") from None
     if signer.public in genesis.roots or not genesis.is_root(signer.public):
@@ -45,17 +56,17 @@ async def recover(context: Context, given: dict[str, Any]) -> Any:
             "two machines have used this code without knowing of each other: it counts no more",
             hint="a steward can let in and put out those whom others let in: mesh roles",
         )
-    if not given["alone"] and not _hears_others(context):
+    if not args["alone"] and not _hears_others(context):
         raise Precondition(
             "no other member is connected, and somebody may be taking the mesh over there",
             hint="start another one (mesh up); if you know that nobody does: --alone",
         )
-    since_ms = since_of(given["since"], now.wall_ms)
+    since_ms = since_of(args["since"], now.wall_ms)
     plan = takeover_of(replica.held, signer.public, replica.author, since_ms)
     if not plan.out and _leads_by(replica, signer.public):
         raise Precondition("this node leads the mesh already", hint="see who is in: mesh peers")
     label = context.labels()
-    answer = {
+    answer: RecoverResult = {
         "name": node.name,
         "mesh": replica.name,
         "since": None if since_ms is None else iso(since_ms),
@@ -63,8 +74,8 @@ async def recover(context: Context, given: dict[str, Any]) -> Any:
         **await touched(context, plan.lost),
         "done": False,
     }
-    if given["yes"] and not given["dry_run"]:
-        entries = signed(replica, signer, plan, since_ms=since_ms, reason=given["reason"], now=now)
+    if args["yes"] and not args["dry_run"]:
+        entries = signed(replica, signer, plan, since_ms=since_ms, reason=args["reason"], now=now)
         await node.request(lambda number: TakeIn(number, entries))
         answer["done"] = True
     return answer
@@ -79,7 +90,7 @@ def _hears_others(context: Context) -> bool:
     return not others or bool(others & here)
 
 
-def _leads_by(replica: Replica, key: bytes) -> bool:
+def _leads_by(replica: Replica, key: NodeKey) -> bool:
     """Whether this node has taken the mesh over, by the recovery key *key*, and still leads it."""
     ledger = replica.held.ledger
     granted = (act for act in ledger.grants_held(replica.author) if act.header.author == key)

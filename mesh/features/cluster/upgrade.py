@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from mesh.core.errors import UsageError
 from mesh.core.version import VERSION
 from mesh.engine.hello import FEATURES, PROTO_MAX, PROTO_MIN
+from mesh.features.access.references import MemberRef
+from mesh.features.monitoring.node_status import NodeStatus, node_status
 from mesh.gossip.messages import GoodbyeCode, Hello
+from mesh.operations.args import UpgradeArgs
 from mesh.operations.context import Context
 from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES
 from mesh.replica.replica import RULES_VERSION
@@ -22,16 +25,31 @@ _LACKS: Final = {
 }
 
 
-async def upgrade(context: Context, given: dict[str, Any]) -> Any:
+class MemberVersion(MemberRef):
+    """A member's version, if it is connected, and any incompatibilities."""
+
+    version: str | None
+    problems: list[str]
+
+
+class UpgradeResult(TypedDict):
+    """The versions of this node and the other members."""
+
+    version: str
+    rules: int
+    members: list[MemberVersion]
+
+
+async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
     """Each member with its version, if it is connected, and what does not work with this node."""
-    if not given["check"]:
+    if not args["check"]:
         raise UsageError(
             "nothing is installed from here",
             hint="mesh upgrade --check; then upgrade the package, mesh down, mesh up",
         )
     node, replica = context.node, context.node.replica
-    hellos, refused = node.hellos(), _refused(node.status())
-    members = []
+    hellos, refused = node.hellos(), _refused(node_status(node))
+    members: list[MemberVersion] = []
     for key in sorted(replica.held.ledger.members()):
         if key == node.node_key or has_left(replica.store, key):
             continue
@@ -47,7 +65,7 @@ async def upgrade(context: Context, given: dict[str, Any]) -> Any:
     return {"version": VERSION, "rules": RULES_VERSION, "members": members}
 
 
-def _refused(status: dict[str, Any]) -> dict[str, list[str]]:
+def _refused(status: NodeStatus) -> dict[str, list[str]]:
     """Who has ended a link because the two have no version of the protocol in common."""
     return {
         each["node_id"]: [each["text"]]

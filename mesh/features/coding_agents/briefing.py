@@ -9,7 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from mesh.features.coding_agents.prime import Briefing, FinishedTask, PrimedTask
+    from mesh.features.memory.handlers import RememberedView
+    from mesh.features.memory.messages import MessageView
+    from mesh.features.query.listing import WorknodeRef
 
 #: Of the whole text.
 TOKENS_MAX: Final = 1_500
@@ -36,7 +42,7 @@ Off line all of them work, and `mesh claim ID --offline 8h` keeps a task that lo
 At the end of a session what it holds is offered to others."""
 
 
-def text_of(data: dict[str, Any], *, commands: str = COMMANDS) -> str:
+def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
     """The text of what `prime` answers, the most useful first; what has no room is left out."""
     whose = f"The mesh {_quoted(data['mesh'])} is one list of work for agents and people"
     lines = [f"{whose} on all its machines. You are {_plain(data['agent'])} there."]
@@ -69,7 +75,7 @@ def _size(character: str) -> int:
     return len(character.encode(errors="replace"))
 
 
-def _sections(data: dict[str, Any]) -> Iterator[tuple[str, Iterator[str]]]:
+def _sections(data: Briefing) -> Iterator[tuple[str, Iterator[str]]]:
     yield "You hold", map(_task, data["claims"])
     read = "Messages to you, which `mesh inbox` marks as read and `mesh tell WHOM TEXT` answers"
     yield read, map(_message, data["messages"])
@@ -96,11 +102,11 @@ def _quoted(text: object, most: int = _TEXT_CHARACTERS) -> str:
     return f'"{_plain(text, most)}"'
 
 
-def _called(one: dict[str, Any]) -> str:
+def _called(one: WorknodeRef) -> str:
     return f"{one['short']} {_quoted(one['title'], _TITLE_CHARACTERS)}"
 
 
-def _task(one: dict[str, Any]) -> str:
+def _task(one: PrimedTask) -> str:
     parts = [_called(one)]
     if one["progress"]:
         parts.append(f"{one['progress']} % done")
@@ -116,21 +122,21 @@ def _task(one: dict[str, Any]) -> str:
     return ", ".join(parts)
 
 
-def _message(one: dict[str, Any]) -> str:
+def _message(one: MessageView) -> str:
     return f"{_plain(one['from'])}: {_quoted(one['text'])}"
 
 
-def _decision(one: dict[str, Any]) -> str:
+def _decision(one: RememberedView) -> str:
     why = f", because {_quoted(one['rationale'])}" if one["rationale"] else ""
     question = _quoted(one["question"] or one["title"])
     return f"{question} {_quoted(one['choice'] or one['status'])}{why}"
 
 
-def _error(one: dict[str, Any]) -> str:
+def _error(one: RememberedView) -> str:
     fix = f": {_quoted(one['fix'])}" if one["fix"] else ""
     return f"{_quoted(one['title'])}{fix}"
 
 
-def _ended(one: dict[str, Any]) -> str:
+def _ended(one: FinishedTask) -> str:
     result = f": {_quoted(one['result'])}" if one["result"] else ""
     return f"{_called(one)} by {_plain(one['by'])}{result}"

@@ -8,10 +8,12 @@ the same at every turn stops listening, or cannot stop.
 
 from __future__ import annotations
 
-import weakref
 from itertools import chain
-from typing import Any, Final
+from typing import Final, TypedDict
 
+from attrs import evolve
+
+from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core import sessions
 from mesh.core.errors import PlanViolation
@@ -30,11 +32,12 @@ from mesh.features.coding_agents.hook_formats import (
     moment_of,
 )
 from mesh.features.coding_agents.prime import prime
-from mesh.features.memory.handlers import known_fixes
+from mesh.features.memory.handlers import RememberedView, known_fixes
 from mesh.features.memory.messages import message_view, unread
 from mesh.features.policy.file_scopes import in_repository
 from mesh.features.policy.plans import refuse
 from mesh.node.node import Node
+from mesh.operations.args import HookArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.task_state import COMPLETED, FAILED, RELEASED, Step
@@ -53,80 +56,86 @@ class _Known:
     """What one session was told."""
 
     #: The tasks that it was seen to hold, with the claim.
-    held: dict[bytes, Step] = field(factory=dict)
-    reminded: set[bytes] = field(factory=set)
+    held: dict[WorknodeId, Step] = field(factory=dict)
+    reminded: set[WorknodeId] = field(factory=set)
     #: What became of its claims, and has not been said yet.
     news: list[str] = field(factory=list)
     is_compacted: bool = False
-    messages: set[bytes] = field(factory=set)
+    messages: set[WorknodeId] = field(factory=set)
 
 
-_KNOWN: Final[weakref.WeakKeyDictionary[Node, dict[str, _Known]]] = weakref.WeakKeyDictionary()
+class _Sessions(dict[str, _Known]):
+    """The sessions of one node, least recently used first."""
 
 
-async def hook(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+class HookResult(TypedDict):
+    """The text to show the agent, and whether to block its current action."""
+
+    text: str
+    halts: bool
+
+
+async def hook(context: Context, args: HookArgs) -> HookResult:
     """The text for the agent, empty if there is nothing to say, and whether it is to halt."""
-    moment = moment_of(given["event"])
-    session = _session(context, (given["session"] or "", *given["others"]))
-    given = {**given, "session": session}
+    moment = moment_of(args["event"])
+    session = _session(context, (context.session, *args["others"]))
+    context = evolve(context, session=session)
     known = _known(context.node, session)
-    known.news += _lost(context, given, known)
-    if moment == USE and (refused := await _refused(context, given)):
+    known.news += _lost(context, known)
+    if moment == USE and (refused := await _refused(context, args)):
         return {"text": refused, "halts": True}
     text, halts = "", moment == STOP
-    listens = moment == PROMPT or (moment == USE and given["tool"] in LISTEN_IN_USE)
+    listens = moment == PROMPT or (moment == USE and args["tool"] in LISTEN_IN_USE)
     if moment == COMPACT:
         known.is_compacted = True
     elif moment in {USE, PROMPT} and known.news:
         text, halts = _bad_news(known.news), moment == USE
         known.news = []
     elif moment == START or (listens and known.is_compacted):
-        text, known.is_compacted = text_of(await prime(context, given)), False
-    elif moment == USED and given["text"]:
-        text = _solved(await known_fixes(context, given["text"]))
+        text, known.is_compacted = text_of(await prime(context, {})), False
+    elif moment == USED and args["text"]:
+        text = _solved(await known_fixes(context, args["text"]))
     elif listens:
-        text = await _mail(context, given, known)
-    elif moment == STOP and not given["again"]:
-        text = " ".join(
-            filter(None, [_reminder(context, known), await _mail(context, given, known)])
-        )
+        text = await _mail(context, known)
+    elif moment == STOP and not args["again"]:
+        text = " ".join(filter(None, [_reminder(context, known), await _mail(context, known)]))
     elif moment == END and sessions.is_found(session) and not sessions.is_person(session):
         for task in known.held:
             await context.node.submit([ReleaseTask(task)], session=session)
     return {"text": text, "halts": bool(text) and halts}
 
 
-async def _refused(context: Context, given: dict[str, Any]) -> str:
+async def _refused(context: Context, args: HookArgs) -> str:
     """Why the files that a tool is to change are not to be changed, each time that it is tried."""
-    folder = given["folder"] or "/"
-    paths = (in_repository(folder, path) for path in given["paths"])
+    folder = args["folder"] or "/"
+    paths = (in_repository(folder, path) for path in args["paths"])
     try:
-        await refuse(context, given, [path for path in paths if path is not None])
+        await refuse(context, [path for path in paths if path is not None])
     except PlanViolation as error:
         return f"{error.message}. {error.hint}."
     return ""
 
 
-async def _mail(context: Context, given: dict[str, Any], known: _Known) -> str:
+async def _mail(context: Context, known: _Known) -> str:
     """Messages that have come since the session was heard last."""
-    new = [one for one in await unread(context, given) if one not in known.messages]
+    new = [one for one in await unread(context) if one not in known.messages]
     known.messages.update(new)
     views = [message_view(context, one) for one in new[:_MESSAGES_MAX]]
     told = (f"{_plain(one['from'])} says: {_quoted(one['text'])}." for one in views)
     return " ".join([*told, "`mesh inbox` marks it as read."]) if views else ""
 
 
-def _quoted(text: str) -> str:
+def _quoted(text: object) -> str:
     return f'"{_plain(text)}"'
 
 
-def _plain(text: str) -> str:
+def _plain(text: object) -> str:
     """On one line, without what could end a quotation, and not longer than a paragraph."""
-    return " ".join(text.replace('"', "'").split())[:500]
+    return " ".join(str(text).replace('"', "'").split())[:500]
 
 
 def _known(node: Node, session: str) -> _Known:
-    every = _KNOWN.setdefault(node, {})
+    every = node.services.get(_Sessions)
     # Whoever was heard last stands last.
     every[session] = known = every.pop(session, None) or _Known()
     if len(every) > SESSIONS_MAX:
@@ -134,7 +143,7 @@ def _known(node: Node, session: str) -> _Known:
     return known
 
 
-def _held(context: Context, caller: Caller) -> dict[bytes, Step]:
+def _held(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
     """The tasks that *caller* holds."""
     replica = context.node.replica
     held = ((task, replica.store.course(task).holder) for task in context.node.tasks.claimed())
@@ -148,15 +157,15 @@ def _session(context: Context, names: tuple[str, ...]) -> str:
     A hook may see another environment than the commands that the agent types. One that has just
     lost its only claim goes by the same name as before.
     """
-    every = _KNOWN.get(context.node, {})
-    holding = (name for name in names if _held(context, Caller.of(context, {"session": name})))
+    every = context.services.get(_Sessions)
+    holding = (name for name in names if _held(context, Caller.of(evolve(context, session=name))))
     heard = (name for name in names if name in every and (every[name].held or every[name].news))
     return next(chain(holding, heard), names[0])
 
 
-def _lost(context: Context, given: dict[str, Any], known: _Known) -> list[str]:
+def _lost(context: Context, known: _Known) -> list[str]:
     """A sentence for each claim that was lost since the session was heard last."""
-    replica, caller = context.node.replica, Caller.of(context, given)
+    replica, caller = context.node.replica, Caller.of(context)
     held = _held(context, caller)
     found = []
     for task, claim in known.held.items():
@@ -182,7 +191,7 @@ def _is_by(result: Step, claim: Step) -> bool:
     return result.attempt == claim.attempt and result.session == claim.session
 
 
-def _called(context: Context, task: bytes) -> str:
+def _called(context: Context, task: WorknodeId) -> str:
     replica = context.node.replica
     return f"{short_id(replica, task)} {_quoted(title_of(replica, task))}"
 
@@ -201,7 +210,7 @@ def _reminder(context: Context, known: _Known) -> str:
     )
 
 
-def _solved(fixes: list[dict[str, Any]]) -> str:
+def _solved(fixes: list[RememberedView]) -> str:
     if not fixes:
         return ""
     fix = _quoted(fixes[0]["fix"])

@@ -1,28 +1,39 @@
 """
 What an agent has to know to go on: what it holds, what comes next, what was decided and solved.
 
-Only facts that follow from the replica now; `mesh.features.coding_agents.briefing` makes a text of them.
+Only facts that follow from the replica now; `briefing` renders them as text.
 """
 
 from __future__ import annotations
 
 from itertools import islice
-from typing import Any, Final
+from typing import Final, TypedDict
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.values import TAG_NODE
 from crdt.cells import SET
 from crdt.hlc import milliseconds
-from mesh.features.agents.claim_views import Caller, in_words, last_failure, who_holds, work_view
-from mesh.features.memory.handlers import held_by, remembered_view, who_says
+from mesh.features.agents.claim_views import (
+    Caller,
+    ClaimView,
+    claim_view,
+    in_words,
+    last_failure,
+    who_holds,
+)
+from mesh.features.memory.handlers import RememberedView, held_by, remembered_view, who_says
 from mesh.features.memory.index import Recollection, recollection
-from mesh.features.memory.messages import message_view, unread
+from mesh.features.memory.messages import MessageView, message_view, unread
 from mesh.features.policy.plans import broken, may_plan
+from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.ready import offered
+from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import above
 from mesh.worknode.reading import look
-from mesh.worknode.text import iso
+from mesh.worknode.text import Json, iso
+from mesh.worknode.view import Authorship
 
 #: How many of each are told. Guesses, held to the length of the text by a test.
 CLAIMS_MAX: Final = 8
@@ -33,30 +44,72 @@ ENDED_MAX: Final = 3
 _BESIDE_MAX: Final = 200
 
 
-async def prime(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+class PrimedTask(WorknodeRef):
+    """What an agent needs in order to start or continue a task."""
+
+    status: str | None
+    priority: Json
+    progress: Json
+    branch: Json
+    claim: ClaimView | None
+    note: Json
+    failed: str | None
+
+
+class BlockedTask(WorknodeRef):
+    """A task that cannot start, and the reason."""
+
+    why: str
+
+
+class FinishedTask(WorknodeRef, Authorship):
+    """A recently completed task."""
+
+    result: str | None
+
+
+class Briefing(TypedDict):
+    """The result of `prime`."""
+
+    mesh: str
+    node: str
+    agent: str
+    session: str | None
+    running: bool
+    claims: list[PrimedTask]
+    ready: list[PrimedTask]
+    broken: list[str]
+    messages: list[MessageView]
+    blocked: list[BlockedTask]
+    ended: list[FinishedTask]
+    decisions: list[RememberedView]
+    errors: list[RememberedView]
+    notes: list[RememberedView]
+
+
+async def prime(context: Context, _: PrimeArgs | ContinueArgs) -> Briefing:
     """All of it as data."""
     node = context.node
     memory = await recollection(node)
     await node.settled()
-    caller, store = Caller.of(context, given), node.replica.store
+    caller, store = Caller.of(context), node.replica.store
     mine = held_by(context, caller)
-    anything = {**given, "under": None, "skills": None}
-    ready = list(islice(offered(context, anything), TASKS_MAX))
+    ready = list(islice(offered(context), TASKS_MAX))
     work = mine or ready[:1]
     near = frozenset([*work, *(one for task in work for one in above(store, task))]) - {store.root}
-    session, messages = given["session"] or "", await unread(context, given)
+    session, messages = context.session, await unread(context)
 
-    def latest(kind: str) -> list[dict[str, Any]]:
+    def latest(kind: str) -> list[RememberedView]:
         return [remembered_view(context, one) for one in _latest(context, memory, kind, near)]
 
     return {
         "mesh": context.view(store.root)["title"],
         "node": node.name,
-        "agent": who_says(context, given),
+        "agent": who_says(context),
         "session": session or None,
         "running": context.is_running,
-        "claims": [_task(context, task, given) for task in mine[:CLAIMS_MAX]],
-        "ready": [_task(context, task, given) for task in ready],
+        "claims": [_task(context, task) for task in mine[:CLAIMS_MAX]],
+        "ready": [_task(context, task) for task in ready],
         "broken": broken(context, KNOWN_MAX) if may_plan(context) else [],
         "messages": [message_view(context, one) for one in messages[:KNOWN_MAX]],
         "blocked": _blocked(context, work),
@@ -67,35 +120,31 @@ async def prime(context: Context, given: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _called(view: dict[str, Any]) -> dict[str, Any]:
-    return {name: view[name] for name in ("id", "short", "title")}
-
-
-def _task(context: Context, task: bytes, given: dict[str, Any]) -> dict[str, Any]:
+def _task(context: Context, task: WorknodeId) -> PrimedTask:
     """A task as whoever goes on with it has to know it."""
-    found = work_view(context, task, given)
+    found = context.view(task)
     fields = found["fields"]
     notes = fields.get("comments") or [None]
     return {
-        **_called(found),
+        **reference(context.node.replica, task),
         "status": found["status"],
         "priority": found["priority"],
         "progress": fields.get("progress"),
         "branch": fields.get("branch"),
-        "claim": found["claim"],
+        "claim": claim_view(context, task, Caller.of(context)),
         "note": notes[-1],
         "failed": last_failure(context.node.replica, task),
     }
 
 
-def _blocked(context: Context, work: list[bytes]) -> list[dict[str, Any]]:
+def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
     """Open tasks beside the work that wait for others or for a person, with the reason."""
     backlog, replica, now_ms = (
         context.node.tasks,
         context.node.replica,
         context.node.now().wall_ms,
     )
-    found: list[dict[str, Any]] = []
+    found: list[BlockedTask] = []
     for parent in {replica.store.parent(task) for task in work} - {None}:
         assert parent is not None
         # Not in their order: to sort thousands would take longer than all the rest.
@@ -106,21 +155,21 @@ def _blocked(context: Context, work: list[bytes]) -> list[dict[str, Any]]:
             waits = backlog.waits(task, now_ms)
             if waits is not None and not waits.may_claim and len(found) < KNOWN_MAX:
                 why = in_words(replica, waits)
-                found.append({**_called(context.view(task)), "why": why})
+                found.append({**reference(replica, task), "why": why})
     return found
 
 
-def _ended(context: Context, task: bytes) -> dict[str, Any]:
+def _ended(context: Context, task: WorknodeId) -> FinishedTask:
     """A finished task: who did it, when, and what came of it."""
     replica, view = context.node.replica, context.view(task)
     result = replica.store.course(task).result
     if result is None:
-        return {**_called(view), **view["updated"], "result": None}
-    author = replica.table.authors[result.at >> 16]
+        return {**reference(replica, task), **view["updated"], "result": None}
+    author = replica.author_of(result.at)
     claim = replica.store.course(task).claims[author, result.attempt]
     account = result.value[1] if isinstance(result.value, tuple) else None
     return {
-        **_called(view),
+        **reference(replica, task),
         "by": who_holds(context, claim),
         "at": iso(milliseconds(result.hlc)),
         "result": account if isinstance(account, str) else None,
@@ -128,15 +177,15 @@ def _ended(context: Context, task: bytes) -> dict[str, Any]:
 
 
 def _latest(
-    context: Context, memory: Recollection, kind: str, near: frozenset[bytes]
-) -> list[bytes]:
+    context: Context, memory: Recollection, kind: str, near: frozenset[WorknodeId]
+) -> list[WorknodeId]:
     """The newest of a kind, those first that were said of the work or stand near it."""
     replica = context.node.replica
 
-    def is_far(one: bytes) -> bool:
+    def is_far(one: WorknodeId) -> bool:
         related = look(replica, one).members(NS_PLAIN, "related", SET)
         about = {
-            value[1]
+            WorknodeId(value[1])
             for value in related
             if isinstance(value, tuple) and value[0] == TAG_NODE and isinstance(value[1], bytes)
         }

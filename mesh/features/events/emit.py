@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from typing import Any, Final
+from typing import Final
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, session_id, worknode_id
 from capability.ops import NS_PLAIN
@@ -12,33 +12,35 @@ from mesh.core.errors import UsageError
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.agents.registry import agent_of, agent_writes
 from mesh.features.events.membranes import refuse_foreign
+from mesh.operations.args import AgentRegisterArgs, EmitArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import checked_title
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import node_value
+from mesh.worknode.view import WorknodeSummary
 
 #: The birth key of the folder of what agents have told, below the root.
 FOLDER: Final = "events"
 
 
-async def register(context: Context, given: dict[str, Any]) -> Any:
+async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary:
     """Make the caller's agent before its first claim, and say what it is."""
-    node, session = context.node, given["session"] or ""
+    node, session = context.node, context.session
     replica = node.replica
     agent = agent_of(replica, replica.author, session_id(session))
     region = node.beats.region
     writes = agent_writes(replica, session, "", node_name=node.name, region=region)
     for name in ("role", "model"):
-        if given[name]:
-            writes.append(SetRegister(agent, NS_PLAIN, name, given[name]))
-    writes += [AddToSet(agent, NS_PLAIN, "capabilities", one) for one in given["capabilities"]]
+        if args[name]:
+            writes.append(SetRegister(agent, NS_PLAIN, name, args[name]))
+    writes += [AddToSet(agent, NS_PLAIN, "capabilities", one) for one in args["capabilities"]]
     if writes:
         await node.submit(writes, session=session)
-    return context.view(agent)
+    return context.response(agent)
 
 
-async def emit(context: Context, given: dict[str, Any]) -> Any:
+async def emit(context: Context, args: EmitArgs) -> WorknodeSummary:
     """
     Tell everybody of something that no change of a Worknode says.
 
@@ -46,23 +48,23 @@ async def emit(context: Context, given: dict[str, Any]) -> Any:
     event.
     """
     replica = context.node.replica
-    about = resolve(replica, given["about"]) if given["about"] else None
+    about = resolve(replica, args["about"]) if args["about"] else None
     try:
-        data = json.loads(given["data"] or "null")
+        data = json.loads(args["data"] or "null")
     except ValueError as error:
         raise UsageError(f"data is not JSON: {error}", hint='such as {"passed": 12}') from None
     place = folder_named(replica.store, FOLDER)
     if about is not None:
-        refuse_foreign(context, about, given["type"], data)
+        refuse_foreign(context, about, args["type"], data)
     nonce = os.urandom(NONCE_BYTES)
     event = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
     writes: list[Write] = [
         *folder_writes(replica.store, FOLDER),
         Create(place, "report", nonce=nonce),
-        SetRegister(event, NS_PLAIN, "title", checked_title(given["type"])),
-        SetRegister(event, NS_PLAIN, "body", given["data"] or "null"),
+        SetRegister(event, NS_PLAIN, "title", checked_title(args["type"])),
+        SetRegister(event, NS_PLAIN, "body", args["data"] or "null"),
     ]
     if about is not None:
         writes.append(AddToSet(event, NS_PLAIN, "related", node_value(about)))
-    await context.node.submit(writes, session=given["session"] or "")
-    return context.view(event)
+    await context.node.submit(writes, session=context.session)
+    return context.response(event)

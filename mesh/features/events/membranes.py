@@ -12,15 +12,18 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
-from typing import Any, Final
+from typing import Final, TypedDict
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_PLAN
 from crdt.cells import SET
 from crdt.classes import frozen
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.events import Event
 from mesh.core.writes import SetRegister
+from mesh.features.events.documents import EventView
 from mesh.features.query.listing import door_of
+from mesh.operations.args import MembraneRemoveArgs, MembraneSetArgs, MembraneShowArgs
 from mesh.operations.context import Context
 from mesh.worknode.folders import folder_named
 from mesh.worknode.names import above, short_id, title_of
@@ -38,6 +41,25 @@ RULES_MAX: Final = 64
 _OF_SWARMS: Final = ("task.completed", "task.failed")
 
 
+MembraneRules = TypedDict(
+    "MembraneRules",
+    {
+        "version": int,
+        "pass": list[str],
+        "where": str | None,
+        "rename": dict[str, str],
+        "drop": list[str],
+        "accept": dict[str, list[str]],
+    },
+)
+
+
+class MembraneView(MembraneRules):
+    """A membrane with the path of the Worknode that it surrounds."""
+
+    of: str
+
+
 @frozen
 class Membrane:
     """
@@ -47,7 +69,7 @@ class Membrane:
     fields that its data must have.
     """
 
-    place: bytes
+    place: WorknodeId
     version: int
     passes: tuple[str, ...]
     where: str
@@ -55,7 +77,7 @@ class Membrane:
     drops: tuple[str, ...]
     accepts: dict[str, tuple[str, ...]]
 
-    def as_json(self) -> dict[str, Json]:
+    def as_json(self) -> MembraneRules:
         """What its register holds."""
         return {
             "version": self.version,
@@ -67,7 +89,7 @@ class Membrane:
         }
 
 
-def membrane_at(replica: Readable, place: bytes) -> Membrane | None:
+def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
     """The membrane of a place: its own, or that of swarms; what cannot be read is none."""
     match to_json(look(replica, place).register(NS_PLAN, FIELD)):
         case {
@@ -94,9 +116,11 @@ def membrane_at(replica: Readable, place: bytes) -> Membrane | None:
     return None
 
 
-def _between(replica: Readable, node: bytes, under: bytes | None) -> Iterator[Membrane]:
-    """Those that stand between *node* and who follows at *under*, the innermost first."""
-    for place in (node, *above(replica.store, node)):
+def _between(
+    replica: Readable, worknode_id: WorknodeId, under: WorknodeId | None
+) -> Iterator[Membrane]:
+    """Those that stand between *worknode_id* and who follows at *under*, the innermost first."""
+    for place in (worknode_id, *above(replica.store, worknode_id)):
         if place in {under, replica.store.root}:
             return
         if (membrane := membrane_at(replica, place)) is not None:
@@ -107,11 +131,11 @@ def _between(replica: Readable, node: bytes, under: bytes | None) -> Iterator[Me
 
 
 def seen_outside(
-    context: Context, event: Event, told: dict[str, Any], under: bytes | None
-) -> dict[str, Any] | None:
+    context: Context, event: Event, told: EventView, under: WorknodeId | None
+) -> EventView | None:
     """What *told* is to who follows at *under*; None if it does not pass."""
     replica = context.node.replica
-    subject, found = event.node, dict(told)
+    subject, found = event.node, told.copy()
     if event.type == "node.created" and (emitted := _emitted(replica, event.node)) is not None:
         subject, name, data = emitted
         found |= {"type": name, "data": data, "node": id_text(subject)}
@@ -130,30 +154,30 @@ def seen_outside(
     return found
 
 
-def subject_of(replica: Readable, event: Event) -> bytes:
+def subject_of(replica: Readable, event: Event) -> WorknodeId:
     """The Worknode that an event is about: of what was emitted not the report of it."""
     emitted = _emitted(replica, event.node) if event.type == "node.created" else None
     return event.node if emitted is None else emitted[0]
 
 
-def _emitted(replica: Readable, node: bytes) -> tuple[bytes, str, Json] | None:
+def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, str, Json] | None:
     """Of what `mesh emit` has made: what it is about, its type and its data."""
-    if replica.store.parent(node) != folder_named(replica.store, "events"):
+    if replica.store.parent(worknode_id) != folder_named(replica.store, "events"):
         return None
-    sight = look(replica, node)
+    sight = look(replica, worknode_id)
     about = filter(None, map(node_of, sight.members(NS_PLAIN, "related", SET)))
     body = sight.register(NS_PLAIN, "body")
     try:
         data = json.loads(body) if isinstance(body, str) else None
     except (ValueError, RecursionError):
         data = None
-    return next(about, replica.store.root), title_of(replica, node, sight), data
+    return next(about, replica.store.root), title_of(replica, worknode_id, sight), data
 
 
 # -- inward ---------------------------------------------------------------------------------------
 
 
-def refuse_foreign(context: Context, about: bytes, name: str, data: Json) -> None:
+def refuse_foreign(context: Context, about: WorknodeId, name: str, data: Json) -> None:
     """
     Refuse an event that a place above *about* does not take.
 
@@ -179,52 +203,52 @@ def refuse_foreign(context: Context, about: bytes, name: str, data: Json) -> Non
 # -- operations -----------------------------------------------------------------------------------
 
 
-async def set_(context: Context, given: dict[str, Any]) -> Any:
+async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
     """The rules of a place, in the place of those before, with the next version."""
-    replica, place = context.node.replica, resolve(context.node.replica, given["node"])
+    replica, place = context.node.replica, resolve(context.node.replica, args["node"])
     if place == replica.store.root:
         raise UsageError("nobody follows from outside of everything", hint="name a place below it")
     for name in ("pass", "rename", "drop", "accept"):
-        if len(given[name]) > RULES_MAX:
-            raise UsageError(f"{len(given[name])} rules of --{name}", hint=f"up to {RULES_MAX}")
-    if given["where"]:
-        Predicate(given["where"], door_of(context))
+        if len(args[name]) > RULES_MAX:
+            raise UsageError(f"{len(args[name])} rules of --{name}", hint=f"up to {RULES_MAX}")
+    if args["where"]:
+        Predicate(args["where"], door_of(context))
     known = membrane_at(replica, place)
     accepts = {}
-    for text in given["accept"]:
+    for text in args["accept"]:
         name, _, fields = text.partition(":")
         accepts[name.strip()] = tuple(fields.replace(",", " ").split())
     made = Membrane(
         place,
         (known.version if known else 0) + 1,
-        tuple(given["pass"]) or _OF_SWARMS,
-        given["where"] or "",
-        {name: str(one) for name, one in given["rename"]},
-        tuple(given["drop"]),
+        tuple(args["pass"]) or _OF_SWARMS,
+        args["where"] or "",
+        {name: str(one) for name, one in args["rename"]},
+        tuple(args["drop"]),
         accepts,
     )
     write = SetRegister(place, NS_PLAN, FIELD, from_json(made.as_json()))
-    await context.node.submit([write], session=given["session"] or "")
+    await context.node.submit([write], session=context.session)
     return _shown(context, made)
 
 
-def _shown(context: Context, membrane: Membrane) -> dict[str, Any]:
+def _shown(context: Context, membrane: Membrane) -> MembraneView:
     return {"of": context.view(membrane.place)["path"], **membrane.as_json()}
 
 
-async def show(context: Context, given: dict[str, Any]) -> Any:
+async def show(context: Context, args: MembraneShowArgs) -> list[MembraneView]:
     """The membranes around a Worknode, the innermost first."""
     replica = context.node.replica
-    node = resolve(replica, given["node"])
-    return [_shown(context, one) for one in _between(replica, node, None)]
+    worknode_id = resolve(replica, args["node"])
+    return [_shown(context, one) for one in _between(replica, worknode_id, None)]
 
 
-async def remove(context: Context, given: dict[str, Any]) -> Any:
+async def remove(context: Context, args: MembraneRemoveArgs) -> MembraneView:
     replica = context.node.replica
-    place = resolve(replica, given["node"])
+    place = resolve(replica, args["node"])
     known = membrane_at(replica, place)
     if known is None or look(replica, place).register(NS_PLAN, FIELD) is None:
         raise NotFound("it has no membrane of its own", hint="mesh membrane show NODE")
     write = SetRegister(place, NS_PLAN, FIELD, None)
-    await context.node.submit([write], session=given["session"] or "")
+    await context.node.submit([write], session=context.session)
     return _shown(context, known)

@@ -6,24 +6,26 @@ import math
 from collections.abc import Iterator
 from contextlib import closing
 from operator import attrgetter
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import trio
 
-from capability.ids import TRASH
+from capability.ids import TRASH, WorknodeId
 from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
 from mesh.core.events import Event
 from mesh.features.agents.registry import called
+from mesh.features.events.documents import EventView, StreamNotice
 from mesh.features.events.membranes import seen_outside, subject_of
 from mesh.node.subscriptions import Reset, Subscription
+from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import Store
-from mesh.worknode.text import TRASH_NAME, id_text, iso, to_json
+from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
 from mesh.worknode.view import Views
 
 #: So often a follower who wants to know is told that nothing has happened. A guess: proxies and
@@ -32,34 +34,40 @@ MARK_S: Final = 20.0
 _key: Final = attrgetter("key")
 
 
+class WatchResult(TypedDict):
+    """The cursor from which to resume the stream."""
+
+    cursor: int
+
+
 @define(eq=False)
 class Following:
     """Events as documents, for one who asks for the next; see `Subscription`."""
 
     _context: Context
     _types: frozenset[str]
-    _under: bytes | None
+    _under: WorknodeId | None
     _events: Subscription
     _has_marks: bool
     _is_outside: bool = False
     _is_begun: bool = False
 
     @classmethod
-    def begin(cls, context: Context, given: dict[str, Any]) -> Following:
+    def begin(cls, context: Context, args: WatchArgs) -> Following:
         """Follow what the arguments of `watch` name. Close it: it takes a subscriber's place."""
         if not context.is_running:
             raise Precondition(
                 "the node is not running, so nothing happens", hint="start it: mesh up"
             )
-        under = resolve(context.node.replica, given["node"]) if given["node"] else None
-        events = context.node.subscribe(given["cursor"])
+        under = resolve(context.node.replica, args["node"]) if args["node"] else None
+        events = context.node.subscribe(args["cursor"])
         return cls(
             context,
-            frozenset(given["types"]),
+            frozenset(args["types"]),
             under,
             events,
-            given["marks"],
-            given.get("outside", False),
+            args["marks"],
+            args.get("outside", False),
         )
 
     @property
@@ -67,7 +75,7 @@ class Following:
         """Of the last event that was looked at."""
         return self._events.cursor
 
-    async def next(self) -> dict[str, Any]:
+    async def next(self) -> EventView | StreamNotice:
         """The next event that is wanted; a reset always is, and a mark where they are."""
         found = None
         if self._is_begun or not self._has_marks:
@@ -76,7 +84,7 @@ class Following:
         self._is_begun = True
         return found or {"type": "mark", "cursor": self.cursor}
 
-    async def _next(self) -> dict[str, Any]:
+    async def _next(self) -> EventView | StreamNotice:
         while True:
             event = await anext(self._events)
             replica = self._context.node.replica
@@ -96,18 +104,18 @@ class Following:
         self._events.close()
 
 
-async def watch(context: Context, given: dict[str, Any]) -> Any:
+async def watch(context: Context, args: WatchArgs) -> WatchResult:
     """Tell events until the caller goes away; `limit` ends it before, for scripts."""
-    with closing(Following.begin(context, given)) as following:
+    with closing(Following.begin(context, args)) as following:
         told = 0
-        while given["limit"] is None or told < given["limit"]:
+        while args["limit"] is None or told < args["limit"]:
             event = await following.next()
-            await context.tell(event)
+            await context.emit(event)
             told += event["type"] not in {"reset", "mark"}
         return {"cursor": following.cursor}
 
 
-def concerns(store: Store, event: Event, under: bytes) -> bool:
+def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
     """
     Whether an event is of *under* or of something below it: now, or as it happened.
 
@@ -122,7 +130,7 @@ def concerns(store: Store, event: Event, under: bytes) -> bool:
     return is_nowhere
 
 
-def _places(store: Store, event: Event) -> Iterator[bytes]:
+def _places(store: Store, event: Event) -> Iterator[WorknodeId]:
     """The Worknode itself if it has a place; where it stood before the event, and after it."""
     if event.node == store.root or store.parent(event.node) is not None:
         yield event.node
@@ -137,7 +145,7 @@ def _places(store: Store, event: Event) -> Iterator[bytes]:
     yield from (move.parent for move in moves if move.key[0] == event.hlc)
 
 
-def _shown(replica: Replica, views: Views, event: Event) -> dict[str, Any]:
+def _shown(replica: Replica, views: Views, event: Event) -> EventView:
     is_worknode = replica.store.exists(event.node)
     return {
         "type": event.type,
@@ -153,10 +161,10 @@ def _shown(replica: Replica, views: Views, event: Event) -> dict[str, Any]:
     }
 
 
-def _data(event: Event) -> Any:
+def _data(event: Event) -> Json:
     if isinstance(event.data, bytes):
         # The new parent, called as everywhere else.
-        return TRASH_NAME if event.data == TRASH else id_text(event.data)
+        return TRASH_NAME if event.data == TRASH else id_text(WorknodeId(event.data))
     if isinstance(event.data, tuple):
         return [item.hex() if isinstance(item, bytes) else to_json(item) for item in event.data]
     return to_json(event.data)

@@ -3,7 +3,7 @@ The plan of an import of a tracker's JSON lines: which writes bring the mesh up 
 
 Every issue is born under one import root with its source id as shared key, so that two imports,
 also on two nodes at once, make one Worknode; its place in the hierarchy is a move. A field is
-written when the source has changed it since the last import (`mesh.features.imports.source_digests`), and with
+written when the source has changed it since the last import (`source_digests`), and with
 the source's own time: of two exports that are imported apart the newer one stands. The plan reads a
 replica and writes nothing: the caller submits one batch after the other.
 """
@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from capability.ids import CLASS_SHARED, worknode_id
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from capability.values import Value
 from crdt.cells import SET
@@ -75,7 +75,7 @@ class ImportPlan:
 
     replica: Readable
     registry: KindRegistry
-    under: bytes
+    under: WorknodeId
     hierarchy: Hierarchy
     report: Report
     source: Source = BEADS
@@ -97,7 +97,7 @@ class ImportPlan:
             spaces = self._spaces[issue.kind] = {known.name: known.ns for known in kind.fields}
         return spaces.get(name, NS_PLAIN)
 
-    def node(self, source_id: str) -> bytes:
+    def node(self, source_id: str) -> WorknodeId:
         """The Worknode of an issue, whether or not it exists yet."""
         return worknode_id(self.report.root, CLASS_SHARED, shared_key(source_id))
 
@@ -155,13 +155,13 @@ class ImportPlan:
         store, root = self.replica.store, self.report.root
         here = {self.node(source_id) for source_id in self.hierarchy.issues}
         projects = set(map(_project, self.hierarchy.issues))
-        born = [node for node, birth in store.births.items() if birth.parent == root]
-        for number, node in enumerate(born, 1):
+        born = [item_id for item_id, birth in store.births.items() if birth.parent == root]
+        for number, item_id in enumerate(born, 1):
             if number % _TURN_ISSUES == 0:
                 yield ()
-            if node in here or not store.exists(node) or is_archived(store, node):
+            if item_id in here or not store.exists(item_id) or is_archived(store, item_id):
                 continue
-            source_id = register(self.replica, node, NS_PLAIN, "source_id")
+            source_id = register(self.replica, item_id, NS_PLAIN, "source_id")
             if isinstance(source_id, str) and _project(source_id) in projects:
                 self.report.absent.append(source_id)
 
@@ -173,14 +173,14 @@ class ImportPlan:
     # -- fields ---------------------------------------------------------------------------------
 
     def _fields(self, issue: Issue) -> list[Write]:
-        node = self.node(issue.id)
+        item_id = self.node(issue.id)
         writes: list[Write] = []
-        is_new = not self.replica.store.exists(node)
+        is_new = not self.replica.store.exists(item_id)
         if is_new:
             version = self.registry.get(issue.kind).version
             key = shared_key(issue.id)
             writes.append(Create(self.report.root, issue.kind, shared_key=key, schema=version))
-        found = shadows(self.replica, node)
+        found = shadows(self.replica, item_id)
         last = Shadow.joined(found) if found else None
         if last is not None and _is_older(issue, last):
             self._warn(issue, "older than what was imported before, left out")
@@ -194,11 +194,11 @@ class ImportPlan:
             writes += self._registers(issue, shadow, last)
             for name in sorted(sets.keys() | (last.sets.keys() if last else set())):
                 writes += self._members(issue, name, sets.get(name, ()), last)
-            writes.append(SetMulti(node, NS_PLAIN, SHADOW, shadow.to_value()))
-            if register(self.replica, node, NS_PLAIN, SHADOW) is not None:
+            writes.append(SetMulti(item_id, NS_PLAIN, SHADOW, shadow.to_value()))
+            if register(self.replica, item_id, NS_PLAIN, SHADOW) is not None:
                 # It was held so once, and would be taken for another machine's.
-                writes.append(SetRegister(node, NS_PLAIN, SHADOW, None))
-        writes += self._comments(node, issue)
+                writes.append(SetRegister(item_id, NS_PLAIN, SHADOW, None))
+        writes += self._comments(item_id, issue)
         if is_new:
             self._created.add(issue.id)
         elif writes:
@@ -215,21 +215,21 @@ class ImportPlan:
 
     def _set(self, issue: Issue, ns: int, name: str, value: Value) -> SetRegister:
         """Write a field as of the source's time, yet later than what it takes the place of."""
-        node = self.node(issue.id)
+        item_id = self.node(issue.id)
         if issue.updated_ns is None:
-            return SetRegister(node, ns, name, value)
-        replaced_ms = milliseconds(look(self.replica, node).stamp(ns, name))
+            return SetRegister(item_id, ns, name, value)
+        replaced_ms = milliseconds(look(self.replica, item_id).stamp(ns, name))
         at_ms = max(issue.updated_ns // 1_000_000, replaced_ms + 1)
-        return SetRegister(node, ns, name, value, at_ms)
+        return SetRegister(item_id, ns, name, value, at_ms)
 
     def _registers(self, issue: Issue, shadow: Shadow, last: Shadow | None) -> list[Write]:
-        node, said = self.node(issue.id), issue.registers
+        item_id, said = self.node(issue.id), issue.registers
         before = last.registers if last is not None else {}
         writes: list[Write] = []
         state = _STATE if self.source.is_tracker else frozenset()
         for name in sorted(said.keys() | before.keys() | state):
             value, ns = said.get(name), self._space(issue, name)
-            is_held = encode(register(self.replica, node, ns, name)) == encode(value)
+            is_held = encode(register(self.replica, item_id, ns, name)) == encode(value)
             is_new = before.get(name) != shadow.registers.get(name)
             if (is_new and not is_held) or (is_held and name in state):
                 writes.append(self._set(issue, ns, name, value))
@@ -238,42 +238,42 @@ class ImportPlan:
     def _members(
         self, issue: Issue, name: str, said: Sequence[Value], last: Shadow | None
     ) -> list[Write]:
-        node, ns = self.node(issue.id), self._space(issue, name)
+        item_id, ns = self.node(issue.id), self._space(issue, name)
         before = last.sets.get(name, frozenset()) if last is not None else frozenset()
-        held = {mark(value): value for value in members(self.replica, node, ns, name, SET)}
+        held = {mark(value): value for value in members(self.replica, item_id, ns, name, SET)}
         wanted = {mark(value): value for value in said}
         writes: list[Write] = [
-            AddToSet(node, ns, name, value)
+            AddToSet(item_id, ns, name, value)
             for digest, value in wanted.items()
             if digest not in before and digest not in held
         ]
         writes += [
-            RemoveFromSet(node, ns, name, value)
+            RemoveFromSet(item_id, ns, name, value)
             for digest, value in held.items()
             if digest in before and digest not in wanted
         ]
         return writes
 
-    def _comments(self, node: bytes, issue: Issue) -> list[Write]:
+    def _comments(self, item_id: WorknodeId, issue: Issue) -> list[Write]:
         if not issue.comments:
             return []
         ns = self._space(issue, "comments")
-        held = {comment_key(value) for _, _, value in log(self.replica, node, ns, "comments")}
+        held = {comment_key(value) for _, _, value in log(self.replica, item_id, ns, "comments")}
         fresh: dict[bytes, Value] = {}
         for comment in issue.comments:
             fresh.setdefault(comment_key(comment), comment)
         return [
-            Append(node, ns, "comments", comment)
+            Append(item_id, ns, "comments", comment)
             for key, comment in fresh.items()
             if key not in held
         ]
 
     # -- places ---------------------------------------------------------------------------------
 
-    def _home_of(self, parent: str) -> bytes:
+    def _home_of(self, parent: str) -> WorknodeId:
         return self.node(parent) if parent else self.report.root
 
-    def _target(self, source_id: str) -> bytes:
+    def _target(self, source_id: str) -> WorknodeId:
         return self._home_of(self.hierarchy.parents.get(source_id, ""))
 
     def _is_above_target(self, source_id: str) -> bool:
@@ -283,13 +283,13 @@ class ImportPlan:
     def _place(self, source_id: str) -> list[Write]:
         """The move of one issue; none if the source has not moved it since the last import."""
         store = self.replica.store
-        node, parent = self.node(source_id), self.hierarchy.parents.get(source_id, "")
-        last = register(self.replica, node, NS_PLAIN, SHADOW_PARENT) or ""
+        item_id, parent = self.node(source_id), self.hierarchy.parents.get(source_id, "")
+        last = register(self.replica, item_id, NS_PLAIN, SHADOW_PARENT) or ""
         others = {self._home_of(other) for other in self._apart.get(source_id, ())}
-        is_placed = last == parent and store.parent(node) not in others
+        is_placed = last == parent and store.parent(item_id) not in others
         if is_placed or source_id in self._stale:
             return []
-        if is_archived(store, node):
+        if is_archived(store, item_id):
             self._warn(self.hierarchy.issues[source_id], "archived here, not moved")
             return []
         if self._is_above_target(source_id):
@@ -302,10 +302,10 @@ class ImportPlan:
             self._changed.add(source_id)
         issue = self.hierarchy.issues[source_id]
         noted = self._set(issue, NS_PLAIN, SHADOW_PARENT, parent or None)
-        target, place = self._target(source_id), store.parent(node)
+        target, place = self._target(source_id), store.parent(item_id)
         # Until lately ids did not say who the parent is: where people have put it since, it stays.
         is_arranged = source_id in self.hierarchy.implied and not last and place != self.report.root
-        return [noted] if place == target or is_arranged else [Move(node, target), noted]
+        return [noted] if place == target or is_arranged else [Move(item_id, target), noted]
 
     def _warn(self, issue: Issue, reason: str) -> None:
         self.report.warnings.append(Remark(issue.line, f"{issue.id}: {reason}"))
@@ -327,7 +327,7 @@ def plan_import(
     registry: KindRegistry,
     records: Iterable[Issue],
     *,
-    under: bytes,
+    under: WorknodeId,
     skipped: Sequence[Remark] = (),
     source: Source = BEADS,
 ) -> ImportPlan:

@@ -41,7 +41,7 @@ class Item:
     One thing of a source.
 
     `fields` are registers by name, instants in ms; `sets` are labels and the like. `links` are
-    (type, id of the target) with the types of `mesh.features.imports.hierarchy`. Comments are objects
+    (type, id of the target) with the types of the `hierarchy` module. Comments are objects
     of `text`, and maybe `at` in ms, `author` and `legacy`.
     """
 

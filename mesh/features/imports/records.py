@@ -9,7 +9,7 @@ is named. So only a document without an id is left out.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 from attrs import field as attribute
 
@@ -66,6 +66,13 @@ _READ: Final = frozenset(
 _NO_TIME: Final = "0001-01-01T00:00:00"
 
 
+class RemarkView(TypedDict):
+    """A `Remark` as JSON."""
+
+    line: int
+    reason: str
+
+
 @frozen
 class Remark:
     """What is to be said about one line of the file."""
@@ -73,7 +80,7 @@ class Remark:
     line: int
     reason: str
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> RemarkView:
         """The form of the command line's report."""
         return {"line": self.line, "reason": self.reason}
 

@@ -2,21 +2,38 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, NotRequired, TypedDict
 
+from capability.ids import WorknodeId
 from crdt.classes import define, field
-from mesh.features.imports.records import Remark
+from mesh.features.imports.records import Remark, RemarkView
 from mesh.worknode.text import id_text
 
 #: Remarks that a report holds; the rest is counted.
 REMARKS_MAX: Final = 1_000
 
 
+class ImportResult(TypedDict):
+    """A `Report` as JSON; the `not_shown` keys count the items cut from each list."""
+
+    created: int
+    updated: int
+    unchanged: int
+    superseded: int
+    root: str
+    skipped: list[RemarkView]
+    warnings: list[RemarkView]
+    absent: list[str]
+    skipped_not_shown: NotRequired[int]
+    warnings_not_shown: NotRequired[int]
+    absent_not_shown: NotRequired[int]
+
+
 @define
 class Report:
     """What an import did. It is complete when the last batch was taken."""
 
-    root: bytes
+    root: WorknodeId
     skipped: list[Remark]
     warnings: list[Remark] = field(factory=list)
     created: int = 0
@@ -27,20 +44,22 @@ class Report:
     #: Ids of issues that earlier imports brought in and this file does not have.
     absent: list[str] = field(factory=list)
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> ImportResult:
         """The keys that the command line documents, and more."""
-        found: dict[str, Any] = {
+        found: ImportResult = {
             "created": self.created,
             "updated": self.updated,
             "unchanged": self.unchanged,
             "superseded": self.superseded,
             "root": id_text(self.root),
+            "skipped": [remark.to_json() for remark in self.skipped[:REMARKS_MAX]],
+            "warnings": [remark.to_json() for remark in self.warnings[:REMARKS_MAX]],
+            "absent": self.absent[:REMARKS_MAX],
         }
-        for name, remarks in (("skipped", self.skipped), ("warnings", self.warnings)):
-            found[name] = [remark.to_json() for remark in remarks[:REMARKS_MAX]]
-            if len(remarks) > REMARKS_MAX:
-                found[f"{name}_not_shown"] = len(remarks) - REMARKS_MAX
-        found["absent"] = self.absent[:REMARKS_MAX]
+        if len(self.skipped) > REMARKS_MAX:
+            found["skipped_not_shown"] = len(self.skipped) - REMARKS_MAX
+        if len(self.warnings) > REMARKS_MAX:
+            found["warnings_not_shown"] = len(self.warnings) - REMARKS_MAX
         if len(self.absent) > REMARKS_MAX:
             found["absent_not_shown"] = len(self.absent) - REMARKS_MAX
         return found

@@ -17,6 +17,7 @@ from typing import Final
 
 from attrs import evolve
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.values import TAG_INSTANT, TAG_LIST, TAG_PAIRS, Value
 from crdt.cells import MULTI
@@ -108,17 +109,17 @@ class Shadow:
         )
 
 
-def shadows(replica: Readable, node: bytes) -> list[Shadow]:
+def shadows(replica: Readable, worknode_id: WorknodeId) -> list[Shadow]:
     """What imports have left of one Worknode, that of the newest export first."""
     found = [
         shadow
-        for value in members(replica, node, NS_PLAIN, SHADOW, MULTI)
+        for value in members(replica, worknode_id, NS_PLAIN, SHADOW, MULTI)
         if (shadow := Shadow.from_value(value)) is not None
     ]
     # The first version kept one, and the parent beside it.
-    old = Shadow.from_value(register(replica, node, NS_PLAIN, SHADOW))
+    old = Shadow.from_value(register(replica, worknode_id, NS_PLAIN, SHADOW))
     if old is not None:
-        parent = register(replica, node, NS_PLAIN, SHADOW_PARENT)
+        parent = register(replica, worknode_id, NS_PLAIN, SHADOW_PARENT)
         found.append(evolve(old, parent=parent if isinstance(parent, str) else ""))
     return sorted(
         found, key=lambda each: (each.updated_ms or 0, mark(each.to_value())), reverse=True

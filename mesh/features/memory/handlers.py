@@ -7,11 +7,11 @@ import os
 import sys
 from functools import partial
 from importlib import import_module
-from typing import Any, Final
+from typing import Final, TypedDict, cast
 
 import trio
 
-from capability.ids import NONCE_BYTES
+from capability.ids import NONCE_BYTES, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
 from capability.values import TAG_PAIRS
 from mesh.core import sessions
@@ -20,6 +20,7 @@ from mesh.core.writes import Append, SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_name, agent_of
 from mesh.features.memory.index import KINDS, recollection
+from mesh.operations.args import DecideArgs, ErrorAddArgs, ErrorFindArgs, RecallArgs, RememberArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.worknode.compose import Composed, create_writes, update_writes
@@ -29,7 +30,8 @@ from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.parsing import Door
 from mesh.worknode.reading import look
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text
+from mesh.worknode.text import Json, id_text
+from mesh.worknode.view import Authorship, WorknodeSummary
 
 #: The birth key of the folder of what is remembered, below the root.
 FOLDER: Final = "memory"
@@ -47,12 +49,39 @@ _FIELDS: Final = {"decision": _DECISION, "issue": _ERROR}
 # -- views --------------------------------------------------------------------------------------
 
 
-def remembered_view(context: Context, node: bytes) -> dict[str, Any]:
+class _MemoryFields(TypedDict, total=False):
+    question: str | None
+    choice: str | None
+    rationale: str | None
+    made_by: str | None
+    error: str | None
+    fix: str | None
+    root_cause: str | None
+    file: str | None
+    body: str | None
+
+
+class RememberedView(WorknodeSummary, Authorship, _MemoryFields):
+    """A decision, error or note, with the fields of its kind."""
+
+
+class RecordedError(RememberedView):
+    """An error, with the recorded fixes for similar ones."""
+
+    known: list[RememberedView]
+
+
+class SimilarError(RememberedView):
+    """A search result; `likeness` is from 0 to 1, or None for a pattern match."""
+
+    likeness: float | None
+
+
+def remembered_view(context: Context, node: WorknodeId) -> RememberedView:
     """What it is called, what it says, and who said it when."""
     view = context.view(node)
     fields = {name: view["fields"].get(name) for name in _FIELDS.get(view["kind"], _NOTE)}
-    called = {name: view[name] for name in ("id", "short", "kind", "title", "status")}
-    return {**called, **fields, **view["created"]}
+    return {**context.views().brief(node), **cast("_MemoryFields", fields), **view["created"]}
 
 
 # -- writing ------------------------------------------------------------------------------------
@@ -60,20 +89,20 @@ def remembered_view(context: Context, node: bytes) -> dict[str, Any]:
 
 async def _keep(
     context: Context,
-    given: dict[str, Any],
+    under: str | None,
     kind: str,
     title: str,
-    fields: dict[str, Any],
+    fields: dict[str, Json],
     *,
     key: bytes | None = None,
-) -> bytes:
+) -> WorknodeId:
     """
     Write it down below `under`, or in the mesh's folder; with *key* what is there is amended.
 
     It is related to the tasks that the caller holds, so that whoever goes on with them is told.
     """
     replica = context.node.replica
-    held = held_by(context, Caller.of(context, given))
+    held = held_by(context, Caller.of(context))
     door = Door(
         registry=KindRegistry.from_store(replica.store),
         now_ms=context.node.now().wall_ms,
@@ -83,7 +112,7 @@ async def _keep(
     said = {name: value for name, value in fields.items() if value not in (None, (), [])}
     said["related"] = [id_text(task) for task in held]
 
-    def composed(parent: bytes) -> tuple[bytes, list[Write]]:
+    def composed(parent: WorknodeId) -> tuple[WorknodeId, list[Write]]:
         nonce = None if key is not None else os.urandom(NONCE_BYTES)
         made: Composed = create_writes(
             door,
@@ -101,9 +130,9 @@ async def _keep(
         more = [("related", one) for one in said["related"]]
         return made.node, list(update_writes(door, kind, made.node, set=new, add=more))
 
-    session = given["session"] or ""
-    if given["under"]:
-        node, writes = composed(resolve(replica, given["under"]))
+    session = context.session
+    if under:
+        node, writes = composed(resolve(replica, under))
         await context.node.submit(writes, session=session)
         return node
     node, writes = composed(folder_named(replica.store, FOLDER))
@@ -118,7 +147,7 @@ async def _keep(
     return node
 
 
-def held_by(context: Context, caller: Caller) -> list[bytes]:
+def held_by(context: Context, caller: Caller) -> list[WorknodeId]:
     """Tasks that *caller* holds, the most urgent first."""
     replica = context.node.replica
     found = []
@@ -129,17 +158,17 @@ def held_by(context: Context, caller: Caller) -> list[bytes]:
     return found
 
 
-def who_says(context: Context, given: dict[str, Any]) -> str:
+def who_says(context: Context) -> str:
     """The caller as others see it called."""
-    caller, replica = Caller.of(context, given), context.node.replica
+    caller, replica = Caller.of(context), context.node.replica
     known = agent_name(replica, agent_of(replica, caller.author, caller.session))
-    label, name = sessions.label(given["session"] or ""), context.node.name
+    label, name = sessions.label(context.session), context.node.name
     return known or (f"{label} at {name}" if label else name)
 
 
-def comment_on(context: Context, given: dict[str, Any], node: bytes, text: str) -> Append:
+def comment_on(context: Context, node: WorknodeId, text: str) -> Append:
     """The caller's words on *node*, with his name: the log shows at once only his machine's."""
-    who = [("author", who_says(context, given))] if given["session"] else []
+    who = [("author", who_says(context))] if context.session else []
     return Append(node, NS_COMMENT, "comments", (TAG_PAIRS, *who, ("text", text)))
 
 
@@ -151,75 +180,74 @@ def title_from(text: str) -> str:
     return line if len(line) <= _TITLE_CHARACTERS else line[: _TITLE_CHARACTERS - 1] + "…"
 
 
-async def decide(context: Context, given: dict[str, Any]) -> Any:
+async def decide(context: Context, args: DecideArgs) -> RememberedView:
     """Record a decision; one that it supersedes is marked so."""
     replica = context.node.replica
-    old = resolve(replica, given["supersedes"]) if given["supersedes"] else None
+    old = resolve(replica, args["supersedes"]) if args["supersedes"] else None
     fields = {
-        "question": given["question"],
-        "choice": given["choice"],
-        "rationale": given["why"],
-        "alternatives": list(given["rejected"]),
-        "confidence": given["confidence"],
-        "made_by": who_says(context, given),
+        "question": args["question"],
+        "choice": args["choice"],
+        "rationale": args["why"],
+        "alternatives": list(args["rejected"]),
+        "confidence": args["confidence"],
+        "made_by": who_says(context),
         "supersedes": None if old is None else id_text(old),
         "status": "accepted",
     }
-    node = await _keep(context, given, "decision", title_from(given["question"]), fields)
+    node = await _keep(context, args["under"], "decision", title_from(args["question"]), fields)
     if old is not None:
         word = SetRegister(old, NS_WORK, "status", "superseded")
-        await context.node.submit([word], session=given["session"] or "")
+        await context.node.submit([word], session=context.session)
     return remembered_view(context, node)
 
 
-async def remember(context: Context, given: dict[str, Any]) -> Any:
-    text = given["text"]
+async def remember(context: Context, args: RememberArgs) -> RememberedView:
+    text = args["text"]
     fields = {"body": text if len(text) > _TITLE_CHARACTERS or "\n" in text.strip() else None}
-    node = await _keep(context, given, "document", title_from(text), fields)
+    node = await _keep(context, args["under"], "document", title_from(text), fields)
     return remembered_view(context, node)
 
 
-def _message(given: dict[str, Any]) -> str:
-    if given["text"] is None:
+def _message(text: str | None) -> str:
+    if text is None:
         raise UsageError("no message was given", hint="as an argument, or by --file PATH or -")
-    text: str = given["text"]
     return text
 
 
-async def error_add(context: Context, given: dict[str, Any]) -> Any:
+async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
     """
     Record an error, with what mended it if that is known.
 
     The same error has the same key on every machine, so what two of them say of it meets.
     """
-    text = _message(given)
+    text = _message(args["text"])
     words = words_of(text)
     marks = " ".join(sorted(words)) if is_telling(words) else text.strip()
     fields = {
         "error": text[-_ERROR_CHARACTERS_MAX:],
-        "fix": given["fix"],
-        "root_cause": given["cause"],
-        "file": given["where"],
-        "status": "resolved" if given["fix"] else None,
+        "fix": args["fix"],
+        "root_cause": args["cause"],
+        "file": args["where"],
+        "status": "resolved" if args["fix"] else None,
     }
     key = b"error:" + hashlib.blake2b(marks.encode(), digest_size=16).digest()
-    node = await _keep(context, given, "issue", title_from(headline(text)), fields, key=key)
+    node = await _keep(context, args["under"], "issue", title_from(headline(text)), fields, key=key)
     # Whoever has brought a fix knows it.
-    known = await known_fixes(context, text, but=node if given["fix"] else b"")
+    known = await known_fixes(context, text, but=node if args["fix"] else b"")
     return {**remembered_view(context, node), "known": known}
 
 
 # -- asking -------------------------------------------------------------------------------------
 
 
-async def recall(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+async def recall(context: Context, args: RecallArgs) -> list[RememberedView]:
     """What has most of the words; without any the newest."""
     memory = await recollection(context.node)
-    kinds = KINDS if given["kind"] is None else {_KINDS[given["kind"]]}
-    if given["text"]:
-        found = memory.search(given["text"], kinds, given["limit"])
+    kinds = KINDS if args["kind"] is None else {_KINDS[args["kind"]]}
+    if args["text"]:
+        found = memory.search(args["text"], kinds, args["limit"])
     else:
-        found = memory.latest(kinds, given["limit"])
+        found = memory.latest(kinds, args["limit"])
     await context.node.settled()
     return [remembered_view(context, node) for node in found]
 
@@ -228,18 +256,18 @@ async def recall(context: Context, given: dict[str, Any]) -> list[dict[str, Any]
 _KINDS: Final = {"decision": "decision", "error": "issue", "note": "document"}
 
 
-async def error_find(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError]:
     """Errors like that one, the most alike first."""
-    if given["matching"] is not None:
-        return await _matching(context, given["matching"], given["limit"])
-    text = _message(given)
+    if args["matching"] is not None:
+        return await _matching(context, args["matching"], args["limit"])
+    text = _message(args["text"])
     memory = await recollection(context.node)
     await context.node.settled()
-    found = memory.alike(context.node.replica, text, given["limit"])
+    found = memory.alike(context.node.replica, text, args["limit"])
     return [{**remembered_view(context, node), "likeness": round(much, 2)} for much, node in found]
 
 
-async def _matching(context: Context, pattern: str, limit: int) -> list[dict[str, Any]]:
+async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarError]:
     """Errors that *pattern* fits, the newest first. Cost: O(their text), whatever the pattern."""
     try:
         re2 = import_module("re2")
@@ -258,7 +286,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[dict[str
         ) from None
     memory = await recollection(context.node)
     await context.node.settled()
-    found: list[dict[str, Any]] = []
+    found: list[SimilarError] = []
     for number, node in enumerate(memory.latest(["issue"], sys.maxsize), 1):
         message = look(context.node.replica, node).register(NS_PLAIN, "error")
         if isinstance(message, str) and fitting.search(message):
@@ -270,7 +298,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[dict[str
     return found
 
 
-async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[dict[str, Any]]:
+async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[RememberedView]:
     """What has mended the same error before, from whichever machine it was said."""
     memory = await recollection(context.node)
     found = memory.alike(context.node.replica, text, 3)

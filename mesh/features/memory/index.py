@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from heapq import nlargest
 from typing import Final
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from mesh.node.node import Node
@@ -52,13 +53,13 @@ class Recollection:
 
     store: Store
     #: By kind, each with the stamp of its creation.
-    by_kind: dict[str, dict[bytes, int]] = field(factory=dict, repr=False)
+    by_kind: dict[str, dict[WorknodeId, int]] = field(factory=dict, repr=False)
     #: Tasks that were completed last, with when. To look at all of them takes too long.
-    _ended: dict[bytes, int] = field(factory=dict, repr=False)
-    _changed: set[bytes] = field(init=False, repr=False)
+    _ended: dict[WorknodeId, int] = field(factory=dict, repr=False)
+    _changed: set[WorknodeId] = field(init=False, repr=False)
     _words: sqlite3.Connection = field(init=False, repr=False)
-    _rows: dict[bytes, int] = field(factory=dict, repr=False)
-    _nodes: dict[int, bytes] = field(factory=dict, repr=False)
+    _rows: dict[WorknodeId, int] = field(factory=dict, repr=False)
+    _nodes: dict[int, WorknodeId] = field(factory=dict, repr=False)
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
@@ -76,7 +77,7 @@ class Recollection:
             self._read(replica, tasks, self._changed.pop())
             await turns.next()
 
-    def _read(self, replica: Replica, tasks: Backlog, node: bytes) -> None:
+    def _read(self, replica: Replica, tasks: Backlog, node: WorknodeId) -> None:
         creation = self.store.creation(node)
         if creation is not None and creation[1].kind in CLAIMABLE:
             self._read_task(tasks, node)
@@ -103,7 +104,7 @@ class Recollection:
             ),
         )
 
-    def _read_task(self, tasks: Backlog, node: bytes) -> None:
+    def _read_task(self, tasks: Backlog, node: WorknodeId) -> None:
         tasks.refresh()
         row = tasks.row(node)
         self._ended.pop(node, None)
@@ -115,7 +116,7 @@ class Recollection:
 
     # -- asking ---------------------------------------------------------------------------------
 
-    def latest(self, kinds: Iterable[str], count: int) -> list[bytes]:
+    def latest(self, kinds: Iterable[str], count: int) -> list[WorknodeId]:
         """The newest of these kinds that stand in the tree."""
         known = {n: at for kind in kinds for n, at in self.by_kind.get(kind, {}).items()}
         # Some may be archived; to look at each one's place first would cost more.
@@ -126,18 +127,18 @@ class Recollection:
                 break
         return found[:count]
 
-    def ended(self, count: int) -> list[bytes]:
+    def ended(self, count: int) -> list[WorknodeId]:
         """The tasks that were completed last, of those that stand in the tree."""
         last = sorted(self._ended, key=self._ended.__getitem__, reverse=True)
         return [task for task in last if not is_archived(self.store, task)][:count]
 
-    def search(self, text: str, kinds: Iterable[str], limit: int) -> list[bytes]:
+    def search(self, text: str, kinds: Iterable[str], limit: int) -> list[WorknodeId]:
         """Those that have most of the words of *text*, best first."""
         wanted = frozenset(kinds)
         found = self._matching("{title text}", _WORD.findall(searchable(text)), prefix="*")
         return [node for node in found if self._kind(node) in wanted][:limit]
 
-    def alike(self, replica: Replica, text: str, limit: int) -> list[tuple[float, bytes]]:
+    def alike(self, replica: Replica, text: str, limit: int) -> list[tuple[float, WorknodeId]]:
         """Errors like that of *text*, the most alike first, with how much."""
         marks = words_of(text)
         found = []
@@ -146,11 +147,13 @@ class Recollection:
             found.append((likeness(marks, words_of(error)) if isinstance(error, str) else 0, node))
         return nlargest(limit, (one for one in found if one[0] >= ALIKE), key=lambda one: one[0])
 
-    def _kind(self, node: bytes) -> str:
+    def _kind(self, node: WorknodeId) -> str:
         creation = self.store.creation(node)
         return creation[1].kind if creation is not None else ""
 
-    def _matching(self, column: str, words: Iterable[str], *, prefix: str = "") -> Iterator[bytes]:
+    def _matching(
+        self, column: str, words: Iterable[str], *, prefix: str = ""
+    ) -> Iterator[WorknodeId]:
         # Quoted, no word is an operator of the index.
         asked = " OR ".join(f'"{word}"{prefix}' for word in list(words)[:QUERY_WORDS_MAX])
         if not asked:
@@ -164,14 +167,11 @@ class Recollection:
                 yield self._nodes[row]
 
 
-_KNOWN: Final[weakref.WeakKeyDictionary[Node, Recollection]] = weakref.WeakKeyDictionary()
-
-
 async def recollection(node: Node, turns: Turns | None = None) -> Recollection:
     """What *node* remembers now."""
     replica = node.replica
-    found = _KNOWN.get(node)
+    found = node.services.find(Recollection)
     if found is None or found.store is not replica.store:
-        found = _KNOWN[node] = Recollection(replica.store)
+        found = node.services.add(Recollection(replica.store))
     await found.refresh(replica, node.tasks, turns or Turns(node))
     return found

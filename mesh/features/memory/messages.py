@@ -7,9 +7,9 @@ One goes to an agent, to all on a machine, to everybody, or to whoever holds a t
 from __future__ import annotations
 
 import os
-from typing import Any, Final
+from typing import Final, TypedDict
 
-from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, worknode_id
+from capability.ids import CLASS_OWN, NONCE_BYTES, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
 from crdt.cells import SET
 from mesh.core.errors import NotFound
@@ -19,6 +19,7 @@ from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_of, folder
 from mesh.features.memory.handlers import held_by, title_from, who_says
 from mesh.features.memory.index import recollection
+from mesh.operations.args import InboxArgs, TellArgs
 from mesh.operations.context import Context
 from mesh.triggers.effects import PERSON
 from mesh.worknode.folders import folder_named, folder_writes
@@ -41,11 +42,26 @@ _ANSWERS: Final = "_answers_to"
 _CALLED: Final = "_called"
 
 
-async def tell(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+MessageView = TypedDict(
+    "MessageView",
+    {
+        "id": str,
+        "short": str,
+        "title": str,
+        "from": str | None,
+        "to": list[str],
+        "text": str,
+        "at": str | None,
+        "read_by": list[str],
+    },
+)
+
+
+async def tell(context: Context, args: TellArgs) -> MessageView:
     """Write a message to whom it names."""
     replica = context.node.replica
-    address, called = await address_of(context, given["to"])
-    caller = Caller.of(context, given)
+    address, called = await address_of(context, args["to"])
+    caller = Caller.of(context)
     me = id_text(agent_of(replica, caller.author, caller.session))
     place = folder_named(replica.store, FOLDER)
     nonce = os.urandom(NONCE_BYTES)
@@ -53,14 +69,14 @@ async def tell(context: Context, given: dict[str, Any]) -> dict[str, Any]:
     writes: list[Write] = [
         *folder_writes(replica.store, FOLDER),
         Create(place, "message", nonce=nonce),
-        SetRegister(message, NS_PLAIN, "title", title_from(given["text"])),
-        SetRegister(message, NS_PLAIN, "body", given["text"]),
-        SetRegister(message, NS_PLAIN, _FROM, who_says(context, given)),
+        SetRegister(message, NS_PLAIN, "title", title_from(args["text"])),
+        SetRegister(message, NS_PLAIN, "body", args["text"]),
+        SetRegister(message, NS_PLAIN, _FROM, who_says(context)),
         SetRegister(message, NS_PLAIN, _ANSWERS, me),
         SetRegister(message, NS_PLAIN, _CALLED, called),
         AddToSet(message, NS_PLAIN, _TO, address),
     ]
-    await context.node.submit(writes, session=given["session"] or "")
+    await context.node.submit(writes, session=context.session)
     return message_view(context, message)
 
 
@@ -110,39 +126,39 @@ async def _senders(context: Context) -> dict[str, str]:
     return found
 
 
-async def inbox(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     """The caller's unread messages, which are marked as read by it; or those that it has sent."""
-    me = who_says(context, given)
-    if given["sent"]:
+    me = who_says(context)
+    if args["sent"]:
         memory = await recollection(context.node)
         recent = memory.latest(["message"], RECENT_MAX)
         return [
             one for one in (message_view(context, each) for each in recent) if one["from"] == me
         ]
-    found = await unread(context, given)
-    if given["node"]:
-        wanted = resolve(context.node.replica, given["node"])
+    found = await unread(context)
+    if args["node"]:
+        wanted = resolve(context.node.replica, args["node"])
         found = [message for message in found if message == wanted]
     await context.node.settled()
     views = [message_view(context, message) for message in found]
-    if found and not given["keep"]:
+    if found and not args["keep"]:
         writes: list[Write] = []
         for message in found:
             writes.append(AddToSet(message, NS_PLAIN, _READ, me))
             writes.append(SetRegister(message, NS_WORK, "status", "read"))
-        await context.node.submit(writes, session=given["session"] or "")
+        await context.node.submit(writes, session=context.session)
     return views
 
 
-async def unread(context: Context, given: dict[str, Any]) -> list[bytes]:
+async def unread(context: Context) -> list[WorknodeId]:
     """Messages to the caller that it has not read, the newest first."""
     memory = await recollection(context.node)
-    replica, caller = context.node.replica, Caller.of(context, given)
+    replica, caller = context.node.replica, Caller.of(context)
     mine = {EVERYBODY, caller.author.hex()}
     mine.add(id_text(agent_of(replica, caller.author, caller.session)))
     mine.update(map(id_text, held_by(context, caller)))
-    mine.update(PERSON + name for name in names_of(context, caller, given))
-    me, found = who_says(context, given), []
+    mine.update(PERSON + name for name in names_of(context, caller))
+    me, found = who_says(context), []
     for message in memory.latest(["message"], RECENT_MAX):
         sight = look(replica, message)
         is_mine = mine.intersection(map(str, sight.members(NS_PLAIN, _TO, SET)))
@@ -152,7 +168,7 @@ async def unread(context: Context, given: dict[str, Any]) -> list[bytes]:
     return found
 
 
-def message_view(context: Context, message: bytes) -> dict[str, Any]:
+def message_view(context: Context, message: WorknodeId) -> MessageView:
     """A message with the names of whom it is from and to, and who has read it."""
     view = context.view(message)
     fields = view["fields"]
@@ -168,13 +184,13 @@ def message_view(context: Context, message: bytes) -> dict[str, Any]:
     }
 
 
-def _name(context: Context, message: bytes, address: str) -> str:
+def _name(context: Context, message: WorknodeId, address: str) -> str:
     """What people call an address of *message*."""
     replica = context.node.replica
     if address == EVERYBODY or address.startswith(PERSON):
         return address
     if len(address) == 2 * len(replica.author):
-        return context.labels()(bytes.fromhex(address)) or address[:8]
+        return context.labels()(NodeKey(bytes.fromhex(address))) or address[:8]
     try:
         node = resolve(replica, address)
     except NotFound:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import shutil
-import weakref
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import trio
 
+from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
 from mesh.core.errors import StorageError
 from mesh.node.node import Node
@@ -16,7 +16,7 @@ from mesh.storage.sizes import sizes
 
 #: What is in the database is measured anew after this time: it has to be read whole.
 MEASURED_S: Final = 600.0
-#: Growth is that of the last days.
+#: Growth is averaged over a week, to include both working days and the weekend.
 GROWTH_S: Final = 7 * 86_400.0
 #: Tables of the database by what they are to people; the rest is small.
 _TABLES: Final = {
@@ -27,20 +27,34 @@ _TABLES: Final = {
     "page": "state",
     "events": "events",
 }
-_MEASURED: Final[weakref.WeakKeyDictionary[Node, tuple[float, dict[str, int]]]] = (
-    weakref.WeakKeyDictionary()
-)
 
 
-async def disk(node: Node) -> dict[str, Any]:
+class DiskUsage(TypedDict):
+    """The size of a home in bytes: in total, by category, per entry and per day."""
+
+    bytes: int
+    free_bytes: int
+    by: dict[str, int]
+    entry_bytes: float | None
+    a_day: int | None
+
+
+@define
+class _TableSizes:
+    """The cached sizes of a node's database tables."""
+
+    by_category: dict[str, int] = field(factory=dict)
+    measured_s: float = float("-inf")
+
+
+async def disk(node: Node) -> DiskUsage:
     """What the home takes now; `a_day` is None while nothing shows how it grows."""
-    known = _MEASURED.get(node)
-    now_s = trio.current_time()
-    if known is None or now_s - known[0] > MEASURED_S:
-        found = await trio.to_thread.run_sync(_database, node.home.database_path)
-        known = _MEASURED[node] = (now_s, found)
+    cache, now_s = node.services.get(_TableSizes), trio.current_time()
+    if now_s - cache.measured_s > MEASURED_S:
+        cache.by_category = await trio.to_thread.run_sync(_database, node.home.database_path)
+        cache.measured_s = now_s
     files = await trio.to_thread.run_sync(_files, node.home.path)
-    tables = known[1]
+    tables = cache.by_category
     # What is free within the file, the write-ahead log, and what has come since.
     files["other"] = max(0, files.pop("database") - sum(tables.values()))
     entries = node.replica.table.last

@@ -2,18 +2,36 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TypedDict
 
 import trio
 
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import backup_folder_of, look
+from mesh.operations.args import HealthArgs
 from mesh.operations.context import Context
 
 
-async def health(context: Context, _: dict[str, Any]) -> Any:
+class ProblemView(TypedDict):
+    """A problem and its remedy."""
+
+    found: str
+    remedy: str
+
+
+class CheckResult(TypedDict):
+    """The outcome of one health check."""
+
+    check: str
+    ok: bool
+    critical: bool
+    took_ms: float
+    problems: list[ProblemView]
+
+
+async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     """Every check, made now."""
-    found = []
+    found: list[CheckResult] = []
     folder = backup_folder_of(context.node)
     for check in CHECKS:
         began_s = trio.current_time()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from mesh.core.timing import STEPS_S
@@ -34,7 +34,7 @@ _PLAIN: Final = (
 _TAG: Final = re.compile(r"([,= \\])")
 
 
-def prometheus(figures: dict[str, Any]) -> str:
+def prometheus(figures: Mapping[str, Any]) -> str:
     """The text that Prometheus scrapes."""
     from prometheus_client import generate_latest  # noqa: PLC0415 - half a second
 
@@ -45,7 +45,7 @@ def prometheus(figures: dict[str, Any]) -> str:
 class _Figures:
     """Stands for a registry: what is there at the moment."""
 
-    def __init__(self, figures: dict[str, Any]) -> None:
+    def __init__(self, figures: Mapping[str, Any]) -> None:
         self._figures = figures
 
     def collect(self) -> Iterator[Metric]:
@@ -99,7 +99,7 @@ def _buckets(steps: list[int]) -> list[tuple[str, float]]:
     return [(end, float(sum(steps[: n + 1]))) for n, end in enumerate(ends)]
 
 
-def influx(figures: dict[str, Any]) -> str:
+def influx(figures: Mapping[str, Any]) -> str:
     """A line for the node, one for each kind of operation and one for each agent."""
     at_ns = time.time_ns()
     node = {"node": figures["node"]["name"] or figures["node"]["id"][:8]}

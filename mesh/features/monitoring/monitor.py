@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import weakref
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
@@ -25,7 +24,7 @@ from mesh.worknode.text import iso
 #: Tries to hand an alert over, and the pause after the first of them; it grows eightfold.
 TRIES_MAX: Final = 4
 AGAIN_S: Final = 1.0
-#: Alerts on their way at once; beyond, they stand in the node's log alone.
+#: Concurrent deliveries, each of which holds a thread. Further alerts are only logged.
 ALERTS_AT_ONCE_MAX: Final = 64
 _PEERS: Final = "peers"
 
@@ -140,28 +139,25 @@ async def look(node: Node, check: Check, backup_folder: str) -> list[Problem]:
     return problems
 
 
-_MONITORS: Final[weakref.WeakKeyDictionary[Node, Monitor]] = weakref.WeakKeyDictionary()
-
-
 async def watch_over(
     node: Node, settings: Callable[[], Mapping[str, Any]], backup_folder: str = ""
 ) -> None:
     """Look after *node* until it stops."""
-    _MONITORS[node] = monitor = Monitor(node, settings, backup_folder)
+    monitor = node.services.add(Monitor(node, settings, backup_folder))
     try:
         await monitor.run()
     finally:
-        _MONITORS.pop(node, None)
+        node.services.remove(Monitor)
 
 
 def call_people(node: Node, found: str, remedy: str) -> None:
     """Tell whoever gets the alerts of this node that somebody is needed."""
-    monitor = _MONITORS.get(node)
+    monitor = node.services.find(Monitor)
     if monitor is not None:
         monitor.hand_over(Alert("escalation", "high", Problem("", found, remedy)))
 
 
 def backup_folder_of(node: Node) -> str:
     """Where its back-ups are to be; empty without any, or where nobody looks after it."""
-    monitor = _MONITORS.get(node)
+    monitor = node.services.find(Monitor)
     return "" if monitor is None else monitor.backup_folder

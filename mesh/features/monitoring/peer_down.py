@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from capability.ids import CLASS_OWN, digest, own_key, worknode_id
+from capability.ids import CLASS_OWN, NodeKey, WorknodeId, digest, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.hlc import milliseconds
 from mesh.core.writes import Create, SetRegister, Write
@@ -36,7 +36,7 @@ def down(node: Node) -> Iterator[Problem]:
     """The members that were heard since this node's start, are silent, and are ours to tell of."""
     now, beats = node.now(), node.beats
     members = node.replica.held.ledger.members()
-    silent: dict[bytes, float] = {}
+    silent: dict[NodeKey, float] = {}
     views = node.known_peers()
     for view in views:
         silent_s = beats.last_heard_s(view.node, now) if view.node in members else None
@@ -67,16 +67,16 @@ def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
     )
 
 
-def said_by(replica: Replica, about: bytes, since_ms: int) -> bytes | None:
+def said_by(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | None:
     """Who has said since then that *about* is down. Cost: O(alerts that there ever were)."""
     for alert in _alerts(replica, about.hex()):
         creation, birth = replica.store.creation(alert), replica.store.births.get(alert)
         if creation and birth and milliseconds(creation[1].hlc) >= since_ms:
-            return birth.key[:32]
+            return NodeKey(birth.key[:32])
     return None
 
 
-def _alerts(replica: Replica, about: str) -> Iterator[bytes]:
+def _alerts(replica: Replica, about: str) -> Iterator[WorknodeId]:
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
         if look(replica, alert).register(NS_SELF, "about") == about:
             yield alert

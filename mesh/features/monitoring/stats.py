@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Any, Final
+from typing import Final, NotRequired, TypedDict
 
 from crdt.cells import dot_entry
 from crdt.classes import define
@@ -11,11 +11,13 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
 from mesh.core.timing import Timing
 from mesh.features.agents.claim_views import who_holds
-from mesh.features.monitoring.disk import disk
+from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.metric_formats import influx, prometheus
+from mesh.features.monitoring.node_status import node_status
 from mesh.features.processes.handlers import ps
-from mesh.features.tasks.ready import count
+from mesh.features.tasks.ready import BacklogCounts, count
 from mesh.observe.processes import own_memory
+from mesh.operations.args import StatsArgs
 from mesh.operations.context import Context
 from mesh.worknode.task_state import Step
 
@@ -23,27 +25,86 @@ from mesh.worknode.task_state import Step
 WORK_S: Final = 3_600.0
 
 
-async def stats(context: Context, given: dict[str, Any]) -> Any:
+class NodeStats(TypedDict):
+    """Resource use of the node process."""
+
+    id: str
+    name: str
+    uptime_s: float
+    memory_bytes: int | None
+    cpu_s: float
+    processes: int
+    writing: bool
+
+
+class MeshStats(TypedDict):
+    """Membership, replication and queue counts."""
+
+    members: int
+    peers: int
+    connected: int
+    in_sync: int
+    entries: int
+    worknodes: int
+    deferred: int
+    parked: int
+    inputs_waiting: int
+    subscribers: int
+
+
+class TimingStats(TypedDict):
+    """A latency histogram; `steps` holds the count in each bucket."""
+
+    count: int
+    failures: int
+    mean_ms: float | None
+    total_s: float
+    steps: list[int]
+
+
+class AgentStats(TypedDict):
+    """An agent's work in the last `WORK_S`; `busy` is a fraction of that time."""
+
+    name: str
+    completed: int
+    mean_s: float | None
+    busy: float
+
+
+class Stats(TypedDict):
+    """All metrics; `lines` is present if a text format was requested."""
+
+    node: NodeStats
+    mesh: MeshStats
+    disk: DiskUsage
+    storage: TimingStats
+    operations: dict[str, TimingStats]
+    tasks: BacklogCounts
+    agents: list[AgentStats]
+    lines: NotRequired[str]
+
+
+async def stats(context: Context, args: StatsArgs) -> Stats:
     """All figures; with `format` also as the lines of a monitoring system."""
     if not context.is_running:
         raise Precondition("the node is not running, so it does nothing", hint="start it: mesh up")
     found = await figures(context)
-    if given["format"] is not None:
-        write = prometheus if given["format"] == "prometheus" else influx
+    if args["format"] is not None:
+        write = prometheus if args["format"] == "prometheus" else influx
         found["lines"] = write(found)
     return found
 
 
-async def figures(context: Context) -> dict[str, Any]:
+async def figures(context: Context) -> Stats:
     """Measured now, or counted since the node's start. Cost: O(tasks), some 20 ms for 100,000."""
     import resource  # noqa: PLC0415 - no command needs it
 
     node = context.node
-    status, used = node.status(), resource.getrusage(resource.RUSAGE_SELF)
+    status, used = node_status(node), resource.getrusage(resource.RUSAGE_SELF)
     running = [
         one for one in await ps(context, {"all": False}) if one["node_id"] == status["node_id"]
     ]
-    peers: Any = status["peers"]
+    peers = status["peers"]
     calls = {name: _shown(timing) for name, timing in sorted(node.calls.items())}
     return {
         "node": {
@@ -60,19 +121,22 @@ async def figures(context: Context) -> dict[str, Any]:
             "peers": len(peers),
             "connected": sum(peer["state"] == "connected" for peer in peers),
             "in_sync": sum(peer.get("in_sync") is True for peer in peers),
-            **{key: status[key] for key in ("entries", "worknodes", "deferred", "parked")},
+            "entries": status["entries"],
+            "worknodes": status["worknodes"],
+            "deferred": status["deferred"],
+            "parked": status["parked"],
             "inputs_waiting": status["inputs_waiting"],
             "subscribers": status["subscribers"],
         },
         "disk": await disk(node),
         "storage": _shown(node.commits),
         "operations": calls,
-        "tasks": count(context, {"under": None, "skills": None}),
+        "tasks": count(context),
         "agents": _agents(context),
     }
 
 
-def _shown(timing: Timing) -> dict[str, Any]:
+def _shown(timing: Timing) -> TimingStats:
     return {
         "count": timing.count,
         "failures": timing.failures,
@@ -91,17 +155,17 @@ class _Work:
     busy_ms: int = 0
 
 
-def _agents(context: Context) -> list[dict[str, Any]]:
+def _agents(context: Context) -> list[AgentStats]:
     """Those that have held a task within the last hour, whoever's they are."""
     tasks, store = context.node.tasks, context.node.replica.store
     tasks.refresh()
     now_ms = context.node.now().wall_ms
     since_ms = now_ms - round(1000 * WORK_S)
     found: defaultdict[str, _Work] = defaultdict(_Work)
-    for node, row in tasks.rows.items():
+    for task_id, row in tasks.rows.items():
         if row.holder is None and row.ended_ms < since_ms:
             continue
-        course = store.course(node)
+        course = store.course(task_id)
         if row.holder is not None:
             _add_time(found[who_holds(context, row.holder)], row.holder, since_ms, now_ms)
         result = course.result

@@ -20,7 +20,7 @@ from mesh.core.errors import UsageError
 #: Patterns of one scope, and characters of each. Guesses.
 PATTERNS_MAX: Final = 64
 PATTERN_CHARACTERS_MAX: Final = 256
-#: git must have said which files have changed within this time.
+#: Timeout for git, after which commits go unchecked. A log of several days takes under a second.
 GIT_S: Final = 10.0
 _ANY: Final = "**"
 #: Whoever asks names the folder, and the settings of a repository may name programs.

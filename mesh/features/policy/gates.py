@@ -1,9 +1,9 @@
 """
 Gates: what must hold before a task below a place counts as completed.
 
-Whoever finishes such a task has delivered it: it is given back, and waits for a task below it, to
-check it, which validators take. What they find is measured on their machine (`cli.worker.gate_check`). If all
-holds, they attest it and complete the task; else it is free again, with the findings as a comment.
+Finishing a gated task delivers it: the claim is released and a check subtask is created. A
+validator claims the check and runs it locally (`cli.worker.gate_check`). If every gate passes, the
+task is attested and completed; otherwise it is ready again, with the findings as a comment.
 
 Gates and attestations stand in the namespaces that ask for PLAN and APPROVE, so who only works can
 neither change the one nor write the other.
@@ -12,13 +12,13 @@ neither change the one nor write the other.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import trio
 
-from capability.ids import CLASS_SHARED, worknode_id
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN, NS_PLAN
-from capability.values import TAG_PAIRS
+from capability.values import TAG_PAIRS, Value
 from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
@@ -36,15 +36,22 @@ from mesh.core.writes import (
 from mesh.features.agents.claim_views import Caller
 from mesh.features.memory.handlers import who_says
 from mesh.features.policy.file_scopes import committed, revision
-from mesh.features.query.listing import door_of
+from mesh.features.query.listing import WorknodeRef, door_of, reference
+from mesh.operations.args import (
+    GateAddArgs,
+    GateCheckArgs,
+    GateListArgs,
+    GateRemoveArgs,
+    GateVerdictArgs,
+)
 from mesh.operations.context import Context
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import Readable, look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, from_json, id_text, node_of, node_value, to_json
-from mesh.worknode.view import kind_of, walk
+from mesh.worknode.text import from_json, id_text, node_of, node_value, to_json
+from mesh.worknode.view import WorknodeSummary, kind_of, walk
 
 #: Begins the names of the registers of a place that define its gates.
 PREFIX: Final = "_gate:"
@@ -61,7 +68,8 @@ _HOW: Final = (
 )
 #: Gates of one place. A guess.
 GATES_MAX: Final = 32
-#: Files of one delivery that are named; of more all files of the repository are measured.
+#: Files listed per delivery; their names must fit in one field. For a larger change, the whole
+#: repository is measured.
 FILES_MAX: Final = 200
 #: Of the findings of one check, so that four bytes each stay below a field's bound.
 FINDINGS_CHARACTERS_MAX: Final = 15_000
@@ -70,38 +78,80 @@ _FINDING_CHARACTERS: Final = 1_000
 _TURN: Final = 200
 
 
+class GateRules(TypedDict, total=False):
+    """The conditions of a gate, as stored in its register."""
+
+    run: str
+    coverage: int
+    report: str
+    complexity: int
+    lines: int
+    documented: bool
+    where: str
+
+
+class NamedGate(GateRules):
+    """A gate as a validator receives it."""
+
+    name: str
+
+
+class GateView(NamedGate):
+    """A gate with the path of the Worknode that defines it."""
+
+    of: str
+
+
+class GateList(TypedDict):
+    """Gates, and the tasks that were completed without passing them."""
+
+    gates: list[GateView]
+    unattested: list[WorknodeRef]
+
+
+class GateCheck(TypedDict):
+    """The gates of a task, and the commit and files to measure."""
+
+    id: str
+    title: str
+    is_check: bool
+    gates: list[NamedGate]
+    commit: str | None
+    files: list[str]
+
+
 @frozen
 class Gate:
     """One of them, where it was said, and what it asks for."""
 
     name: str
-    place: bytes
-    asks: dict[str, Json]
+    place: WorknodeId
+    asks: GateRules
 
 
-def gates_over(replica: Readable, node: bytes) -> Iterator[Gate]:
-    """The gates of the places above *node*, the nearest first. Cost: O(depth)."""
-    for place in (node, *above(replica.store, node)):
+def gates_over(replica: Readable, target_id: WorknodeId) -> Iterator[Gate]:
+    """The gates of the places above *target_id*, the nearest first. Cost: O(depth)."""
+    for place in (target_id, *above(replica.store, target_id)):
         yield from _gates_at(replica, place)
 
 
-def _gates_at(replica: Readable, place: bytes) -> Iterator[Gate]:
+def _gates_at(replica: Readable, place: WorknodeId) -> Iterator[Gate]:
     record = replica.store.worknodes.get(place)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
         if ns == NS_PLAN and type_code == REGISTER and name.startswith(PREFIX):
             assert isinstance(cell, RegisterCell)
-            asks = to_json(cell.value)
+            asks: GateRules | None = to_json(cell.value)
             if isinstance(asks, dict):
                 yield Gate(name.removeprefix(PREFIX), place, asks)
 
 
-def _is_check(replica: Readable, task: bytes) -> bool:
+def _is_check(replica: Readable, task: WorknodeId) -> bool:
     """By its birth, which nobody can change: else a field would open all gates."""
     birth = replica.store.births.get(task)
     return birth is not None and birth.key_class == CLASS_SHARED and birth.key.startswith(_KEY)
 
 
-def _gates_of(context: Context, task: bytes) -> list[Gate]:
+def _gates_of(context: Context, task: WorknodeId) -> list[Gate]:
     """Those that a task has to pass; a check itself passes none."""
     replica = context.node.replica
     if _is_check(replica, task):
@@ -118,8 +168,8 @@ def _gates_of(context: Context, task: bytes) -> list[Gate]:
 
 
 async def deliver(
-    context: Context, given: dict[str, Any], task: bytes, account: Any
-) -> bytes | None:
+    context: Context, task: WorknodeId, account: Value, folder: str | None
+) -> WorknodeId | None:
     """
     Hand *task* over to validators, if it has gates; the task by which they check it.
 
@@ -128,8 +178,8 @@ async def deliver(
     _refuse_unchecked(context, task)
     if not _gates_of(context, task):
         return None
-    replica, caller = context.node.replica, Caller.of(context, given)
-    course, folder = replica.store.course(task), given.get("folder")
+    replica, caller = context.node.replica, Caller.of(context)
+    course = replica.store.course(task)
     if course.is_ended:
         return None
     claim = caller.last_claim(replica, course)
@@ -145,7 +195,7 @@ async def deliver(
         files, tip = await committed(folder, known, since_s), await revision(folder, known)
     made = {
         "attempt": claim.attempt,
-        "by": who_says(context, given),
+        "by": who_says(context),
         "commit": tip,
         "files": files if len(files) <= FILES_MAX else [],
     }
@@ -161,11 +211,11 @@ async def deliver(
         SetRegister(task, NS_PLAIN, "_result", account),
         ReleaseTask(task),
     ]
-    await context.node.submit(writes, session=given["session"] or "")
+    await context.node.submit(writes, session=context.session)
     return check
 
 
-def _refuse_unchecked(context: Context, check: bytes) -> None:
+def _refuse_unchecked(context: Context, check: WorknodeId) -> None:
     """Who has taken a check by mistake has not done it by saying so."""
     replica = context.node.replica
     task = replica.store.births[check].parent if _is_check(replica, check) else None
@@ -182,40 +232,40 @@ def _refuse_unchecked(context: Context, check: bytes) -> None:
 # -- checking -------------------------------------------------------------------------------------
 
 
-async def about(context: Context, given: dict[str, Any]) -> Any:
+async def about(context: Context, args: GateCheckArgs) -> GateCheck:
     """What is to be measured for a task, or for the task that a validator has taken."""
     replica = context.node.replica
-    node = resolve(replica, given["node"])
-    task = node_of(look(replica, node).register(NS_PLAIN, CHECKS)) or node
+    target_id = resolve(replica, args["node"] or "")
+    task = node_of(look(replica, target_id).register(NS_PLAIN, CHECKS)) or target_id
     delivered = to_json(look(replica, task).register(NS_PLAIN, DELIVERED))
     made = delivered if isinstance(delivered, dict) else {}
     return {
         "id": id_text(task),
         "title": title_of(replica, task),
-        "is_check": task != node,
+        "is_check": task != target_id,
         "gates": [{"name": gate.name, **gate.asks} for gate in _gates_of(context, task)],
         "commit": made.get("commit"),
         "files": made.get("files") or [],
     }
 
 
-async def verdict(context: Context, given: dict[str, Any]) -> Any:
+async def verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
     """
     Attest what was delivered, and complete it; or give it back with what was found.
 
     The task that checks it is the caller's own, and is finished by him.
     """
     replica = context.node.replica
-    check = resolve(replica, given["node"])
+    check = resolve(replica, args["node"])
     task = node_of(look(replica, check).register(NS_PLAIN, CHECKS))
     if task is None:
         raise Precondition(f"{short_id(replica, check)} checks nothing", hint="mesh ready")
-    sight, who, session = look(replica, task), who_says(context, given), given["session"] or ""
+    sight, who, session = look(replica, task), who_says(context), context.session
     made = to_json(sight.register(NS_PLAIN, DELIVERED))
     course = replica.store.course(task)
     if course.is_ended:
-        return context.view(task)
-    found = _cut(given["findings"])
+        return context.response(task)
+    found = _cut(args["findings"])
     said = {"by": who, "findings": found, "delivered": made}
     writes: list[Write] = [SetRegister(task, NS_APPROVAL, ATTESTED, from_json(said))]
     if found:
@@ -230,7 +280,7 @@ async def verdict(context: Context, given: dict[str, Any]) -> Any:
         account = sight.register(NS_PLAIN, "_result")
         writes += [ClaimTask(task, 0), FinishTask(task, ok=True, account=account)]
     await context.node.submit(writes, session=session)
-    return context.view(task)
+    return context.response(task)
 
 
 def _cut(findings: Sequence[str]) -> list[str]:
@@ -246,71 +296,72 @@ def _cut(findings: Sequence[str]) -> list[str]:
 # -- gates themselves -----------------------------------------------------------------------------
 
 
-def _place(context: Context, given: dict[str, Any]) -> bytes:
+def _place(context: Context, on: str | None) -> WorknodeId:
     replica = context.node.replica
-    return resolve(replica, given["on"]) if given["on"] else replica.store.root
+    return resolve(replica, on) if on else replica.store.root
 
 
-async def add(context: Context, given: dict[str, Any]) -> Any:
-    place, name = _place(context, given), given["name"].strip()
-    asks = {
-        key: given[key]
-        for key in ("run", "coverage", "report", "complexity", "lines", "documented", "where")
-        if given[key] not in (None, False)
-    }
+async def add(context: Context, args: GateAddArgs) -> GateView:
+    place, name = _place(context, args["on"]), args["name"].strip()
+    asks: GateRules = {}
+    for text_key in ("run", "report", "where"):
+        if (text := args[text_key]) is not None:
+            asks[text_key] = text
+    for limit_key in ("coverage", "complexity", "lines"):
+        if limit := args[limit_key]:
+            asks[limit_key] = limit
+    if args["documented"]:
+        asks["documented"] = True
     if not set(asks) - {"where", "report"} or not name or len(name.encode()) > 64:
         raise UsageError("what must hold?", hint="mesh gate add tests --run 'make test'")
     if ("coverage" in asks) != ("report" in asks):
         raise UsageError(
             "coverage is read from a report", hint="--coverage 95 --report coverage.lcov"
         )
-    if given["where"]:
-        Predicate(given["where"], door_of(context))
+    if args["where"]:
+        Predicate(args["where"], door_of(context))
     known = [gate for gate in gates_over(context.node.replica, place) if gate.place == place]
     if len(known) >= GATES_MAX and name not in {gate.name for gate in known}:
         raise UsageError(f"there are {GATES_MAX} gates already", hint="mesh gate remove")
     write = SetRegister(place, NS_PLAN, PREFIX + name, from_json(asks))
-    await context.node.submit([write], session=given["session"] or "")
-    return {"name": name, "of": context.view(place)["path"], **asks}
+    await context.node.submit([write], session=context.session)
+    return _view(context, Gate(name, place, asks))
 
 
-async def remove(context: Context, given: dict[str, Any]) -> Any:
-    place, name = _place(context, given), given["name"]
+async def remove(context: Context, args: GateRemoveArgs) -> GateView:
+    place, name = _place(context, args["on"]), args["name"]
     known = {gate.name: gate for gate in gates_over(context.node.replica, place)}
     gate = known.get(name)
     if gate is None or gate.place != place:
         raise NotFound(f"no gate {name!r:.60} there", hint="mesh gate list")
     write = SetRegister(place, NS_PLAN, PREFIX + name, None)
-    await context.node.submit([write], session=given["session"] or "")
-    return {"name": name, "of": context.view(place)["path"], **gate.asks}
+    await context.node.submit([write], session=context.session)
+    return _view(context, gate)
 
 
-async def list_(context: Context, given: dict[str, Any]) -> Any:
+async def list_(context: Context, args: GateListArgs) -> GateList:
     """The gates over and below a Worknode, and what was completed there without passing them."""
-    replica, node = context.node.replica, _place(context, given)
-    gates, passed_by = list(gates_over(replica, node)), []
-    for number, (_, task) in enumerate(walk(replica.store, node)):
+    replica, target_id = context.node.replica, _place(context, args["on"])
+    gates, passed_by = list(gates_over(replica, target_id)), []
+    for number, (_, task) in enumerate(walk(replica.store, target_id)):
         if number % _TURN == _TURN - 1:
             await trio.lowlevel.checkpoint()
-        if task != node:
+        if task != target_id:
             gates += _gates_at(replica, task)
         if kind_of(replica.store, task) not in CLAIMABLE:
             continue
         if replica.store.course(task).result is None or _is_attested(replica, task):
             continue
         if _gates_of(context, task):
-            view = context.view(task)
-            passed_by.append({name: view[name] for name in ("id", "short", "title")})
-    return {
-        "gates": [
-            {"name": gate.name, "of": context.view(gate.place)["path"], **gate.asks}
-            for gate in gates
-        ],
-        "unattested": passed_by,
-    }
+            passed_by.append(reference(replica, task))
+    return {"gates": [_view(context, gate) for gate in gates], "unattested": passed_by}
 
 
-def _is_attested(replica: Readable, task: bytes) -> bool:
+def _view(context: Context, gate: Gate) -> GateView:
+    return {"name": gate.name, "of": context.view(gate.place)["path"], **gate.asks}
+
+
+def _is_attested(replica: Readable, task: WorknodeId) -> bool:
     """Whether a validator has found nothing in what was delivered last."""
     sight = look(replica, task)
     said = to_json(sight.register(NS_APPROVAL, ATTESTED))

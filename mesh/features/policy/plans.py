@@ -9,9 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
-from typing import Any, Final
+from typing import Final, TypedDict
 
-from capability.ids import CLASS_OWN, CLASS_SHARED, NONCE_BYTES, digest, own_key, worknode_id
+from capability.ids import (
+    CLASS_OWN,
+    CLASS_SHARED,
+    NONCE_BYTES,
+    WorknodeId,
+    digest,
+    own_key,
+    worknode_id,
+)
 from capability.ops import NS_PLAIN, NS_PLAN, NS_SELF, NS_WORK
 from capability.permissions import PLAN
 from crdt.classes import frozen
@@ -23,6 +31,7 @@ from mesh.features.agents.assignment import names_of
 from mesh.features.agents.claim_views import Caller
 from mesh.features.memory.handlers import held_by, who_says
 from mesh.features.policy.file_scopes import checked, committed, in_repository, is_within
+from mesh.operations.args import PlanAddArgs, PlanCheckArgs, PlanPhaseArgs, PlanShowArgs
 from mesh.operations.context import Context
 from mesh.replica.authority.revoke import membership_of
 from mesh.worknode.compose import checked_title
@@ -41,9 +50,36 @@ END: Final = "end"
 #: Phases, and agents with a scope of their own, of one plan. Guesses.
 PHASES_MAX: Final = 64
 AGENTS_MAX: Final = 256
-#: Files that one refusal names.
+#: Files named in one error, to keep it short for an agent; the rest are counted.
 NAMED_MAX: Final = 5
 _NONCE: Final = b"worknode-mesh plan violation"
+
+
+class ScopeView(TypedDict):
+    """The file patterns of one phase or agent."""
+
+    name: str
+    files: list[str]
+
+
+class PlanView(TypedDict):
+    """A plan with the path of the Worknode that it governs."""
+
+    id: str
+    short: str
+    title: str
+    of: str
+    phase: str | None
+    phases: list[ScopeView]
+    agents: list[ScopeView]
+    files_max: int | None
+
+
+class CheckedPath(TypedDict):
+    """A path from the request, and its repository-relative form if it has one."""
+
+    path: str
+    file: str | None
 
 
 @frozen
@@ -58,7 +94,7 @@ class Scope:
 class Plan:
     """What is in force at a place."""
 
-    node: bytes
+    id: WorknodeId
     phase: str
     phases: tuple[Scope, ...]
     agents: tuple[Scope, ...]
@@ -84,18 +120,18 @@ class Plan:
         return ""
 
 
-def plan_at(replica: Readable, place: bytes, *, is_any: bool = False) -> Plan | None:
+def plan_at(replica: Readable, place: WorknodeId, *, is_any: bool = False) -> Plan | None:
     """The plan of a place itself; one that has ended only if *is_any*."""
-    node = worknode_id(place, CLASS_SHARED, KEY)
-    if not replica.store.exists(node):
+    plan_id = worknode_id(place, CLASS_SHARED, KEY)
+    if not replica.store.exists(plan_id):
         return None
-    sight = look(replica, node)
+    sight = look(replica, plan_id)
     phase, rules = sight.register(NS_PLAN, "phase"), to_json(sight.register(NS_PLAN, "rules"))
     if not isinstance(rules, dict) or not (is_any or phase):
         return None
     most = rules.get("files_max")
     return Plan(
-        node,
+        plan_id,
         phase if isinstance(phase, str) else "",
         _scopes(rules.get("phases")),
         _scopes(rules.get("agents")),
@@ -113,9 +149,9 @@ def _scopes(said: Json) -> tuple[Scope, ...]:
     return tuple(found)
 
 
-def plans_over(replica: Readable, node: bytes) -> Iterator[Plan]:
-    """All plans that hold for *node*, the nearest first: each of them must be kept."""
-    for place in (node, *above(replica.store, node)):
+def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
+    """All plans that hold for *target_id*, the nearest first: each of them must be kept."""
+    for place in (target_id, *above(replica.store, target_id)):
         if (plan := plan_at(replica, place)) is not None:
             yield plan
 
@@ -123,15 +159,12 @@ def plans_over(replica: Readable, node: bytes) -> Iterator[Plan]:
 # -- keeping to them ------------------------------------------------------------------------------
 
 
-async def refuse(
-    context: Context, given: dict[str, Any], paths: Sequence[str], task: bytes | None = None
-) -> None:
+async def refuse(context: Context, paths: Sequence[str], task: WorknodeId | None = None) -> None:
     """
     Refuse a change of files that no plan of the caller's tasks allows.
 
     Args:
         context: Of the call.
-        given: Says who asks.
         paths: From the top of the repository.
         task: For which they were changed; without one, they are to be for any that the caller
             holds.
@@ -140,12 +173,12 @@ async def refuse(
         PlanViolation: With the first reasons. It is kept as an alert, once for each file.
     """
     replica = context.node.replica
-    caller = Caller.of(context, given)
+    caller = Caller.of(context)
     tasks = [task] if task else held_by(context, caller) or [replica.store.root]
     over = [list(plans_over(replica, one)) for one in tasks]
     if not all(over):
         return
-    names, is_over = names_of(context, caller, given), task is not None
+    names, is_over = names_of(context, caller), task is not None
     found: dict[str, tuple[Plan, str]] = {}
     for path in paths:
         # It is enough that one of the tasks allows it.
@@ -158,7 +191,7 @@ async def refuse(
     if not found:
         return
     for path, (plan, why) in list(found.items())[:NAMED_MAX]:
-        await _keep(context, given, plan, path, why)
+        await _keep(context, plan, path, why)
     more = f"; and {len(found) - NAMED_MAX} more" if len(found) > NAMED_MAX else ""
     said = "; ".join(why for _, why in list(found.values())[:NAMED_MAX])
     raise PlanViolation(
@@ -175,11 +208,11 @@ def _refusals(
             yield plan, why
 
 
-async def _keep(context: Context, given: dict[str, Any], plan: Plan, path: str, why: str) -> None:
+async def _keep(context: Context, plan: Plan, path: str, why: str) -> None:
     """An alert for who plans: one for each agent, file and phase, however often it is tried."""
-    replica, who = context.node.replica, who_says(context, given)
+    replica, who = context.node.replica, who_says(context)
     place = folder_named(replica.store, ALERTS)
-    cause = b"\0".join([plan.node, plan.phase.encode(), who.encode(), path.encode()])
+    cause = b"\0".join([plan.id, plan.phase.encode(), who.encode(), path.encode()])
     nonce = digest(_NONCE, cause, NONCE_BYTES)
     alert = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
     if replica.store.exists(alert):
@@ -188,7 +221,7 @@ async def _keep(context: Context, given: dict[str, Any], plan: Plan, path: str, 
         *folder_writes(replica.store, ALERTS),
         Create(place, "alert", nonce=nonce),
         SetRegister(alert, NS_PLAIN, "title", f"{who}: {why}"[:500]),
-        SetRegister(alert, NS_SELF, "about", ABOUT + id_text(plan.node)),
+        SetRegister(alert, NS_SELF, "about", ABOUT + id_text(plan.id)),
         SetRegister(alert, NS_SELF, "severity", "high"),
     ]
     try:
@@ -198,19 +231,19 @@ async def _keep(context: Context, given: dict[str, Any], plan: Plan, path: str, 
         context.node.log(Log("warning", "plan.not_told", (("error", error.message),)))
 
 
-async def refuse_committed(context: Context, given: dict[str, Any], task: bytes) -> None:
+async def refuse_committed(context: Context, task: WorknodeId, folder: str | None) -> None:
     """Look at what was committed for *task*, for whoever went around the hooks."""
-    replica, folder = context.node.replica, given.get("folder")
+    replica = context.node.replica
     if not folder or next(plans_over(replica, task), None) is None:
         return
-    claim = Caller.of(context, given).last_claim(replica, replica.store.course(task))
+    claim = Caller.of(context).last_claim(replica, replica.store.course(task))
     creation = replica.store.creation(task)
     assert creation is not None, "it was looked up"
     since_ms = milliseconds(creation[1].hlc if claim is None else claim.hlc)
     branch = look(replica, task).register(NS_PLAIN, "branch")
     known = branch if isinstance(branch, str) else None
     files = await committed(folder, known, since_ms // 1_000)
-    await refuse(context, given, files, task)
+    await refuse(context, files, task)
 
 
 def may_plan(context: Context) -> bool:
@@ -240,63 +273,63 @@ def broken(context: Context, count: int) -> list[str]:
 # -- operations -----------------------------------------------------------------------------------
 
 
-def _place(context: Context, given: dict[str, Any]) -> bytes:
+def _place(context: Context, on: str | None) -> WorknodeId:
     replica = context.node.replica
-    return resolve(replica, given["on"]) if given["on"] else replica.store.root
+    return resolve(replica, on) if on else replica.store.root
 
 
-async def add(context: Context, given: dict[str, Any]) -> Any:
+async def add(context: Context, args: PlanAddArgs) -> PlanView:
     """The rules of a place; those that were there before are replaced."""
-    replica, place = context.node.replica, _place(context, given)
-    phases = [_read_scope(text) for text in given["phase"]]
-    agents = [_read_scope(text) for text in given["agent"]]
-    if not phases and not agents and given["files"] is None:
+    replica, place = context.node.replica, _place(context, args["on"])
+    phases = [_read_scope(text) for text in args["phase"]]
+    agents = [_read_scope(text) for text in args["agent"]]
+    if not phases and not agents and args["files"] is None:
         raise UsageError("what is allowed?", hint="--phase 'build: src/**, tests/**'")
     if len(phases) > PHASES_MAX or len(agents) > AGENTS_MAX:
         raise UsageError("that is too much for one plan", hint="give parts of the tree their own")
     for one in agents:
         one["name"] = searchable(one["name"])
-    node = worknode_id(place, CLASS_SHARED, KEY)
-    rules = {"phases": phases, "agents": agents, "files_max": given["files"]}
+    plan_id = worknode_id(place, CLASS_SHARED, KEY)
+    rules = {"phases": phases, "agents": agents, "files_max": args["files"]}
     if any(one["name"] == END for one in phases):
         raise UsageError(f"no phase can be called {END}", hint="that ends the plan")
     first = phases[0]["name"] if phases else "always"
     writes: list[Write] = []
-    if not replica.store.exists(node):
+    if not replica.store.exists(plan_id):
         writes.append(Create(place, "plan", shared_key=KEY))
-    title = given["title"] or f"Plan of {title_of(replica, place)}"
+    title = args["title"] or f"Plan of {title_of(replica, place)}"
     writes += [
-        SetRegister(node, NS_PLAIN, "title", checked_title(title)),
-        SetRegister(node, NS_WORK, "status", "active"),
-        SetRegister(node, NS_PLAN, "rules", from_json(rules)),
-        SetRegister(node, NS_PLAN, "phase", first),
+        SetRegister(plan_id, NS_PLAIN, "title", checked_title(title)),
+        SetRegister(plan_id, NS_WORK, "status", "active"),
+        SetRegister(plan_id, NS_PLAN, "rules", from_json(rules)),
+        SetRegister(plan_id, NS_PLAN, "phase", first),
     ]
-    await context.node.submit(writes, session=given["session"] or "")
+    await context.node.submit(writes, session=context.session)
     return _shown(context, place)
 
 
-def _read_scope(text: str) -> dict[str, Any]:
+def _read_scope(text: str) -> ScopeView:
     name, sign, files = text.partition(":")
     if not sign or not name.strip():
         raise UsageError(f"{text!r:.80} has no name", hint="write build: src/**, tests/**")
     return {"name": name.strip(), "files": checked(files)}
 
 
-async def show(context: Context, given: dict[str, Any]) -> Any:
+async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
     """The plans that hold for a Worknode, the nearest first."""
-    replica, node = context.node.replica, _place(context, given)
-    places = (node, *above(replica.store, node))
+    replica, target_id = context.node.replica, _place(context, args["on"])
+    places = (target_id, *above(replica.store, target_id))
     return [_shown(context, place) for place in places if plan_at(replica, place, is_any=True)]
 
 
-def _shown(context: Context, place: bytes) -> dict[str, Any]:
+def _shown(context: Context, place: WorknodeId) -> PlanView:
     replica = context.node.replica
     plan = plan_at(replica, place, is_any=True)
     assert plan is not None, "it was looked up"
     return {
-        "id": id_text(plan.node),
-        "short": short_id(replica, plan.node),
-        "title": title_of(replica, plan.node),
+        "id": id_text(plan.id),
+        "short": short_id(replica, plan.id),
+        "title": title_of(replica, plan.id),
         "of": context.view(place)["path"],
         "phase": plan.phase or None,
         "phases": [{"name": one.name, "files": list(one.files)} for one in plan.phases],
@@ -305,29 +338,29 @@ def _shown(context: Context, place: bytes) -> dict[str, Any]:
     }
 
 
-async def phase(context: Context, given: dict[str, Any]) -> Any:
+async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
     """Go to a phase of the plan, or end it."""
-    replica, place = context.node.replica, _place(context, given)
+    replica, place = context.node.replica, _place(context, args["on"])
     plan = plan_at(replica, place, is_any=True)
     if plan is None:
         raise NotFound("there is no plan", hint="mesh plan add, or name its place: --on NODE")
-    names, wanted = [one.name for one in plan.phases], given["phase"]
+    names, wanted = [one.name for one in plan.phases], args["phase"]
     if wanted not in [*names, END]:
         known = ", ".join([*names, END])
         raise UsageError(f"no phase {wanted!r:.60}", hint=f"there are {known}")
     is_end = wanted == END
     writes: list[Write] = [
-        SetRegister(plan.node, NS_PLAN, "phase", None if is_end else wanted),
-        SetRegister(plan.node, NS_WORK, "status", "completed" if is_end else "active"),
+        SetRegister(plan.id, NS_PLAN, "phase", None if is_end else wanted),
+        SetRegister(plan.id, NS_WORK, "status", "completed" if is_end else "active"),
     ]
-    await context.node.submit(writes, session=given["session"] or "")
+    await context.node.submit(writes, session=context.session)
     return _shown(context, place)
 
 
-async def check(context: Context, given: dict[str, Any]) -> Any:
+async def check(context: Context, args: PlanCheckArgs) -> list[CheckedPath]:
     """Whether the caller may change these files now."""
-    task = resolve(context.node.replica, given["on"]) if given["on"] else None
-    folder = given["folder"] or "/"
-    known = {path: in_repository(folder, path) for path in given["paths"]}
-    await refuse(context, given, [path for path in known.values() if path is not None], task)
+    task = resolve(context.node.replica, args["on"]) if args["on"] else None
+    folder = args["folder"] or "/"
+    known = {path: in_repository(folder, path) for path in args["paths"]}
+    await refuse(context, [path for path in known.values() if path is not None], task)
     return [{"path": path, "file": file} for path, file in known.items()]

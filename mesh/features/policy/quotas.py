@@ -7,8 +7,7 @@ created while apart is all kept, so a swarm may hold more than it takes.
 
 from __future__ import annotations
 
-from typing import Any
-
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import BackPressure, Precondition
 from mesh.operations.context import Context
@@ -18,7 +17,7 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.view import kind_of
 
 
-def refuse_full(context: Context, parent: bytes, kind: str) -> None:
+def refuse_full(context: Context, parent: WorknodeId, kind: str) -> None:
     """
     Refuse one more Worknode below *parent* where a swarm above it takes no more.
 
@@ -47,11 +46,11 @@ def refuse_full(context: Context, parent: bytes, kind: str) -> None:
             )
 
 
-def _limit(context: Context, swarm: bytes, name: str) -> int | None:
-    found: Any = look(context.node.replica, swarm).register(NS_PLAIN, name)
+def _limit(context: Context, swarm: WorknodeId, name: str) -> int | None:
+    found = look(context.node.replica, swarm).register(NS_PLAIN, name)
     return found if type(found) is int else None
 
 
-def _named(context: Context, swarm: bytes) -> str:
+def _named(context: Context, swarm: WorknodeId) -> str:
     replica = context.node.replica
     return f"swarm {short_id(replica, swarm)} ({title_of(replica, swarm)})"

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import trio
 
+from capability.ids import NodeKey
 from capability.values import Value
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.limits import BEAT_MS
@@ -19,6 +20,7 @@ from mesh.features.processes.service import keeper_of
 from mesh.features.processes.spec import THERE, Health, Plan, State
 from mesh.features.processes.supervisor import Kept
 from mesh.observe.processes import Usage, lives, look
+from mesh.operations.args import LogsArgs, PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
 from mesh.operations.context import Context
 from mesh.worknode.text import id_text, iso, parse_duration
 
@@ -30,41 +32,72 @@ _MISSED_MAX: Final = 3
 OUTPUT_BYTES_MAX: Final = 256 * 1024
 
 
-async def spawn(context: Context, given: dict[str, Any]) -> Any:
+class ProcessView(TypedDict):
+    """A supervised process. Resource use and health are known only for local processes."""
+
+    id: str
+    name: str
+    node: str
+    node_id: str
+    pid: int | None
+    environment: list[str]
+    started_at: str | None
+    ended_at: str | None
+    type: Value
+    status: Value
+    command: Value
+    restart: Value
+    reason: Value
+    exit_code: Value
+    restarts: Value
+    memory_bytes: int | None
+    cpu_s: float | None
+    healthy: bool | None
+
+
+class LogChunk(TypedDict):
+    """Output of a process; `place` is the offset to continue from."""
+
+    text: str
+    place: int
+    over: bool
+
+
+async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
     """Start a process, and look after it from now on."""
     keeper = keeper_of(context.node)
-    command = tuple(given["command"])
+    command = tuple(args["command"])
     if not command or not Path(command[0]).is_absolute():
         raise UsageError("the program is no whole path", hint="begin with /")
     plan = Plan(
-        name=_name(given["name"], Path(command[0]).name, keeper.kept),
-        type=given["type"],
+        name=_name(args["name"], Path(command[0]).name, keeper.kept),
+        type=args["type"],
         command=command,
-        folder=given["folder"],
-        environment=dict(_pair(text) for text in given["env"]),
-        restart=given["restart"],
-        memory_bytes=_bytes(given["memory"]),
-        cpu_s=_seconds(given["cpu"]),
-        time_s=_seconds(given["time"]),
-        is_sandboxed=given["sandbox"],
-        health=_health(given["health"], given["every"]),
+        folder=args["folder"],
+        environment=dict(_pair(text) for text in args["env"]),
+        restart=args["restart"],
+        memory_bytes=_bytes(args["memory"]),
+        cpu_s=_seconds(args["cpu"]),
+        time_s=_seconds(args["time"]),
+        is_sandboxed=args["sandbox"],
+        health=_health(args["health"], args["every"]),
     )
     return await _begun(context, keeper.begin(plan, State()))
 
 
-async def register(context: Context, given: dict[str, Any]) -> Any:
+async def register(context: Context, args: RegisterArgs) -> ProcessView:
     """Look after a process that others have started: it is shown, and may be stopped."""
-    keeper, found = keeper_of(context.node), look(given["pid"])
+    keeper, found = keeper_of(context.node), look(args["pid"])
     if found is None or found.is_over:
-        raise NotFound(f"no process {given['pid']} on this machine", hint="ps -e")
-    name = _name(given["name"], found.program or "process", keeper.kept)
-    plan = Plan(name, given["type"], found.command, restart="never", is_ours=False)
+        raise NotFound(f"no process {args['pid']} on this machine", hint="ps -e")
+    name = _name(args["name"], found.program or "process", keeper.kept)
+    plan = Plan(name, args["type"], found.command, restart="never", is_ours=False)
     now_ms = context.node.now().wall_ms
     state = State("running", process=found.process, started_ms=now_ms)
     return await _begun(context, keeper.begin(plan, state))
 
 
-async def _begun(context: Context, kept: Kept) -> dict[str, Any]:
+async def _begun(context: Context, kept: Kept) -> ProcessView:
     await kept.begun.wait()
     await keeper_of(context.node).tell()
     if kept.state.status == "failed" and not kept.state.ended_ms:
@@ -72,12 +105,12 @@ async def _begun(context: Context, kept: Kept) -> dict[str, Any]:
     return _own(context, kept)
 
 
-def _name(given: str | None, program: str, taken: dict[str, Kept]) -> str:
+def _name(name: str | None, program: str, taken: dict[str, Kept]) -> str:
     """The name that was given, else that of the program, with a number if it runs already."""
-    if given is not None:
-        if _NAME.fullmatch(given) is None:
-            raise UsageError(f"{given!r:.80} is no name", hint="letters, digits, - and _")
-        return given
+    if name is not None:
+        if _NAME.fullmatch(name) is None:
+            raise UsageError(f"{name!r:.80} is no name", hint="letters, digits, - and _")
+        return name
     plain = re.sub(r"[^\w.-]", "-", program).strip("-.")[:56] or "process"
     names = (plain, *(f"{plain}-{number}" for number in range(2, len(taken) + 3)))
     return next(name for name in names if name not in taken or taken[name].over.is_set())
@@ -117,7 +150,7 @@ def _health(text: str | None, every: str) -> Health | None:
 # -- what there is ------------------------------------------------------------------------------
 
 
-async def ps(context: Context, given: dict[str, Any]) -> Any:
+async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
     """Processes that are there; with `all` also those that were, and those of silent nodes."""
     node = context.node
     own = await keeper_of(node).launched() if context.is_running else {}
@@ -134,18 +167,18 @@ async def ps(context: Context, given: dict[str, Any]) -> Any:
         if one.is_there and not is_heard:
             status = "stopped" if one.node == node.node_key else "unknown"
         found.append(_shown(context, one.node, one.name, {**one.fields, "status": status}))
-    wanted = (one for one in found if given["all"] or one["status"] in THERE)
+    wanted = (one for one in found if args["all"] or one["status"] in THERE)
     return sorted(wanted, key=lambda one: (one["node"], one["name"]))
 
 
-def _is_heard(context: Context, author: bytes) -> bool:
+def _is_heard(context: Context, author: NodeKey) -> bool:
     beats = context.node.beats
     last_s, beat = beats.last_heard_s(author, context.node.now()), beats.last_beat(author)
     beat_ms = BEAT_MS if beat is None else max(beat.beat_ms, beats.beat_ms)
     return last_s is not None and last_s * 1000 < _MISSED_MAX * beat_ms
 
 
-def _own(context: Context, kept: Kept) -> dict[str, Any]:
+def _own(context: Context, kept: Kept) -> ProcessView:
     node, plan = context.node, kept.plan
     fields = values(plan, kept.state)
     found = _shown(context, node.node_key, plan.name, fields, kept.usage)
@@ -154,11 +187,11 @@ def _own(context: Context, kept: Kept) -> dict[str, Any]:
 
 def _shown(
     context: Context,
-    author: bytes,
+    author: NodeKey,
     name: str,
     fields: dict[str, Value],
     taken: Usage | None = None,
-) -> dict[str, Any]:
+) -> ProcessView:
     """One process; what it takes is known of those of this node alone."""
     process = _process(fields)
     environment = fields["environment"]
@@ -172,7 +205,11 @@ def _shown(
         "environment": environment.split() if isinstance(environment, str) else [],
         "started_at": None if began_ms is None else iso(began_ms),
         "ended_at": None if ended_ms is None else iso(ended_ms),
-        **{key: fields[key] for key in ("type", "status", "command", "restart", "reason")},
+        "type": fields["type"],
+        "status": fields["status"],
+        "command": fields["command"],
+        "restart": fields["restart"],
+        "reason": fields["reason"],
         "exit_code": fields["exit_code"],
         "restarts": fields["restarts"] or 0,
         "memory_bytes": None if taken is None else taken.memory_bytes,
@@ -200,30 +237,30 @@ def _find(context: Context, name: str) -> Kept:
     return keeper_of(context.node).find(name)
 
 
-async def stop(context: Context, given: dict[str, Any]) -> Any:
-    kept = _find(context, given["name"])
+async def stop(context: Context, args: StopArgs) -> ProcessView:
+    kept = _find(context, args["name"])
     await keeper_of(context.node).stop(kept)
     await keeper_of(context.node).tell()
     return _own(context, kept)
 
 
-async def restart(context: Context, given: dict[str, Any]) -> Any:
-    keeper, kept = keeper_of(context.node), _find(context, given["name"])
+async def restart(context: Context, args: RestartArgs) -> ProcessView:
+    keeper, kept = keeper_of(context.node), _find(context, args["name"])
     if not kept.plan.is_ours:
         raise Precondition(f"{kept.plan.name} was started by others", hint="start it yourself")
     await keeper.stop(kept)
     return await _begun(context, keeper.begin(kept.plan, State()))
 
 
-async def logs(context: Context, given: dict[str, Any]) -> Any:
+async def logs(context: Context, args: LogsArgs) -> LogChunk:
     """The end of what a process has written, or what it has since the place `after`."""
-    kept = _find(context, given["name"])
+    kept = _find(context, args["name"])
     if not kept.plan.is_ours:
         raise Precondition(f"{kept.plan.name} was started by others", hint="see where it writes")
     path = launch.log_of(context.node, kept.plan.name)
-    text, place = await trio.to_thread.run_sync(_read, path, given["after"])
-    if given["after"] is None:
-        text = "".join(text.splitlines(keepends=True)[-given["lines"] :])
+    text, place = await trio.to_thread.run_sync(_read, path, args["after"])
+    if args["after"] is None:
+        text = "".join(text.splitlines(keepends=True)[-args["lines"] :])
     return {"text": text, "place": place, "over": kept.over.is_set()}
 
 

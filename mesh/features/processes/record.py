@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from capability.ids import CLASS_OWN, own_key, session_id, worknode_id
+from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, session_id, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF
 from capability.values import TAG_INSTANT, Value
 from crdt.classes import frozen
@@ -38,8 +38,8 @@ _FIELDS: Final = (
 class Told:
     """What a node has said of one of its processes."""
 
-    worknode: bytes
-    node: bytes
+    worknode: WorknodeId
+    node: NodeKey
     name: str
     fields: dict[str, Value]
 
@@ -54,12 +54,12 @@ class Told:
         return self.fields["status"] in THERE
 
 
-def folder(replica: Readable) -> bytes:
+def folder(replica: Readable) -> WorknodeId:
     """The folder of processes, whether it exists or not."""
     return folder_named(replica.store, PROCESSES)
 
 
-def worknode_of(replica: Replica, name: str, author: bytes) -> bytes:
+def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
     """The Worknode of a process of the node *author*."""
     key = own_key(author, session_id(name))
     return worknode_id(folder(replica), CLASS_OWN, key)
@@ -111,7 +111,9 @@ def told(node: Node) -> Iterator[Told]:
         fields = {name: sight.register(NS_SELF, name) for name in _FIELDS}
         if birth.key_class == CLASS_OWN:
             # Whom the key names, and who alone may write there.
-            yield Told(found, birth.key[:32], title if isinstance(title, str) else "", fields)
+            yield Told(
+                found, NodeKey(birth.key[:32]), title if isinstance(title, str) else "", fields
+            )
 
 
 def milliseconds_of(value: Value) -> int | None:

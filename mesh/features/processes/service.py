@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Callable, Sequence
-from typing import Final
 
 import trio
 
@@ -16,12 +14,10 @@ from mesh.features.processes.supervisor import LOOK_S, Keeper
 from mesh.node.node import Node
 from mesh.observe.processes import lives
 
-_KEEPERS: Final[weakref.WeakKeyDictionary[Node, Keeper]] = weakref.WeakKeyDictionary()
-
 
 def keeper_of(node: Node) -> Keeper:
     """Raises Precondition if nobody looks after processes there."""
-    found = _KEEPERS.get(node)
+    found = node.services.find(Keeper)
     if found is None:
         raise Precondition(
             "the node is not running, so it looks after nothing", hint="start it: mesh up"
@@ -38,12 +34,12 @@ async def supervise(node: Node, allowed: Callable[[], Sequence[str]]) -> None:
             keeper = Keeper(node, nursery, allowed)
             for plan, state in read_all(node):
                 _take_up(keeper, plan, state)
-            _KEEPERS[node] = keeper
+            node.services.add(keeper)
             while True:
                 await keeper.tell()
                 await trio.sleep(LOOK_S)
     finally:
-        _KEEPERS.pop(node, None)
+        node.services.remove(Keeper)
         if keeper is not None:
             with trio.CancelScope(shield=True):
                 await keeper.tell()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from itertools import islice
 from statistics import median
-from typing import Any, Final
+from typing import Final
 
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
 from mesh.replica.replica import Replica
@@ -16,19 +17,19 @@ _BESIDE_MAX: Final = 256
 _BESIDE_MIN: Final = 3
 
 
-def took_s(replica: Replica, task: bytes) -> int | None:
+def took_s(replica: Replica, task: WorknodeId) -> int | None:
     """Seconds from the claim to the result that stands; None while there is none."""
     course = replica.store.course(task)
     if course.result is None:
         return None
-    author = replica.table.authors[course.result.at >> 16]
+    author = replica.author_of(course.result.at)
     claim = course.claims.get((author, course.result.attempt))
     if claim is None:
         return None
     return (milliseconds(course.result.hlc) - milliseconds(claim.hlc) + 500) // 1_000
 
 
-def expected_s(replica: Replica, task: bytes) -> int | None:
+def expected_s(replica: Replica, task: WorknodeId) -> int | None:
     """
     How long *task* will take, as those beside it tell.
 
@@ -47,6 +48,6 @@ def expected_s(replica: Replica, task: bytes) -> int | None:
     return round(median(times)) if len(times) >= _BESIDE_MIN else None
 
 
-def _estimate(replica: Replica, task: bytes) -> int | None:
-    found: Any = look(replica, task).register(NS_PLAIN, "estimate")
+def _estimate(replica: Replica, task: WorknodeId) -> int | None:
+    found = look(replica, task).register(NS_PLAIN, "estimate")
     return found if type(found) is int else None

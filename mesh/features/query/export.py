@@ -12,16 +12,18 @@ import io
 import json
 import re
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import trio
 
 from mesh.core.errors import UsageError
+from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.worknodes import WORKNODES_MAX
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.view import Views, walk
+from mesh.worknode.text import Json
+from mesh.worknode.view import Views, WorknodeView, walk
 
 #: Worknodes of one part; after each others get their turn.
 _PART: Final = 50
@@ -51,42 +53,48 @@ _COLUMNS: Final = (
     "updated_by",
     "description",
 )
-_View = dict[str, Any]
 
 
-async def export(context: Context, given: dict[str, Any]) -> dict[str, Any]:
-    """Tell *node* and all below it part by part; whoever hears nothing gets it in the answer."""
+class Export(TypedDict):
+    """The number of Worknodes exported, and the text unless it was streamed."""
+
+    count: int
+    text: str | None
+
+
+async def export(context: Context, args: ExportArgs) -> Export:
+    """Stream a subtree in parts, or return it whole if the caller cannot receive a stream."""
     replica = context.node.replica
-    top = resolve(replica, given["node"]) if given["node"] else replica.store.root
+    top = resolve(replica, args["node"]) if args["node"] else replica.store.root
     # At once, so that a move meanwhile can neither hide a Worknode nor show it twice.
     every = [(0, top), *walk(replica.store, top)]
-    if not context.is_heard and len(every) > WORKNODES_MAX:
+    if not context.has_listener and len(every) > WORKNODES_MAX:
         raise UsageError(
             f"{len(every)} Worknodes are too many for one answer",
             hint="take them as they come (Accept: application/x-ndjson), or a part of the tree",
         )
-    (head, write), parts = _FORMS[given["format"]], []
+    (head, write), parts = _FORMS[args["format"]], []
     label = context.labels()
     for begin in range(0, len(every), _PART):
         await context.node.settled()
         views = Views(context.node.replica, label=label)
         some = every[begin : begin + _PART]
         text = "" if begin else head
-        text += write((depth, views.view(node)) for depth, node in some)
-        if context.is_heard:
-            await context.tell({"text": text})
+        text += write((depth, views.view(worknode_id)) for depth, worknode_id in some)
+        if context.has_listener:
+            await context.emit({"text": text})
         else:
             parts.append(text)
         await trio.lowlevel.checkpoint()
-    return {"count": len(every), "text": None if context.is_heard else "".join(parts)}
+    return {"count": len(every), "text": None if context.has_listener else "".join(parts)}
 
 
-def _lines(views: Iterator[tuple[int, _View]]) -> str:
+def _lines(views: Iterator[tuple[int, WorknodeView]]) -> str:
     """Each as `mesh show --json` has it."""
     return "".join(json.dumps(view, ensure_ascii=False) + "\n" for _, view in views)
 
 
-def _table(views: Iterator[tuple[int, _View]]) -> str:
+def _table(views: Iterator[tuple[int, WorknodeView]]) -> str:
     """Source: RFC 4180, "Common Format and MIME Type for CSV Files"."""
     out = io.StringIO()
     table = csv.writer(out)
@@ -102,7 +110,7 @@ def _table(views: Iterator[tuple[int, _View]]) -> str:
     return out.getvalue()
 
 
-def _cell(value: Any) -> Any:
+def _cell(value: Json) -> str | float | None:
     """A value as a spreadsheet shows it, and never runs it."""
     if value is None or isinstance(value, int | float):
         return value
@@ -112,7 +120,7 @@ def _cell(value: Any) -> Any:
     return ("'" if _FORMULA.match(text) else "") + text.translate(_CONTROLS)
 
 
-def _outline(views: Iterator[tuple[int, _View]]) -> str:
+def _outline(views: Iterator[tuple[int, WorknodeView]]) -> str:
     """A list in a list, with boxes for tasks."""
     found = []
     for depth, view in views:
@@ -122,13 +130,17 @@ def _outline(views: Iterator[tuple[int, _View]]) -> str:
         box = ""
         if view["kind"] in CLAIMABLE:
             box = "[x] " if status == "completed" else "[ ] "
-        said = "" if status in {None, "pending", "completed"} else f" ({status.replace('_', ' ')})"
+        said = (
+            ""
+            if status is None or status in {"pending", "completed"}
+            else f" ({status.replace('_', ' ')})"
+        )
         found.append(f"{'  ' * depth}- {box}{title}{said}\n")
     return "".join(found)
 
 
 #: What stands before everything, and how some Worknodes with their depth are written.
-_FORMS: Final[dict[str, tuple[str, Callable[[Iterator[tuple[int, _View]]], str]]]] = {
+_FORMS: Final[dict[str, tuple[str, Callable[[Iterator[tuple[int, WorknodeView]]], str]]]] = {
     "jsonl": ("", _lines),
     "csv": (",".join(_COLUMNS) + "\r\n", _table),
     "md": ("", _outline),

@@ -6,57 +6,114 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mappin
 from contextlib import aclosing
 from functools import cache, partial
 from itertools import chain, dropwhile, islice
-from typing import Any, Final
+from typing import Final, NewType, TypedDict, TypeVar
 
 import trio
 
-from capability.ids import TRASH
+from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.agents.assignment import mine
 from mesh.features.query.search import catalogue, search
+from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.worknode.compose import NEW
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.parsing import Door
 from mesh.worknode.predicate import Named, Predicate, named, quoted
+from mesh.worknode.reading import Readable
 from mesh.worknode.resolve import resolve
-from mesh.worknode.search_index import brief
-from mesh.worknode.view import Glance, Views, walk
+from mesh.worknode.text import Json, id_text
+from mesh.worknode.view import Glance, Views, WorknodeSummary, WorknodeView, walk
 
 #: After so many views, or lines, others get their turn.
 _TURN_VIEWS: Final = 50
 _TURN_LINES: Final = 500
 #: So many more than are wanted are gathered before they are sorted and cut.
 _SORTED_AT_ONCE: Final = 1_000
-#: Options that are short for a condition, and on which field.
-_SHORT: Final = {"priority": "priority", "assignee": "assignees", "label": "labels"}
+
+_View = TypeVar("_View")
 
 
-async def list_(context: Context, given: dict[str, Any]) -> Any:
-    door, limit = door_of(context), given["limit"]
-    keeps, conditions = _filter(context, given, door), _conditions(given, door)
-    columns = columns_of(given["fields"], door)
-    order = None if given["sort"] is None else Order.of(given["sort"], door)
-    every = await _walk(context, given)
+class WorknodeLine(WorknodeSummary):
+    """A row of a short listing."""
+
+    priority: Json
+    path: str
+
+
+#: With `--fields`, the caller chooses the keys besides `id` and `short`.
+ChosenFields = NewType("ChosenFields", dict[str, Json])
+Listed = WorknodeView | WorknodeLine | ChosenFields
+
+
+class WorknodeRef(TypedDict):
+    """A reference to a Worknode within another document."""
+
+    id: str
+    short: str
+    title: str
+
+
+class TreeRow(WorknodeSummary):
+    """A Worknode with its distance from the top of the listed tree."""
+
+    depth: int
+
+
+@frozen
+class Query:
+    """A selection of Worknodes; the attributes are the options of `mesh list`."""
+
+    limit: int
+    under: str | None = None
+    kind: str | None = None
+    status: str | None = None
+    text: str | None = None
+    where: str | None = None
+    priority: str | None = None
+    assignee: str | None = None
+    label: str | None = None
+    sort: str | None = None
+    fields: str | None = None
+    past: str | None = None
+    mine: bool = False
+    archived: bool = False
+    astray: bool = False
+
+
+async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed]:
+    return await run_query(context, Query(**args))
+
+
+async def run_query(context: Context, query: Query) -> list[Listed]:
+    """Return the Worknodes that *query* selects, in its order."""
+    door, limit = door_of(context), query.limit
+    keeps, conditions = _filter(context, query, door), _conditions(query, door)
+    columns = columns_of(query.fields, door)
+    order = None if query.sort is None else Order.of(query.sort, door)
+    every = await _walk(context, query)
     if order is None and not conditions and keeps is None:
         every = islice(every, limit)
     is_brief = context.is_short and not (conditions or columns or order)
-    make = briefly(context) if is_brief else Glance
-    found: list[dict[str, Any]] = []
-    async with aclosing(each_view(context, every, keeps, make)) as views:
+    make: Make[WorknodeLine | Glance] = briefly(context) if is_brief else Glance
+    found: list[Listed] = []
+    async with aclosing(each_view(context, every, keeps, make=make)) as views:
         async for _, view in views:
             if order is None and len(found) >= limit:
                 break
-            if all(condition(view) for condition in conditions):
+            if not isinstance(view, Glance):
+                found.append(view)
+            elif all(condition(view) for condition in conditions):
                 cut = columns if order is None else []
-                found.append(view if is_brief else _cut(view, cut) if cut else view.whole())
+                found.append(_cut(view, cut) if cut else view.whole())
             if order is not None and len(found) >= 2 * limit + _SORTED_AT_ONCE:
                 found = order.first(found, limit)
     if not found:
-        _refuse_unknown(door.registry, given)
+        _refuse_unknown(door.registry, query)
         for name in (name for condition in conditions for name in condition.unknown):
             raise UsageError(
                 f"nothing was found, and no kind has a field {name!r:.60}",
@@ -68,21 +125,34 @@ async def list_(context: Context, given: dict[str, Any]) -> Any:
     return [_cut(view, columns) for view in found] if columns else found
 
 
-async def _walk(context: Context, given: dict[str, Any]) -> Iterator[tuple[int, bytes]]:
+async def _walk(context: Context, query: Query) -> Iterator[tuple[int, WorknodeId]]:
     """The Worknodes among which the wanted ones are, in their order."""
-    found = await search(context, given) if given["text"] else None
+    found = None
+    if query.text:
+        found = await search(
+            context, query.text, under=query.under, archived=query.archived, astray=query.astray
+        )
     replica = context.node.replica
-    under = TRASH if given["archived"] else replica.store.root
-    every: Iterator[tuple[int, bytes]]
+    under = TRASH if query.archived else replica.store.root
+    every: Iterator[tuple[int, WorknodeId]]
     if found is not None:
-        every = ((0, node) for node in found)
-    elif given["astray"]:
-        every = ((0, node) for node in context.node.astray.find())
+        every = ((0, worknode_id) for worknode_id in found)
+    elif query.astray:
+        every = ((0, worknode_id) for worknode_id in context.node.astray.find())
     else:
-        every = walk(replica.store, resolve(replica, given["under"]) if given["under"] else under)
-    if given["past"]:
-        every = _past(every, resolve(replica, given["past"]), given["past"])
+        every = walk(replica.store, resolve(replica, query.under) if query.under else under)
+    if query.past:
+        every = _past(every, resolve(replica, query.past), query.past)
     return every
+
+
+def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
+    """Return the ids and title of a Worknode."""
+    return {
+        "id": id_text(worknode_id),
+        "short": short_id(replica, worknode_id),
+        "title": title_of(replica, worknode_id),
+    }
 
 
 def columns_of(names: str | None, door: Door) -> list[Named]:
@@ -101,41 +171,42 @@ def door_of(context: Context) -> Door:
     )
 
 
-Keeps = Callable[[bytes], bool]
+Keeps = Callable[[WorknodeId], bool]
 
 
-def _filter(context: Context, given: dict[str, Any], door: Door) -> Keeps | None:
+def _filter(context: Context, query: Query, door: Door) -> Keeps | None:
     """What can be told before a Worknode's view is made; None if everything is wanted."""
-    kinds, status = door.registry, given["status"]
-    kind = given["kind"] and kinds.meant(given["kind"])
-    is_mine = mine(context, given) if given["mine"] else None
+    kinds, status = door.registry, query.status
+    kind = query.kind and kinds.meant(query.kind)
+    is_mine = mine(context) if query.mine else None
     if status is None and kind is None and is_mine is None:
         return None
 
     @cache
-    def meant(name: str) -> str:
+    def meant(status: str, name: str) -> str:
         """What *status* is called by the Worknodes of this kind: a task that is done, completed."""
         return as_choice(choice_of(status, kinds.statuses(name)) or status)
 
-    def keeps(node: bytes) -> bool:
-        line = catalogue(context.node).line(context.node.replica, node, kinds)
+    def keeps(worknode_id: WorknodeId) -> bool:
+        line = catalogue(context.node).line(context.node.replica, worknode_id, kinds)
         if kind is not None and line.kind != kind:
             return False
         if status is not None and (
-            line.status is None or as_choice(str(line.status)) != meant(line.kind)
+            line.status is None or as_choice(str(line.status)) != meant(status, line.kind)
         ):
             return False
-        return is_mine is None or is_mine(node)
+        return is_mine is None or is_mine(worknode_id)
 
     return keeps
 
 
-def _conditions(given: dict[str, Any], door: Door) -> list[Predicate]:
+def _conditions(query: Query, door: Door) -> list[Predicate]:
     """`where`, and the options that are short for a condition."""
-    texts = [] if given["where"] is None else [given["where"]]
-    for option, name in _SHORT.items():
-        if given[option] is not None:
-            texts.append(f"{name} = {quoted(given[option])}")
+    texts = [] if query.where is None else [query.where]
+    shorthands = {"priority": query.priority, "assignees": query.assignee, "labels": query.label}
+    for name, value in shorthands.items():
+        if value is not None:
+            texts.append(f"{name} = {quoted(value)}")
     return [Predicate(text, door) for text in texts]
 
 
@@ -151,7 +222,7 @@ class Order:
         """The order that `--sort` names."""
         return cls(named(text.removeprefix("-"), door), text.startswith("-"))
 
-    def first(self, views: list[dict[str, Any]], limit: int) -> list[dict[str, Any]]:
+    def first(self, views: list[Listed], limit: int) -> list[Listed]:
         """The first of *views*, sorted; what is equal stays as it was."""
         have = [view for view in views if self.by.get(view) not in (None, "", [])]
         have.sort(key=lambda view: _key(self.by.get(view)), reverse=self.is_reverse)
@@ -159,24 +230,21 @@ class Order:
         return [*have, *rest][:limit]
 
 
-def _key(value: Any) -> tuple[int, float, str]:
+def _key(value: Json) -> tuple[int, float, str]:
     """Numbers before texts, whatever else the field holds."""
     if isinstance(value, int | float):
         return (0, value, "")
     return (1, 0, searchable(str(value)))
 
 
-def _cut(view: Mapping[str, Any], columns: list[Named]) -> dict[str, Any]:
-    return {
-        "id": view["id"],
-        "short": view["short"],
-        **{column.name: column.get(view) for column in columns},
-    }
+def _cut(view: Mapping[str, Json], columns: list[Named]) -> ChosenFields:
+    chosen = {column.name: column.get(view) for column in columns}
+    return ChosenFields({"id": view["id"], "short": view["short"], **chosen})
 
 
-def _refuse_unknown(registry: KindRegistry, given: dict[str, Any]) -> None:
+def _refuse_unknown(registry: KindRegistry, query: Query) -> None:
     """Where nothing was found: whether anything could have been, or a word was mistyped."""
-    kind, status = given["kind"], given["status"]
+    kind, status = query.kind, query.status
     if kind is not None:
         registry.known(kind)
     known = registry.statuses(kind)
@@ -185,10 +253,10 @@ def _refuse_unknown(registry: KindRegistry, given: dict[str, Any]) -> None:
 
 
 def _past(
-    every: Iterator[tuple[int, bytes]], node: bytes, named: str
-) -> Iterator[tuple[int, bytes]]:
-    """What comes behind *node*."""
-    rest = dropwhile(lambda item: item[1] != node, every)
+    every: Iterator[tuple[int, WorknodeId]], worknode_id: WorknodeId, named: str
+) -> Iterator[tuple[int, WorknodeId]]:
+    """What comes behind *worknode_id*."""
+    rest = dropwhile(lambda item: item[1] != worknode_id, every)
     if next(rest, None) is None:
         raise Precondition(
             f"{named!r:.200} does not stand there now, so nothing comes behind it",
@@ -197,26 +265,27 @@ def _past(
     return rest
 
 
-async def tree(context: Context, given: dict[str, Any]) -> Any:
+async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
     replica = context.node.replica
-    under = resolve(replica, given["node"]) if given["node"] else replica.store.root
-    below = walk(replica.store, under, depth_max=given["depth"])
-    every = islice(chain([(0, under)], below), given["limit"])
-    make = briefly(context) if context.is_short else Views.view
+    under = resolve(replica, args["node"]) if args["node"] else replica.store.root
+    below = walk(replica.store, under, depth_max=args["depth"])
+    every = islice(chain([(0, under)], below), args["limit"])
+    make: Make[WorknodeSummary] = briefly(context) if context.is_short else Views.view
     return [{**view, "depth": depth} async for depth, view in each_view(context, every, make=make)]
 
 
-Make = Callable[[Views, bytes], Any]
+Make = Callable[[Views, WorknodeId], _View]
 
 
 async def each_view(
     context: Context,
-    nodes: Iterable[tuple[int, bytes]],
+    worknodes: Iterable[tuple[int, WorknodeId]],
     keeps: Keeps | None = None,
-    make: Make = Views.view,
-) -> AsyncGenerator[tuple[int, Any], None]:
+    *,
+    make: Make[_View],
+) -> AsyncGenerator[tuple[int, _View], None]:
     """
-    (depth, view) of those of *nodes* that are wanted, with turns for others in between.
+    (depth, view) of those of *worknodes* that are wanted, with turns for others in between.
 
     The walk is done at once, so that a move meanwhile can neither hide a Worknode nor show it
     twice; the views, which cost ten times as much, are made as things then are.
@@ -224,9 +293,9 @@ async def each_view(
     label = context.labels()
     views = Views(context.node.replica, label=label)
     turn = _TURN_VIEWS if make in {Views.view, Glance} else _TURN_LINES
-    for number, (depth, node) in enumerate(list(nodes), 1):
-        if keeps is None or keeps(node):
-            yield depth, make(views, node)
+    for number, (depth, worknode_id) in enumerate(list(worknodes), 1):
+        if keeps is None or keeps(worknode_id):
+            yield depth, make(views, worknode_id)
         if number % turn == 0:
             await trio.lowlevel.checkpoint()
             await context.node.settled()
@@ -234,11 +303,20 @@ async def each_view(
             views = Views(context.node.replica, label=label)
 
 
-def briefly(context: Context) -> Make:
+def briefly(context: Context) -> Make[WorknodeLine]:
     """What people are shown of it, which is had at once."""
 
-    def make(views: Views, node: bytes) -> dict[str, Any]:
-        line = catalogue(context.node).line(views.replica, node, views.kinds)
-        return brief(views, node, line)
+    def make(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
+        line = catalogue(context.node).line(views.replica, worknode_id, views.kinds)
+        short = short_id(views.replica, worknode_id)
+        return {
+            "id": id_text(worknode_id),
+            "short": short,
+            "kind": line.kind,
+            "title": line.title,
+            "status": line.status,
+            "priority": line.priority,
+            "path": views.place(worknode_id, safe_name(line.title) or short).path,
+        }
 
     return make

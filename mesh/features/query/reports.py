@@ -5,15 +5,16 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from datetime import UTC, datetime, timedelta, tzinfo
-from typing import Any, Final
+from typing import Final, TypedDict
 
-from crdt.cells import REGISTER, RegisterCell, dot_entry
+from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
 from mesh.features.agents.claim_views import who_holds
 from mesh.features.query.durations import took_s
-from mesh.features.query.listing import each_view
+from mesh.features.query.listing import WorknodeRef, each_view, reference
+from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.worknode.dates import WEEKDAYS, parse_instant
@@ -23,7 +24,7 @@ from mesh.worknode.store import STATUS
 from mesh.worknode.text import iso, parse_duration
 from mesh.worknode.view import Glance, walk
 
-#: Tasks that a report names, the latest; it counts them all.
+#: A report counts all finished tasks but lists only the latest, to stay readable.
 NAMED_MAX: Final = 1_000
 _WEEKDAY_CHARACTERS_MIN: Final = 3
 _SPAN: Final = re.compile(r"(?:last\s+)?(\d.*)")
@@ -38,27 +39,62 @@ _BEGINS: Final = {
 }
 
 
+class FinishedTask(WorknodeRef):
+    """A task completed within the period of the report."""
+
+    by: str
+    is_agent: bool
+    at: str
+    took_s: int | None
+
+
+class Contribution(TypedDict):
+    """The totals of one person or agent."""
+
+    who: str
+    is_agent: bool
+    finished: int
+    took_s: int
+
+
+class Report(TypedDict):
+    """The result of `mesh report`."""
+
+    of: WorknodeRef
+    since: str | None
+    until: str
+    tasks: int
+    percent: int | None
+    by_status: dict[str, int]
+    finished: int
+    by: list[Contribution]
+    estimate_s: int
+    took_s: int
+    sums: dict[str, float]
+    last: list[FinishedTask]
+
+
 @define
-class _Report:
+class _Totals:
     """What is counted on the way through the tree."""
 
     since_ms: int
     until_ms: int
     statuses: Counter[str] = field(factory=Counter)
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
-    finished: list[dict[str, Any]] = field(factory=list)
+    finished: list[FinishedTask] = field(factory=list)
     count: int = 0
     estimate_s: int = 0
     took_s: int = 0
 
 
-async def report(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+async def report(context: Context, args: ReportArgs) -> Report:
     """Look at each Worknode once. Cost: O(Worknodes below)."""
     replica, now_ms = context.node.replica, context.node.now().wall_ms
-    root = resolve(replica, given["node"]) if given["node"] else replica.store.root
-    since = begin_of(given["since"], now_ms, LocalZone()) if given["since"] else 0
-    until = parse_instant(given["until"], now_ms, LocalZone()) if given["until"] else now_ms
-    found = _Report(since, until)
+    root = resolve(replica, args["node"]) if args["node"] else replica.store.root
+    since = begin_of(args["since"], now_ms, LocalZone()) if args["since"] else 0
+    until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
+    found = _Totals(since, until)
     every = [(0, root), *walk(replica.store, root)]
     async for _, view in each_view(context, every, make=Glance):
         if view["kind"] in CLAIMABLE:
@@ -66,12 +102,12 @@ async def report(context: Context, given: dict[str, Any]) -> dict[str, Any]:
         for name, value in view["fields"].items():
             if name in _ADDED:
                 found.sums[name] += float(value)
-    by: defaultdict[tuple[str, bool], list[dict[str, Any]]] = defaultdict(list)
+    by: defaultdict[tuple[str, bool], list[FinishedTask]] = defaultdict(list)
     for one in found.finished:
         by[one["by"], one["is_agent"]].append(one)
     done, total = found.statuses["completed"], found.count - found.statuses["cancelled"]
     return {
-        "of": {key: context.view(root)[key] for key in ("id", "short", "title")},
+        "of": reference(context.node.replica, root),
         "since": iso(since) if since else None,
         "until": iso(until),
         "tasks": found.count,
@@ -98,31 +134,33 @@ async def report(context: Context, given: dict[str, Any]) -> dict[str, Any]:
 _ADDED: Final = frozenset({"amount"})
 
 
-def _add_task(context: Context, found: _Report, view: Glance) -> None:
+def _add_task(context: Context, found: _Totals, view: Glance) -> None:
     replica = context.node.replica
-    node = view.node
+    task_id = view.node
     found.count += 1
     found.statuses[view["status"]] += 1
     if view["status"] != "completed":
         return
-    course = replica.store.course(node)
+    course = replica.store.course(task_id)
     if course.result is not None:
-        author = replica.table.authors[course.result.at >> 16]
+        author = replica.author_of(course.result.at)
         claim = course.claims[author, course.result.attempt]
         # Only people's claims last without being heard.
         who, is_agent, at_ms = who_holds(context, claim), claim.value != 0, _at(course.result.hlc)
     else:
-        cell = replica.store.cell(node, (*STATUS, REGISTER))
+        cell = replica.store.cell(task_id, (*STATUS, REGISTER))
         assert isinstance(cell, RegisterCell), "its status was set by hand"
-        author = replica.store.order(dot_entry(cell.dot))[0]
+        author = replica.author_of(cell.dot)
         who, is_agent, at_ms = context.labels()(author) or author.hex()[:8], False, _at(cell.hlc)
     if not found.since_ms <= at_ms <= found.until_ms:
         return
-    took, estimate = took_s(replica, node), view["fields"].get("estimate")
+    took, estimate = took_s(replica, task_id), view["fields"].get("estimate")
     if took is not None and estimate:
         found.estimate_s, found.took_s = found.estimate_s + estimate, found.took_s + took
-    line = {"id": view["id"], "short": view["short"], "title": view["title"], "by": who}
-    found.finished.append({**line, "is_agent": is_agent, "at": iso(at_ms), "took_s": took})
+    task = reference(replica, task_id)
+    found.finished.append(
+        {**task, "by": who, "is_agent": is_agent, "at": iso(at_ms), "took_s": took}
+    )
 
 
 def _at(hlc: int) -> int:

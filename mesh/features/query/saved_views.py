@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, TypedDict
 
-from capability.ids import CLASS_SHARED, worknode_id
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.errors import NotFound
 from mesh.core.writes import Write
-from mesh.features.query.listing import Order, columns_of, door_of, list_
+from mesh.features.query.listing import Listed, Order, Query, columns_of, door_of, run_query
+from mesh.operations.args import ViewListArgs, ViewSaveArgs, ViewShowArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import create_writes, shared_key, update_writes
 from mesh.worknode.folders import folder_named, folder_writes
@@ -17,70 +18,98 @@ from mesh.worknode.names import is_archived
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import Readable, look
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text, to_json
+from mesh.worknode.text import Json, id_text, to_json
 
 KIND: Final = "view"
 FOLDER: Final = "views"
-#: What is kept of a question, in the order in which it is shown.
-ASKED: Final = ("where", "sort", "fields", "below")
 
 
-async def save(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+class SavedView(TypedDict):
+    """A named query; `below` is the id of the subtree that it searches."""
+
+    id: str
+    name: str
+    where: str | None
+    sort: str | None
+    fields: str | None
+    below: str | None
+
+
+async def save(context: Context, args: ViewSaveArgs) -> SavedView:
     """Keep a question under its name, or change the one that has it."""
     replica, door = context.node.replica, door_of(context)
     # What could not be asked is not kept.
-    if given["where"] is not None:
-        Predicate(given["where"], door)
-    if given["sort"] is not None:
-        Order.of(given["sort"], door)
-    columns_of(given["fields"], door)
-    below = id_text(resolve(replica, given["under"])) if given["under"] else None
-    asked = {name: given.get(name) for name in ASKED} | {"below": below}
+    if args["where"] is not None:
+        Predicate(args["where"], door)
+    if args["sort"] is not None:
+        Order.of(args["sort"], door)
+    columns_of(args["fields"], door)
+    below = id_text(resolve(replica, args["under"])) if args["under"] else None
+    asked = {"where": args["where"], "sort": args["sort"], "fields": args["fields"], "below": below}
     place = folder_named(replica.store, FOLDER)
     made = create_writes(
         door,
         author=replica.author,
         parent=place,
         kind=KIND,
-        title=given["name"],
+        title=args["name"],
         fields={name: value for name, value in asked.items() if value is not None},
-        key=shared_key(searchable(given["name"])),
+        key=shared_key(searchable(args["name"])),
     )
     writes: list[Write] = list(made.writes)
     if replica.store.exists(made.node):
         writes = list(update_writes(door, KIND, made.node, set=asked))
     writes[:0] = folder_writes(replica.store, FOLDER)
-    await context.node.submit(writes, session=given["session"] or "")
-    return _told(context.node.replica, made.node)
+    await context.node.submit(writes, session=context.session)
+    return _read(context.node.replica, made.node)
 
 
-async def views(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+async def views(context: Context, args: ViewListArgs) -> list[SavedView]:
     """Those that there are, by name."""
-    replica = context.node.replica
+    return _all_views(context.node.replica)[: args["limit"]]
+
+
+def _all_views(replica: Readable) -> list[SavedView]:
     found = [
-        _told(replica, node)
-        for node in replica.store.tree.family(folder_named(replica.store, FOLDER))
+        _read(replica, view_id)
+        for view_id in replica.store.tree.family(folder_named(replica.store, FOLDER))
     ]
-    return sorted(found, key=lambda one: searchable(one["name"]))[: given["limit"]]
+    return sorted(found, key=lambda one: searchable(one["name"]))
 
 
-async def show(context: Context, given: dict[str, Any]) -> Any:
+async def show(context: Context, args: ViewShowArgs) -> list[Listed]:
     """Ask the question of that name."""
     replica = context.node.replica
-    node = worknode_id(
-        folder_named(replica.store, FOLDER), CLASS_SHARED, shared_key(searchable(given["name"]))
+    view_id = worknode_id(
+        folder_named(replica.store, FOLDER), CLASS_SHARED, shared_key(searchable(args["name"]))
     )
-    if not replica.store.exists(node) or is_archived(replica.store, node):
-        known = [one["name"] for one in await views(context, {"limit": None})]
-        hint = alternatives(given["name"], known) if known else "make one: mesh view save NAME"
-        raise NotFound(f"no view {given['name']!r:.200}", hint=hint)
-    asked = _told(replica, node)
-    listed = dict.fromkeys(("text", "kind", "status", "priority", "assignee", "label"))
-    places = {"under": asked["below"], "archived": False, "astray": False, "mine": False}
-    return await list_(context, {**given, **listed, **asked, **places})
+    if not replica.store.exists(view_id) or is_archived(replica.store, view_id):
+        known = [one["name"] for one in _all_views(replica)]
+        hint = alternatives(args["name"], known) if known else "make one: mesh view save NAME"
+        raise NotFound(f"no view {args['name']!r:.200}", hint=hint)
+    saved = _read(replica, view_id)
+    query = Query(
+        limit=args["limit"],
+        past=args["past"],
+        under=saved["below"],
+        where=saved["where"],
+        sort=saved["sort"],
+        fields=saved["fields"],
+    )
+    return await run_query(context, query)
 
 
-def _told(replica: Readable, node: bytes) -> dict[str, Any]:
-    sight = look(replica, node)
-    asked = {name: to_json(sight.register(NS_PLAIN, name)) for name in ASKED}
-    return {"id": id_text(node), "name": to_json(sight.register(NS_PLAIN, "title")), **asked}
+def _read(replica: Readable, view_id: WorknodeId) -> SavedView:
+    sight = look(replica, view_id)
+
+    def value(name: str) -> Json:
+        return to_json(sight.register(NS_PLAIN, name))
+
+    return {
+        "id": id_text(view_id),
+        "name": value("title"),
+        "where": value("where"),
+        "sort": value("sort"),
+        "fields": value("fields"),
+        "below": value("below"),
+    }

@@ -1,12 +1,10 @@
-"""Finding Worknodes by their words: `mesh.worknode.search_index`, for the caller of an operation."""
+"""Text search over the node's index (`mesh.worknode.search_index`)."""
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Iterator
-from typing import Any, Final
 
-from capability.ids import TRASH
+from capability.ids import TRASH, WorknodeId
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import Turns
@@ -14,14 +12,12 @@ from mesh.worknode.names import above
 from mesh.worknode.resolve import resolve
 from mesh.worknode.search_index import Catalogue
 
-_KNOWN: Final[weakref.WeakKeyDictionary[Node, Catalogue]] = weakref.WeakKeyDictionary()
-
 
 def catalogue(node: Node) -> Catalogue:
     """What *node* lists, to be asked for a line at once."""
-    found = _KNOWN.get(node)
+    found = node.services.find(Catalogue)
     if found is None or found.store is not node.replica.store:
-        found = _KNOWN[node] = Catalogue(node.replica.store)
+        found = node.services.add(Catalogue(node.replica.store))
     return found
 
 
@@ -34,15 +30,17 @@ async def refreshed(node: Node, turns: Turns | None = None) -> Catalogue:
     return found if found.store is node.replica.store else await refreshed(node, turns)
 
 
-async def search(context: Context, given: dict[str, Any]) -> Iterator[bytes]:
-    """Those that have the text and stand where the caller looks, best first."""
-    found = (await refreshed(context.node)).search(given["text"])
+async def search(
+    context: Context, text: str, *, under: str | None, archived: bool, astray: bool
+) -> Iterator[WorknodeId]:
+    """Return the Worknodes that contain *text* in the selected part of the tree, best first."""
+    hits = (await refreshed(context.node)).search(text)
     replica = context.node.replica
     store = replica.store
-    if given["astray"]:
-        astray = frozenset(context.node.astray.find())
-        return (node for node in found if node in astray)
-    under = TRASH if given["archived"] else store.root
-    if given["under"]:
-        under = resolve(replica, given["under"])
-    return (node for node in found if store.exists(node) and under in above(store, node))
+    if astray:
+        orphans = frozenset(context.node.astray.find())
+        return (hit for hit in hits if hit in orphans)
+    top = TRASH if archived else store.root
+    if under:
+        top = resolve(replica, under)
+    return (hit for hit in hits if store.exists(hit) and top in above(store, hit))

@@ -15,14 +15,16 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any, Final
+from typing import Final, TypedDict
 
 import trio
 
 from mesh.core.errors import Conflict, StorageError, Unavailable, UsageError
 from mesh.features.query.listing import each_view
+from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
-from mesh.worknode.view import walk
+from mesh.worknode.text import Json
+from mesh.worknode.view import Views, WorknodeView, walk
 
 #: Rows of one answer, and how long one question may take.
 ROWS_MAX: Final = 10_000
@@ -50,19 +52,37 @@ CREATE VIEW links AS SELECT node, name, value AS other FROM fields
 """
 
 
-async def sql(context: Context, given: dict[str, Any]) -> dict[str, Any]:
+Cell = str | int | float | None
+
+
+class SqlResult(TypedDict):
+    """The rows that a query returned."""
+
+    columns: list[str]
+    rows: list[list[Cell]]
+
+
+class SavedDatabase(SqlResult):
+    """The result of `--save`, which has no rows."""
+
+    file: str
+    worknodes: int
+
+
+async def sql(context: Context, args: SqlArgs) -> SqlResult:
     """Answer one question, or keep the copy."""
-    if (given["query"] is None) == (given["save"] is None):
+    query, save = args["query"], args["save"]
+    if query is None and save is not None:
+        return await _save(context, Path(save))
+    if query is None or save is not None:
         raise UsageError("give a question, or --save FILE", hint='mesh sql "SELECT * FROM tasks"')
-    if given["save"] is not None:
-        return await _save(context, Path(given["save"]))
     with tempfile.TemporaryDirectory(prefix="mesh-sql-") as folder:
         path = Path(folder) / "mesh.db"
         await _copy(context, path)
-        return await trio.to_thread.run_sync(_ask, path, given["query"], abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(_ask, path, query, abandon_on_cancel=True)
 
 
-async def _save(context: Context, path: Path) -> dict[str, Any]:
+async def _save(context: Context, path: Path) -> SavedDatabase:
     try:
         os.close(os.open(path, os.O_CREAT | os.O_EXCL, 0o600))
     except FileExistsError:
@@ -83,14 +103,14 @@ async def _copy(context: Context, path: Path) -> int:
     replica = context.node.replica
     every = [
         (0, replica.store.root),
-        *((n + 1, node) for n, node in walk(replica.store, replica.store.root)),
+        *((n + 1, worknode_id) for n, worknode_id in walk(replica.store, replica.store.root)),
     ]
     with closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)) as database:
         database.executescript(
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"
         )
-        waiting: list[tuple[int, dict[str, Any]]] = []
-        async for found in each_view(context, every):
+        waiting: list[tuple[int, WorknodeView]] = []
+        async for found in each_view(context, every, make=Views.view):
             waiting.append(found)
             if len(waiting) >= _AT_ONCE:
                 await trio.to_thread.run_sync(_put, database, waiting)
@@ -101,7 +121,7 @@ async def _copy(context: Context, path: Path) -> int:
     return len(every)
 
 
-def _put(database: sqlite3.Connection, views: list[tuple[int, dict[str, Any]]]) -> None:
+def _put(database: sqlite3.Connection, views: list[tuple[int, WorknodeView]]) -> None:
     database.executemany(
         f"INSERT INTO worknodes VALUES ({', '.join('?' * 16)})",  # noqa: S608 - question marks
         [_row(depth, view) for depth, view in views],
@@ -116,7 +136,7 @@ def _put(database: sqlite3.Connection, views: list[tuple[int, dict[str, Any]]]) 
     database.executemany("INSERT INTO comments VALUES (?, ?, ?, ?)", said)
 
 
-def _row(depth: int, view: Mapping[str, Any]) -> tuple[Any, ...]:
+def _row(depth: int, view: WorknodeView) -> tuple[Cell, ...]:
     plain = ("id", "short", "kind", "title", "status", "priority", "parent", "path")
     fields, created, updated = view["fields"], view["created"], view["updated"]
     return (
@@ -126,7 +146,7 @@ def _row(depth: int, view: Mapping[str, Any]) -> tuple[Any, ...]:
     )
 
 
-def _values(fields: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+def _values(fields: Mapping[str, Json]) -> Iterator[tuple[str, Cell]]:
     """A row for each member of a set."""
     for name, value in fields.items():
         if name != "comments":
@@ -134,14 +154,14 @@ def _values(fields: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
                 yield name, _plain(one)
 
 
-def _plain(value: Any) -> Any:
+def _plain(value: Json) -> Json:
     if isinstance(value, dict | list):
         return json.dumps(value, ensure_ascii=False)
     # SQLite's integers have 64 bits.
     return str(value) if isinstance(value, int) and abs(value) >= 2**63 else value
 
 
-def _ask(path: Path, query: str) -> dict[str, Any]:
+def _ask(path: Path, query: str) -> SqlResult:
     """Read only, bounded in rows and time."""
     until = time.monotonic() + QUERY_S_MAX
     with closing(sqlite3.connect(path.as_uri() + "?mode=ro", uri=True)) as database:
@@ -151,7 +171,8 @@ def _ask(path: Path, query: str) -> dict[str, Any]:
             cursor = database.execute(query)
             rows = cursor.fetchmany(ROWS_MAX)
         except sqlite3.OperationalError as error:
-            if "interrupted" in str(error):
+            # Errors raised by the Python module itself, such as invalid UTF-8, have no code.
+            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_INTERRUPT:
                 raise Unavailable(
                     f"the question took longer than {QUERY_S_MAX:g} s",
                     hint="ask for less, or use your own tools: mesh sql --save FILE",
@@ -170,5 +191,5 @@ def _refuse(error: Exception) -> UsageError:
     )
 
 
-def _shown(cell: Any) -> Any:
+def _shown(cell: Cell | bytes) -> Cell:
     return cell.hex() if isinstance(cell, bytes) else cell

@@ -14,7 +14,7 @@ from typing import Final
 import trio
 import trio.lowlevel
 
-from capability.ids import TRASH
+from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
@@ -33,8 +33,9 @@ from mesh.worknode.reading import look
 LOOK_S: Final = 1.0
 #: So long people may want to see who has worked here of late. A guess.
 ENDED_S: Final = 604_800
-#: How often agents that have ended are looked for, and how many are taken out at once.
+#: How often ended agents are archived. This is not urgent.
 TIDY_S: Final = 3_600
+#: Agents archived per pass, so that they fit in one write. The rest wait for the next pass.
 TIDY_MAX: Final = 200
 
 
@@ -101,7 +102,7 @@ async def give_back(node: Node) -> None:
         await _fail_overlong(node, task)
         replica = node.replica
         claim = replica.store.course(task).holder
-        if claim is None or replica.table.authors[claim.at >> 16] != node.node_key:
+        if claim is None or replica.author_of(claim.at) != node.node_key:
             continue
         agent = agent_of(replica, node.node_key, claim.session)
         process = process_of(replica, agent)
@@ -112,14 +113,14 @@ async def give_back(node: Node) -> None:
         node.log(Log("info", "session.ended", (("session", session), ("task", task.hex()))))
 
 
-async def _fail_overlong(node: Node, task: bytes) -> None:
+async def _fail_overlong(node: Node, task: WorknodeId) -> None:
     """Whoever hangs holds a task no longer than `max_duration`: the attempt has failed."""
     replica = node.replica
     claim = replica.store.course(task).holder
     most_s = look(replica, task).register(NS_PLAIN, "max_duration")
     if claim is None or type(most_s) is not int:
         return
-    is_own = replica.table.authors[claim.at >> 16] == node.node_key
+    is_own = replica.author_of(claim.at) == node.node_key
     if is_own and node.now().wall_ms > milliseconds(claim.hlc) + 1_000 * most_s:
         session = session_name(replica, agent_of(replica, node.node_key, claim.session))
         reason = f"it took longer than its max_duration, {most_s} s"

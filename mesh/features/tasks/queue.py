@@ -3,23 +3,30 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import Any, Final
+from typing import Final
 
 import trio
 
+from capability.ids import WorknodeId
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.features.agents.assignment import name_of
-from mesh.features.agents.claim_views import Caller, in_words, work_view
+from mesh.features.agents.claim_views import (
+    Caller,
+    WorkView,
+    in_words,
+    work_view,
+)
 from mesh.features.memory.messages import tell
-from mesh.features.tasks.lifecycle import release
+from mesh.features.tasks.claims import release
 from mesh.features.tree.handlers import update_sets
+from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import above, short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import instant_value, to_json
-from mesh.worknode.view import kind_of
+from mesh.worknode.view import WorknodeSummary, kind_of
 
 #: Whom a task is handed to has it before others are offered it.
 HANDOFF_TIME: Final = "10m"
@@ -33,101 +40,112 @@ _ME: Final = frozenset({"me", "myself"})
 _ENDS: Final = frozenset({"completed", "failed", "cancelled", "expired"})
 
 
-async def assign(context: Context, given: dict[str, Any]) -> Any:
-    node = resolve(context.node.replica, given["node"])
-    who = given["who"]
+class WaitResult(WorknodeSummary):
+    """A Worknode, and whether it reached the status before the call timed out."""
+
+    reached: bool
+
+
+async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
+    task_id = resolve(context.node.replica, args["node"])
+    who = args["who"]
     if searchable(who) in _ME:
-        who = name_of(context, given)
-    if given["remove"]:
-        known = context.view(node)["fields"].get("assignees") or ()
+        who = name_of(context)
+    if args["remove"]:
+        known = context.view(task_id)["fields"].get("assignees") or ()
         same = [each for each in known if searchable(each) == searchable(who)]
         if not same:
             raise Precondition(f"it is not assigned to {who!r:.80}", hint="mesh show has the names")
-        await update_sets(context, given, node, remove=tuple(("assignees", each) for each in same))
+        await update_sets(context, task_id, remove=tuple(("assignees", each) for each in same))
     else:
-        await update_sets(context, given, node, add=(("assignees", who),))
-    return context.view(node)
+        await update_sets(context, task_id, add=(("assignees", who),))
+    return context.response(task_id)
 
 
-async def handoff(context: Context, given: dict[str, Any]) -> Any:
+async def handoff(context: Context, args: HandoffArgs) -> WorkView:
     """It is told first: whoever cannot be told is given nothing."""
     replica = context.node.replica
-    node = resolve(replica, given["node"])
-    holder = replica.store.course(node).holder
-    if holder is not None and not Caller.of(context, given).has_made(replica, holder):
-        raise Conflict(f"{short_id(replica, node)} is held by somebody else", hint="mesh agents")
-    short, note = short_id(replica, node), given["note"] or ""
-    text = f"{short} is yours to take: {context.view(node)['title']}\nmesh claim {short}\n{note}"
-    await tell(context, {"to": given["to"], "text": text.strip(), "session": given["session"]})
+    task_id = resolve(replica, args["node"])
+    holder = replica.store.course(task_id).holder
+    if holder is not None and not Caller.of(context).has_made(replica, holder):
+        raise Conflict(f"{short_id(replica, task_id)} is held by somebody else", hint="mesh agents")
+    short, note = short_id(replica, task_id), args["note"] or ""
+    text = f"{short} is yours to take: {context.view(task_id)['title']}\nmesh claim {short}\n{note}"
+    await tell(context, {"to": args["to"], "text": text.strip()})
     if holder is not None:
-        await release(context, {**given, "later": HANDOFF_TIME, "force": False})
+        await release(
+            context,
+            {"node": args["node"], "note": args["note"], "later": HANDOFF_TIME, "force": False},
+        )
     else:
         until = to_json(instant_value(context.node.now().wall_ms + _HANDOFF_MS))
-        await update_sets(context, given, node, set=(("not_before", until),))
-    await update_sets(context, given, node, add=(("assignees", given["to"]),))
-    return work_view(context, node, given)
+        await update_sets(context, task_id, set=(("not_before", until),))
+    await update_sets(context, task_id, add=(("assignees", args["to"]),))
+    return work_view(context, task_id)
 
 
-async def redrive(context: Context, given: dict[str, Any]) -> list[dict[str, Any]]:
+async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     """The task that is named, or all that have failed below what is."""
     replica, backlog = context.node.replica, context.node.tasks
-    root = resolve(replica, given["node"]) if given["node"] else replica.store.root
+    root = resolve(replica, args["node"]) if args["node"] else replica.store.root
     now_ms = context.node.now().wall_ms
     found = []
-    for node in backlog.open():
-        row = backlog.rows[node]
+    for task_id in backlog.open():
+        row = backlog.rows[task_id]
         has_expired = row.has_expired(now_ms) and row.holder is None
-        is_below = node == root or root in above(replica.store, node)
+        is_below = task_id == root or root in above(replica.store, task_id)
         if is_below and (has_expired or row.status in {"failed", "expired"}):
-            found.append((node, has_expired))
+            found.append((task_id, has_expired))
     if not found and root in backlog.rows and backlog.rows[root].is_task:
         raise Precondition(
             f"{short_id(replica, root)} has neither failed nor expired", hint="mesh ready --explain"
         )
-    for node, has_expired in found:
+    for task_id, has_expired in found:
         life = (("expires_after", ""),) if has_expired else ()
-        await update_sets(context, given, node, set=(("status", "pending"), *life))
-    return [context.view(node) for node, _ in found]
+        await update_sets(context, task_id, set=(("status", "pending"), *life))
+    return [context.response(task_id) for task_id, _ in found]
 
 
-async def wait(context: Context, given: dict[str, Any]) -> Any:
+async def wait(context: Context, args: WaitArgs) -> WaitResult:
     """Look at once, and again whenever something happens, for as long as this call may last."""
-    node = resolve(context.node.replica, given["node"])
-    wanted = _meant(context, node, given["for"])
-    reached = _has_reached(context, node, wanted)
+    worknode_id = resolve(context.node.replica, args["node"])
+    wanted = _meant(context, worknode_id, args["for"])
+    reached = _has_reached(context, worknode_id, wanted)
     if not reached and not context.is_running:
         raise Precondition("the node is not running, so nothing happens", hint="mesh up")
-    with trio.move_on_after(given["seconds"]), closing(context.node.subscribe(None)) as events:
+    with trio.move_on_after(args["seconds"]), closing(context.node.subscribe(None)) as events:
         while not reached:
             with trio.move_on_after(_LOOK_S):
                 await anext(events)
             await context.node.settled()
-            reached = _has_reached(context, node, wanted)
-    return {**context.view(node), "reached": reached}
+            reached = _has_reached(context, worknode_id, wanted)
+    return {**context.response(worknode_id), "reached": reached}
 
 
-def _meant(context: Context, node: bytes, word: str) -> str:
+def _meant(context: Context, worknode_id: WorknodeId, word: str) -> str:
     store = context.node.replica.store
-    known = KindRegistry.from_store(store).statuses(kind_of(store, node))
+    known = KindRegistry.from_store(store).statuses(kind_of(store, worknode_id))
     found = choice_of(word, known) if known else word
     if found is None:
         raise UsageError(f"no status {word!r:.60}", hint=alternatives(word, known))
     return found
 
 
-def _has_reached(context: Context, node: bytes, wanted: str) -> bool:
+def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool:
     """Raises Precondition if it never will by itself."""
     replica, backlog = context.node.replica, context.node.tasks
-    status = context.view(node)["status"]
+    status = context.view(worknode_id)["status"]
     if status == wanted:
         return True
     if wanted == _READY:
-        waits = backlog.waits(node, context.node.now().wall_ms)
+        waits = backlog.waits(worknode_id, context.node.now().wall_ms)
         if waits is None:
             return True
         if status not in _ENDS:
             return False
         status = in_words(replica, waits).removeprefix("is ")
     if status in _ENDS:
-        raise Precondition(f"{short_id(replica, node)} is {status}", hint="mesh show tells more")
+        raise Precondition(
+            f"{short_id(replica, worknode_id)} is {status}", hint="mesh show tells more"
+        )
     return False

@@ -3,14 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import TypedDict
 
 from mesh.features.agents.registry import helped
+from mesh.operations.args import RegionsArgs
 from mesh.operations.context import Context
 from mesh.swarm.regions import Region, survey
 
 
-async def regions(context: Context, _: dict[str, Any]) -> list[dict[str, Any]]:
+class RegionView(TypedDict):
+    """The load of a region. `helped` counts the tasks completed for each other region."""
+
+    region: str
+    nodes: int
+    agents: int
+    ready: int
+    running: int
+    idle: int
+    helped: dict[str, int]
+    heard_s: float | None
+
+
+async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
     """Each region with a node or a ready task."""
     done_for = helped(context.node.replica)
     node, backlog = context.node, context.node.tasks
@@ -19,7 +33,7 @@ async def regions(context: Context, _: dict[str, Any]) -> list[dict[str, Any]]:
     ready = Counter(
         {name: sum(1 for _ in backlog.ready(now.wall_ms, (name,))) for name in backlog.regions()}
     )
-    found = []
+    found: list[RegionView] = []
     for name in sorted({*known, *(+ready)}):
         region = known.get(name, Region())
         found.append(

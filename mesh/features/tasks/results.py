@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from capability.ids import CLASS_OWN, NONCE_BYTES, own_key, worknode_id
+from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN
 from capability.values import Value
 from mesh.core.errors import UsageError
@@ -27,9 +27,9 @@ BODY: Final = "body"
 _PROGRESS: Final = re.compile(r"\s*(?:progress:?\s+)?\d{1,3}\s?%", re.IGNORECASE)
 
 
-async def account_of(context: Context, node: bytes, text: str | None, session: str) -> Value:
+async def account_of(context: Context, task_id: WorknodeId, text: str | None) -> Value:
     """
-    The account that a result of *node* gives: *text*, or the document that has been made of it.
+    The account that a result of *task_id* gives: *text*, or the document that has been made of it.
 
     Raises:
         UsageError: It is longer than `RESULT_BYTES_MAX`; nothing was written.
@@ -43,17 +43,17 @@ async def account_of(context: Context, node: bytes, text: str | None, session: s
     if not text or (size <= LINE_BYTES_MAX and "\n" not in text.strip()):
         return (text or "").strip() or None
     nonce = os.urandom(NONCE_BYTES)
-    document = worknode_id(node, CLASS_OWN, own_key(context.node.node_key, nonce))
+    document = worknode_id(task_id, CLASS_OWN, own_key(context.node.node_key, nonce))
     lines = [line.strip() for line in text.splitlines() if line.strip()] or ["result"]
     title = next((line for line in lines if not _PROGRESS.match(line)), lines[0])[:80]
     first: list[Write] = [
-        Create(node, "result", nonce=nonce),
+        Create(task_id, "result", nonce=nonce),
         SetRegister(document, NS_PLAIN, "title", title),
     ]
     for number, part in enumerate(_parts(text), 1):
         name = BODY if number == 1 else f"{BODY}_{number}"
         await context.node.submit(
-            [*first, SetRegister(document, NS_PLAIN, name, part)], session=session
+            [*first, SetRegister(document, NS_PLAIN, name, part)], session=context.session
         )
         first = []
     return node_value(document)

@@ -1,22 +1,29 @@
-"""Operations on Worknodes: create, show, list, tree, search, update, move, archive."""
+"""Operations on Worknodes: create, show, update, comment, move, archive."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from typing import Any, Final
 
-from capability.ids import NONCE_BYTES, TRASH
+from capability.ids import NONCE_BYTES, TRASH, WorknodeId
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, Write
-from mesh.features.agents.claim_views import in_words, work_view
+from mesh.features.agents.claim_views import WorkView, in_words, work_view
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.quotas import refuse_full
 from mesh.features.query.durations import expected_s, took_s
 from mesh.features.query.listing import door_of
 from mesh.features.voting import field_writes
-from mesh.features.voting.levels import levels_of
+from mesh.features.voting.levels import Levels, levels_of
 from mesh.features.voting.voters import deciders, exclusive, why_exclusive
+from mesh.operations.args import (
+    ArchiveArgs,
+    CommentArgs,
+    CreateArgs,
+    MoveArgs,
+    ShowArgs,
+    UpdateArgs,
+)
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import create_writes, shared_key, update_writes
@@ -25,52 +32,78 @@ from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, node_of
-from mesh.worknode.view import kind_of
+from mesh.worknode.view import WorknodeSummary, kind_of
 
-#: After so many views others get their turn.
-_TURN_VIEWS: Final = 50
+#: Field names with their values.
+_Assignments = tuple[tuple[str, str], ...]
 
 
-async def _submit(context: Context, given: dict[str, Any], writes: Sequence[Write]) -> None:
+class Created(WorknodeSummary):
+    """A new Worknode, or the existing one with the same parent and key."""
+
+    existed: bool
+
+
+class WorknodeDetails(WorknodeSummary, Levels):
+    """The result of `show` for a Worknode that is not a task."""
+
+
+class TaskDetails(WorkView, Levels):
+    """The result of `show` for a task."""
+
+    why: str | None
+    waits_for: list[str]
+    needed_by: list[str]
+    decided_by: list[str] | None
+    took_s: int | None
+    expected_s: int | None
+
+
+async def _submit(context: Context, writes: Sequence[Write]) -> None:
     if writes:
-        await context.node.submit(writes, session=given["session"] or "")
+        await context.node.submit(writes, session=context.session)
 
 
-async def create(context: Context, given: dict[str, Any]) -> Any:
+async def create(context: Context, args: CreateArgs) -> Created:
     replica = context.node.replica
-    fields = dict(given["set"])
+    fields = dict(args["set"])
     for name in ("priority", "due"):
-        if given[name] is not None:
-            fields[name] = given[name]
-    key = None if given["key"] is None else shared_key(given["key"])
-    parent = resolve(replica, given["under"]) if given["under"] else replica.store.root
+        if args[name] is not None:
+            fields[name] = args[name]
+    key = None if args["key"] is None else shared_key(args["key"])
+    parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
     composed = create_writes(
         door_of(context),
         author=replica.author,
         parent=parent,
-        kind=given["kind"],
-        title=given["title"],
+        kind=args["kind"],
+        title=args["title"],
         fields=fields,
         key=key,
         nonce=os.urandom(NONCE_BYTES) if key is None else None,
-        after=[resolve(replica, other) for other in given["after"]],
+        after=[resolve(replica, other) for other in args["after"]],
     )
     writes: Sequence[Write] = composed.writes
-    if why := await why_exclusive(context, parent, given):
-        writes = exclusive(replica, composed, parent, given, why)
+    has_key = key is not None
+    if why := await why_exclusive(
+        context, parent, kind=args["kind"], has_key=has_key, is_requested=args["exclusive"]
+    ):
+        writes = exclusive(replica, composed, parent, why, has_key=has_key)
     # The same parent and key name the same Worknode: it is found, and left as it is.
     if existed := replica.store.exists(composed.node):
         # Perhaps only since a moment ago, and not on disk yet.
         await context.node.settled()
         existed = context.node.replica.store.exists(composed.node)
     if not existed:
-        refuse_full(context, parent, given["kind"])
+        refuse_full(context, parent, args["kind"])
         _refuse_circles(context, composed.writes, parent)
-        await _submit(context, given, writes)
-    return {**context.view(composed.node), "existed": existed}
+        await _submit(context, writes)
+    return {**context.response(composed.node), "existed": existed}
 
 
-def _refuse_circles(context: Context, writes: Sequence[Write], parent: bytes | None = None) -> None:
+def _refuse_circles(
+    context: Context, writes: Sequence[Write], parent: WorknodeId | None = None
+) -> None:
     """What waits for itself would never be ready; *parent* is that of a Worknode to be made."""
     backlog, replica = context.node.tasks, context.node.replica
     for write in writes:
@@ -85,91 +118,108 @@ def _refuse_circles(context: Context, writes: Sequence[Write], parent: bytes | N
         is_one = needed == end and kind_of(replica.store, end) in CLAIMABLE
         way = (needed,) if is_one else backlog.way(needed, end)
         if way:
-            names = " → ".join(short_id(replica, node) for node in way)
+            names = " → ".join(short_id(replica, worknode_id) for worknode_id in way)
             raise Precondition(
                 f"it would wait for itself: {names} waits for it",
                 hint="take one of these dependencies out first: mesh dep remove",
             )
 
 
-async def show(context: Context, given: dict[str, Any]) -> Any:
+async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetails:
     replica = context.node.replica
-    node = resolve(replica, given["node"])
-    levels = levels_of(context, node)
-    if kind_of(replica.store, node) not in CLAIMABLE:
-        return {**context.view(node), **levels}
-    waits = context.node.tasks.waits(node, context.node.now().wall_ms)
-    why = None if waits is None else in_words(replica, waits)
-    found = [] if waits is None else [id_text(other) for other in waits.on]
-    times = {"took_s": took_s(replica, node), "expected_s": None}
-    if times["took_s"] is None:
-        times["expected_s"] = expected_s(replica, node)
-    needed_by = [id_text(other) for other in context.node.tasks.needed_by(node)]
-    waiting = {"why": why, "waits_for": found, "needed_by": needed_by}
-    waiting["decided_by"] = deciders(context, node)
-    return {**work_view(context, node, given), **waiting, **times, **levels}
+    worknode_id = resolve(replica, args["node"])
+    levels = levels_of(context, worknode_id)
+    if kind_of(replica.store, worknode_id) not in CLAIMABLE:
+        details: WorknodeDetails = {**context.response(worknode_id), **levels}
+        return details
+    waits = context.node.tasks.waits(worknode_id, context.node.now().wall_ms)
+    took = took_s(replica, worknode_id)
+    task: TaskDetails = {
+        **work_view(context, worknode_id),
+        "why": None if waits is None else in_words(replica, waits),
+        "waits_for": [] if waits is None else [id_text(other) for other in waits.on],
+        "needed_by": [id_text(other) for other in context.node.tasks.needed_by(worknode_id)],
+        "decided_by": deciders(context, worknode_id),
+        "took_s": took,
+        "expected_s": expected_s(replica, worknode_id) if took is None else None,
+        **levels,
+    }
+    return task
 
 
-async def update(context: Context, given: dict[str, Any]) -> Any:
+async def update(context: Context, args: UpdateArgs) -> WorknodeSummary:
     replica = context.node.replica
-    node = resolve(replica, given["node"])
+    worknode_id = resolve(replica, args["node"])
     writes = update_writes(
         door_of(context),
-        kind_of(replica.store, node),
-        node,
-        set=dict(given["set"]),
-        add=given["add"],
-        remove=given["remove"],
-        sight=look(replica, node),
+        kind_of(replica.store, worknode_id),
+        worknode_id,
+        set=dict(args["set"]),
+        add=args["add"],
+        remove=args["remove"],
+        sight=look(replica, worknode_id),
     )
     if not writes:
         raise UsageError("nothing to update", hint="give --set, --add or --remove")
     _refuse_circles(context, writes)
-    await field_writes.submit(context, given, writes)
-    return context.view(node)
+    await field_writes.submit(context, writes, expect=args["expect"], local=args["local"])
+    return context.response(worknode_id)
 
 
 async def update_sets(
-    context: Context, given: dict[str, Any], node: bytes, **changes: tuple[tuple[str, str], ...]
+    context: Context,
+    worknode_id: WorknodeId,
+    *,
+    set: _Assignments = (),  # noqa: A002 - named after the option
+    add: _Assignments = (),
+    remove: _Assignments = (),
 ) -> None:
-    """Update *node* by `add` and `remove`, for the session that has asked for something else."""
-    asked = {"set": (), "add": (), "remove": (), "local": False, "expect": ()}
-    session = {"session": given["session"]}
-    await update(context, {**asked, **session, "node": id_text(node), **changes})
+    """Run `update` on behalf of another operation."""
+    await update(
+        context,
+        {
+            "node": id_text(worknode_id),
+            "set": set,
+            "add": add,
+            "remove": remove,
+            "local": False,
+            "expect": (),
+        },
+    )
 
 
-async def comment(context: Context, given: dict[str, Any]) -> Any:
-    node, text = resolve(context.node.replica, given["node"]), given["text"] or ""
+async def comment(context: Context, args: CommentArgs) -> WorknodeSummary:
+    worknode_id, text = resolve(context.node.replica, args["node"]), args["text"] or ""
     if not text.strip():
         raise UsageError("no comment was given", hint="as an argument, or by --file PATH or -")
-    await _submit(context, given, [comment_on(context, given, node, text)])
-    return context.view(node)
+    await _submit(context, [comment_on(context, worknode_id, text)])
+    return context.response(worknode_id)
 
 
-async def move(context: Context, given: dict[str, Any]) -> Any:
+async def move(context: Context, args: MoveArgs) -> WorknodeSummary:
     replica = context.node.replica
-    node, parent = resolve(replica, given["node"]), resolve(replica, given["under"])
-    _refuse_root(replica, node, "moved")
-    if node == parent or node in above(replica.store, parent):
+    worknode_id, parent = resolve(replica, args["node"]), resolve(replica, args["under"])
+    _refuse_root(replica, worknode_id, "moved")
+    if worknode_id == parent or worknode_id in above(replica.store, parent):
         raise Precondition(
-            f"{short_id(replica, parent)} stands below {short_id(replica, node)}: "
+            f"{short_id(replica, parent)} stands below {short_id(replica, worknode_id)}: "
             "the move would make a circle",
             hint="choose a place outside of what is moved",
         )
-    if replica.store.parent(node) != parent:
-        await _submit(context, given, [Move(node, parent)])
-    return context.view(node)
+    if replica.store.parent(worknode_id) != parent:
+        await _submit(context, [Move(worknode_id, parent)])
+    return context.response(worknode_id)
 
 
-async def archive(context: Context, given: dict[str, Any]) -> Any:
+async def archive(context: Context, args: ArchiveArgs) -> WorknodeSummary:
     replica = context.node.replica
-    node = resolve(replica, given["node"])
-    _refuse_root(replica, node, "archived")
-    if replica.store.parent(node) != TRASH:
-        await _submit(context, given, [Move(node, TRASH)])
-    return context.view(node)
+    worknode_id = resolve(replica, args["node"])
+    _refuse_root(replica, worknode_id, "archived")
+    if replica.store.parent(worknode_id) != TRASH:
+        await _submit(context, [Move(worknode_id, TRASH)])
+    return context.response(worknode_id)
 
 
-def _refuse_root(replica: Replica, node: bytes, what: str) -> None:
-    if node == replica.store.root:
+def _refuse_root(replica: Replica, worknode_id: WorknodeId, what: str) -> None:
+    if worknode_id == replica.store.root:
         raise Precondition(f"the root cannot be {what}", hint="name a Worknode below it")

@@ -2,55 +2,76 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, cast, get_args
+from typing import Final, TypedDict, get_args
 
 from capability.limits import NAME_BYTES_MAX
 from capability.ops import NS_CONFIG, NS_WORK
 from mesh.core.errors import Conflict, UsageError
 from mesh.core.writes import SetRegister
+from mesh.operations.args import KindAddArgs, KindListArgs
 from mesh.operations.context import Context
 from mesh.worknode.fuzzy_match import as_choice
 from mesh.worknode.kinds import COMMON, KIND_PREFIX, SHIPPED, KindRegistry
 from mesh.worknode.schema import Field, FieldType, Kind, ValueType
 
-_TYPES: Final = get_args(FieldType)
-_VALUES: Final = get_args(ValueType)
+_TYPES: Final[dict[str, FieldType]] = {name: name for name in get_args(FieldType)}
+_VALUES: Final[dict[str, ValueType]] = {name: name for name in get_args(ValueType)}
 _COMMON: Final = {field.name: field for field in COMMON}
 
 
-async def kind_list(context: Context, _: dict[str, Any]) -> Any:
+class FieldView(TypedDict):
+    """The definition of one field."""
+
+    name: str
+    type: FieldType
+    value: ValueType
+    choices: list[str]
+
+
+class KindView(TypedDict):
+    """A kind, without the fields that all kinds share."""
+
+    name: str
+    version: int
+    help: str
+    open: bool
+    status: list[str]
+    fields: list[FieldView]
+
+
+async def kind_list(context: Context, _: KindListArgs) -> list[KindView]:
     registry = KindRegistry.from_store(context.node.replica.store)
     return [_shown(registry.kinds[name]) for name in sorted(registry.kinds)]
 
 
-async def kind_add(context: Context, given: dict[str, Any]) -> Any:
+async def kind_add(context: Context, args: KindAddArgs) -> KindView:
     store = context.node.replica.store
     registry = KindRegistry.from_store(store)
-    name = registry.meant(as_choice(given["name"]))
+    name = registry.meant(as_choice(args["name"]))
     if name in SHIPPED:
         raise Conflict(
             f"the kind {name!r} ships with the mesh",
             hint="choose another name; fields of your own need no kind: --set new:NAME=VALUE",
         )
     if not name.isprintable() or not 0 < len(name.encode()) <= NAME_BYTES_MAX - len(KIND_PREFIX):
-        raise UsageError(f"{given['name']!r:.80} cannot be the name of a kind", hint="give a word")
+        raise UsageError(f"{args['name']!r:.80} cannot be the name of a kind", hint="give a word")
     known = registry.kinds.get(name)
     fields = {field.name: field for field in (known.fields if known else ())}
-    fields |= {field.name: field for field in map(_field, given["fields"])}
-    if given["status"]:
-        choices = _choices(given["status"])
+    fields |= {field.name: field for field in map(_field, args["fields"])}
+    if args["status"]:
+        choices = _choices(args["status"])
         fields["status"] = Field(
             "status", "register", "choice", NS_WORK, choices, default=choices[0]
         )
     own = tuple(field for field in fields.values() if _COMMON.get(field.name) != field)
-    about = given["about"] or (known.help if known else "")
+    about = args["about"] or (known.help if known else "")
     kind = Kind(name, known.version if known else 1, own, help=about)
     if known is None or _shown(kind) != _shown(known):
         kind = Kind(name, known.version + 1 if known else 1, own, help=about)
         # What cannot be read again would be set aside by every node.
         Kind.from_value(name, kind.to_value())
         write = SetRegister(store.root, NS_CONFIG, KIND_PREFIX + name, kind.to_value())
-        await context.node.submit([write], session=given["session"] or "")
+        await context.node.submit([write], session=context.session)
     return _shown(kind)
 
 
@@ -58,12 +79,13 @@ def _field(text: str) -> Field:
     """`name`, `name:type:value` or `name=choice,choice`; the type and value in any order."""
     head, _, choices = text.partition("=")
     name, *words = (part.strip() for part in head.split(":"))
-    type_, value = "register", "choice" if choices else "text"
+    type_: FieldType = "register"
+    value: ValueType = "choice" if choices else "text"
     for word in map(as_choice, words):
         if word in _TYPES:
-            type_ = word
+            type_ = _TYPES[word]
         elif word in _VALUES and not choices:
-            value = word
+            value = _VALUES[word]
         else:
             raise UsageError(
                 f"{word!r:.60} is no type of a field",
@@ -76,12 +98,7 @@ def _field(text: str) -> Field:
         )
     if type_ == "counter":
         value = "int"
-    return Field(
-        name,
-        cast("FieldType", type_),
-        cast("ValueType", value),
-        choices=_choices(choices) if choices else (),
-    )
+    return Field(name, type_, value, choices=_choices(choices) if choices else ())
 
 
 def _choices(text: str) -> tuple[str, ...]:
@@ -91,7 +108,7 @@ def _choices(text: str) -> tuple[str, ...]:
     return found
 
 
-def _shown(kind: Kind) -> dict[str, Any]:
+def _shown(kind: Kind) -> KindView:
     status = kind.field("status")
     return {
         "name": kind.name,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import trio
 
@@ -21,8 +20,11 @@ from mesh.worknode.contention import counted
 from mesh.worknode.levels import Level, LevelName, level_of, published, seen
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import look
-from mesh.worknode.text import to_json
+from mesh.worknode.text import Json, to_json
 from mesh.worknode.view import kind_of
+
+#: The conditions of `mesh update --if`: field names and the values that they must have.
+Expected = Sequence[tuple[str, Json]]
 
 
 @frozen
@@ -43,9 +45,13 @@ class _Levelled:
         return cls(write, level, chosen(context, write.node, write.name, level)[0])
 
 
-async def submit(context: Context, given: dict[str, Any], writes: Sequence[Write]) -> None:
+async def submit(
+    context: Context, writes: Sequence[Write], *, expect: Expected = (), local: bool = False
+) -> None:
     """
     Make the *writes* of one update.
+
+    With *local*, fields that need no vote are replicated with a later batch.
 
     Raises:
         Conflict: Somebody else has changed a field about which voters decide; nothing is written.
@@ -54,7 +60,7 @@ async def submit(context: Context, given: dict[str, Any], writes: Sequence[Write
     """
     every = [_Levelled.of(context, write) for write in writes]
     decided = [one for one in every if one.now == "consensus"]
-    if given["expect"] and len(decided) != 1:
+    if expect and len(decided) != 1:
         raise UsageError(
             "--if is for one field about which voters decide", hint="see `mesh levels list`"
         )
@@ -63,37 +69,39 @@ async def submit(context: Context, given: dict[str, Any], writes: Sequence[Write
         raise UsageError(f"voters decide about {names}", hint="change one of them at a time")
     # Who goes away in the middle shall not keep from others what was decided; it takes a second.
     with trio.CancelScope(shield=bool(decided)):
-        await _write(context, given, every)
+        await _write(context, expect, every, local=local)
 
 
-async def _write(context: Context, given: dict[str, Any], every: Sequence[_Levelled]) -> None:
+async def _write(
+    context: Context, expect: Expected, every: Sequence[_Levelled], *, local: bool
+) -> None:
     made: list[Write] = []
     for one in every:
         write, level = one.write, one.level
         if one.now == "consensus" and isinstance(write, SetRegister) and level is not None:
-            made += await _decide(context, given, write, level)
+            made += await _decide(context, expect, write, level)
         else:
             made.append(write)
             if level is not None and level.name == "auto" and isinstance(write, SetRegister):
                 made.append(counted(context.node.replica.store, write.node, write.name))
     # Beside what is signed or counted there is more than can wait here.
     can_wait = not any(one.level is not None and one.level.name in DECIDED for one in every)
-    is_local = can_wait and (given["local"] or all(one.now == "local" for one in every))
-    session = given["session"] or ""
+    is_local = can_wait and (local or all(one.now == "local" for one in every))
+    session = context.session
     # Somebody may have written down what was decided here.
     if made:
         await context.node.submit(made, session=session, level=LOCAL if is_local else EVENTUAL)
 
 
 async def _decide(
-    context: Context, given: dict[str, Any], write: SetRegister, level: Level
+    context: Context, expect: Expected, write: SetRegister, level: Level
 ) -> list[Write]:
     """Have the voters let *write* through; what is to be written then."""
     store, is_auto = context.node.replica.store, level.name == "auto"
     try:
-        found = await _ask(context, given, write, level)
+        found = await _ask(context, expect, write, level)
     except (Unavailable, Unknown):
-        if not is_auto or given["expect"]:
+        if not is_auto or expect:
             raise
         # Nobody can be asked any more: it falls to the usual level.
         return [write, counted(store, write.node, write.name)]
@@ -102,12 +110,12 @@ async def _decide(
     if is_auto:
         stands.append(counted(store, write.node, write.name, has_met=bool(found.by)))
     decision = Decision.decode(found.decision)
-    is_as_wanted = decision.value == write.value and not given["expect"]
+    is_as_wanted = decision.value == write.value and not expect
     if not found.by or is_as_wanted:
         # Also when somebody else wanted the same, or this node itself, and heard no answer then.
         return stands
     if stands:
-        await context.node.submit(stands, session=given["session"] or "")
+        await context.node.submit(stands, session=context.session)
     who = context.labels()(found.by) or found.by.hex()[:8]
     now = in_words(to_json(decision.value))
     short = short_id(context.node.replica, write.node)
@@ -117,7 +125,7 @@ async def _decide(
     )
 
 
-async def _ask(context: Context, given: dict[str, Any], write: SetRegister, level: Level) -> Stands:
+async def _ask(context: Context, expect: Expected, write: SetRegister, level: Level) -> Stands:
     store, group, value = context.node.replica.store, level.voters, encode(write.value)
     if group is None:
         raise Precondition(f"nobody decides about {write.name}", hint="mesh levels set")
@@ -127,7 +135,7 @@ async def _ask(context: Context, given: dict[str, Any], write: SetRegister, leve
             hint="keep a long text in another field",
         )
     # In one step: what is compared is what was seen at that decision.
-    _refuse_other(context, given, write)
+    _refuse_other(context, expect, write)
     after = seen(store, write.node, level, write.ns, write.name)
     found = await context.node.request(
         lambda number: DecideValue(
@@ -141,12 +149,12 @@ async def _ask(context: Context, given: dict[str, Any], write: SetRegister, leve
     return found
 
 
-def _refuse_other(context: Context, given: dict[str, Any], write: SetRegister) -> None:
+def _refuse_other(context: Context, expect: Expected, write: SetRegister) -> None:
     """What `--if` says has to be so."""
     replica, door = context.node.replica, door_of(context)
     stands = to_json(look(replica, write.node).register(write.ns, write.name))
     kind = door.registry.get(kind_of(replica.store, write.node))
-    for name, expected in given["expect"]:
+    for name, expected in expect:
         if field_of(kind, name).name != write.name:
             raise UsageError(f"--if {name}: it is {write.name} that is changed")
         refuse_other(kind, name, expected, stands, door)

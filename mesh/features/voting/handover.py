@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from capability.errors import FormError
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import MODE_CONSENSUS, NS_WORK
 from capability.succession import SUCCESSIONS_MAX, Succession
 from mesh.core.errors import Conflict, Unavailable
@@ -15,17 +16,19 @@ from mesh.worknode.record import SUCCESSIONS
 from mesh.worknode.voters import named
 
 
-async def publish(context: Context, task: bytes, found: bytes, session: str) -> bool:
+async def publish(context: Context, task: WorknodeId, found: bytes) -> bool:
     """Let all know that others decide about *task* now, if *found* says so."""
     try:
         Succession.decode(found)
     except FormError:
         return False
-    await context.node.submit([AddToSet(task, NS_WORK, SUCCESSIONS[1], found)], session=session)
+    await context.node.submit(
+        [AddToSet(task, NS_WORK, SUCCESSIONS[1], found)], session=context.session
+    )
     return True
 
 
-async def pass_on(context: Context, place: bytes, session: str) -> int:
+async def pass_on(context: Context, place: WorknodeId) -> int:
     """
     Have those who are named now decide about the open exclusive tasks at or below *place*.
 
@@ -33,7 +36,7 @@ async def pass_on(context: Context, place: bytes, session: str) -> int:
         How many stay with their voters: somebody holds them, or too few of those are here.
     """
     node, turns, stay = context.node, Turns(context.node), 0
-    silent: set[tuple[bytes, ...]] = set()
+    silent: set[tuple[NodeKey, ...]] = set()
     await caught_up(node, turns)
     for task in node.tasks.open():
         await turns.next()
@@ -41,13 +44,11 @@ async def pass_on(context: Context, place: bytes, session: str) -> int:
         if created is None or created[1].mode != MODE_CONSENSUS:
             continue
         if place in above(node.replica.store, task):
-            stay += not await _pass_on(context, task, session, silent)
+            stay += not await _pass_on(context, task, silent)
     return stay
 
 
-async def _pass_on(
-    context: Context, task: bytes, session: str, silent: set[tuple[bytes, ...]]
-) -> bool:
+async def _pass_on(context: Context, task: WorknodeId, silent: set[tuple[NodeKey, ...]]) -> bool:
     store = context.node.replica.store
     record, (_, keys) = store.worknodes.get(task), named(store, task)
     assert record is not None, "it is open"
@@ -67,4 +68,4 @@ async def _pass_on(
         silent.add(seat.keys)
         return False
     assert isinstance(found, bytes), "what the voters have signed"
-    return await publish(context, task, found, session)
+    return await publish(context, task, found)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from typing import Any, Final
+from typing import Final, TypedDict
 
-from capability.ids import WORKNODE_BYTES
+from capability.ids import WORKNODE_BYTES, WorknodeId
 from capability.limits import NAME_BYTES_MAX
 from capability.ops import NS_CONFIG, NS_PLAIN, NS_WORK
 from capability.permit import Voters
@@ -14,6 +14,7 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.query.listing import door_of
 from mesh.features.voting.voters import can_decide, is_often
+from mesh.operations.args import LevelsListArgs, LevelsSetArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import field_of
@@ -49,14 +50,43 @@ _WITH_COMMANDS: Final = frozenset(
 DECIDED: Final = frozenset({"consensus", "auto"})
 
 
-async def levels_set(context: Context, given: dict[str, Any]) -> Any:
+class LevelView(TypedDict):
+    """A consistency level, where it was set, and its voters."""
+
+    level: LevelName
+    under: str
+    decided_by: list[str]
+    can_decide: bool
+    as_named: bool
+
+
+class FieldLevel(LevelView):
+    """The level that is configured for a field."""
+
+    field: str
+
+
+class EffectiveLevel(LevelView):
+    """A configured level, with the level that a write would use now and the reason."""
+
+    now: LevelName
+    why: str
+
+
+class Levels(TypedDict, total=False):
+    """The key that `mesh show` adds if any field has a configured level."""
+
+    levels: dict[str, EffectiveLevel]
+
+
+async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
     """Say how sure a field's value is to be, for what stands at or below a place."""
     replica = context.node.replica
-    place = resolve(replica, given["under"]) if given["under"] else replica.store.root
-    name, field = _named_field(context, given["field"])
-    _refuse_unfit(name, field, given["level"])
+    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    name, field = _named_field(context, args["field"])
+    _refuse_unfit(name, field, args["level"])
     groups: tuple[bytes, ...] = ()
-    if given["level"] in DECIDED:
+    if args["level"] in DECIDED:
         _, keys = named(replica.store, place)
         if not keys:
             raise Precondition(
@@ -66,18 +96,18 @@ async def levels_set(context: Context, given: dict[str, Any]) -> Any:
         register = look(replica, place).register(NS_CONFIG, LEVEL_PREFIX + name)
         known = level_from(register, place)
         # What was written in between without them stands until their first decision.
-        groups = known.groups if known is not None and known.name == given["level"] else ()
+        groups = known.groups if known is not None and known.name == args["level"] else ()
         if known is None or known.keys != keys or not groups:
             groups = (*groups, Voters(os.urandom(WORKNODE_BYTES), keys).encode())
-    value: Value = Level(given["level"], place, groups).to_value()
-    if given["level"] == USUAL and not _is_said_above(replica, place, name):
+    value: Value = Level(args["level"], place, groups).to_value()
+    if args["level"] == USUAL and not _is_said_above(replica, place, name):
         value = None
     write = SetRegister(place, NS_CONFIG, LEVEL_PREFIX + name, value)
-    await context.node.submit([write], session=given["session"] or "")
-    return await levels_list(context, given)
+    await context.node.submit([write], session=context.session)
+    return await levels_list(context, args)
 
 
-def _is_said_above(replica: Replica, place: bytes, name: str) -> bool:
+def _is_said_above(replica: Replica, place: WorknodeId, name: str) -> bool:
     """Whether something else would hold there if nothing were said."""
     wider = name.rpartition(".")[2]
     said = [dict(levels_at(replica.store, at)) for at in above(replica.store, place)]
@@ -116,22 +146,24 @@ def _refuse_unfit(name: str, field: Field, level: str) -> None:
         )
 
 
-async def levels_list(context: Context, given: dict[str, Any]) -> Any:
+async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel]:
     """What was said for a place, there or above it."""
     replica = context.node.replica
-    place = resolve(replica, given["under"]) if given["under"] else replica.store.root
+    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
     found: dict[str, Level] = {}
     for at in (place, *above(replica.store, place)):
         found = {**dict(levels_at(replica.store, at)), **found}
     return [{"field": name, **shown(context, found[name])} for name in sorted(found)]
 
 
-def chosen(context: Context, node: bytes, name: str, level: Level) -> tuple[LevelName, str]:
+def chosen(
+    context: Context, worknode_id: WorknodeId, name: str, level: Level
+) -> tuple[LevelName, str]:
     """How a field is written now, and why."""
     replica = context.node.replica
     if level.name != "auto":
         return level.name, f"as all below {short_id(replica, level.place)}"
-    tally = tally_beside(replica.store, node, name)
+    tally = tally_beside(replica.store, worknode_id, name)
     why = f"{tally.met} of the last {tally.changes} changes met another one"
     if not is_often(tally.met, tally.changes):
         return "eventual", why
@@ -140,7 +172,7 @@ def chosen(context: Context, node: bytes, name: str, level: Level) -> tuple[Leve
     return "consensus", why
 
 
-def shown(context: Context, level: Level) -> dict[str, Any]:
+def shown(context: Context, level: Level) -> LevelView:
     """A level as people and programs see it."""
     label = context.labels()
     return {
@@ -154,12 +186,12 @@ def shown(context: Context, level: Level) -> dict[str, Any]:
     }
 
 
-def levels_of(context: Context, node: bytes) -> dict[str, Any]:
+def levels_of(context: Context, worknode_id: WorknodeId) -> Levels:
     """`levels` of a Worknode's fields, by name; nothing where all are written as usual."""
     store = context.node.replica.store
-    found = levels_for(store, node, kind_of(store, node))
-    levels = {}
+    found = levels_for(store, worknode_id, kind_of(store, worknode_id))
+    levels: dict[str, EffectiveLevel] = {}
     for name, level in sorted(found.items()):
-        now, why = chosen(context, node, name, level)
+        now, why = chosen(context, worknode_id, name, level)
         levels[name] = {**shown(context, level), "now": now, "why": why}
     return {"levels": levels} if levels else {}

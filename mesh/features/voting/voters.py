@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Sequence
-from typing import Any, Final
+from typing import Final, TypedDict
 
 from attrs import evolve
 
-from capability.ids import WORKNODE_BYTES
+from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
 from capability.ops import NS_CONFIG, NS_PLAIN, NS_SELF, NS_WORK
 from capability.permit import VOTERS_MAX, Permit, Voters
 from capability.values import TAG_LIST, Value
-from crdt.cells import dot_entry
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Decide
 from mesh.core.writes import AddToSet, ClaimTask, Create, SetRegister, Write
@@ -20,10 +19,11 @@ from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.principals import nodes_of
 from mesh.features.memory.index import ENDED_MAX, recollection
 from mesh.features.voting.handover import pass_on, publish
+from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import Composed
-from mesh.worknode.levels import levels_at
+from mesh.worknode.levels import LevelName, levels_at
 from mesh.worknode.names import above, short_id
 from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE, PERMITS, VOTERS
@@ -38,58 +38,88 @@ TWICE_MIN: Final = 3
 TWICE_SHARE: Final = 0.05
 
 
+class VoterView(TypedDict):
+    """One voter, and whether it is reachable or the leader."""
+
+    node_id: str
+    name: str
+    heard: bool
+    leads: bool
+
+
+class VotersView(TypedDict):
+    """The voters of a subtree."""
+
+    under: str
+    voters: list[VoterView]
+    term: int | None
+    can_decide: bool
+
+
+class StaleLevel(TypedDict):
+    """A field that keeps its previous voters until its level is set again."""
+
+    field: str
+    level: LevelName
+
+
+class VotersChange(VotersView):
+    """The new voters. `stay` counts the open tasks that could not be handed over to them."""
+
+    stay: int
+    fields: list[StaleLevel]
+
+
 # -- who votes ----------------------------------------------------------------------------------
 
 
-async def add(context: Context, given: dict[str, Any]) -> Any:
+async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     """Let a member vote, also on open tasks."""
     replica = context.node.replica
-    place = resolve(replica, given["under"]) if given["under"] else replica.store.root
+    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
     keys = named_at(replica.store, place)
-    key = _member(context, given["who"])
+    key = _member(context, args["who"])
     if key not in keys:
         if len(keys) >= VOTERS_MAX:
             raise Precondition(
                 f"{VOTERS_MAX} vote already", hint="more would only be slower; remove one first"
             )
-        await _set(context, given, place, sorted((*keys, key)))
-    return await _passed_on(context, given, place)
+        await _set(context, place, sorted((*keys, key)))
+    return await _passed_on(context, place)
 
 
-async def remove(context: Context, given: dict[str, Any]) -> Any:
+async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     """Take a member off the voters, also of open tasks."""
     replica = context.node.replica
-    place = resolve(replica, given["under"]) if given["under"] else replica.store.root
+    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
     keys = named_at(replica.store, place)
-    key = _member(context, given["who"], keys)
+    key = _member(context, args["who"], keys)
     if key not in keys:
-        raise NotFound(f"{given['who']!r:.80} does not vote there", hint="mesh voters list")
-    await _set(context, given, place, [one for one in keys if one != key])
-    return await _passed_on(context, given, place)
+        raise NotFound(f"{args['who']!r:.80} does not vote there", hint="mesh voters list")
+    await _set(context, place, [one for one in keys if one != key])
+    return await _passed_on(context, place)
 
 
-async def _passed_on(context: Context, given: dict[str, Any], place: bytes) -> Any:
+async def _passed_on(context: Context, place: WorknodeId) -> VotersChange:
     """Who votes now, also about the open tasks that others have decided about."""
-    stay = await pass_on(context, place, given["session"] or "")
+    stay = await pass_on(context, place)
     store = context.node.replica.store
     keys = named(store, place)[1]
-    fields = [
+    fields: list[StaleLevel] = [
         {"field": name, "level": level.name}
         for name, level in levels_at(store, place)
         if level.keys and level.keys != keys
     ]
-    return {**await voters(context, given), "stay": stay, "fields": fields}
+    return {**_voters_view(context, place), "stay": stay, "fields": fields}
 
 
-async def _set(
-    context: Context, given: dict[str, Any], place: bytes, keys: Sequence[bytes]
-) -> None:
+async def _set(context: Context, place: WorknodeId, keys: Sequence[NodeKey]) -> None:
     value: Value = (TAG_LIST, *keys) if keys else None
     write = SetRegister(place, NS_CONFIG, FIELD, value)
-    await context.node.submit([write], session=given["session"] or "")
+    await context.node.submit([write], session=context.session)
 
 
-def _member(context: Context, words: str, among: Sequence[bytes] = ()) -> bytes:
+def _member(context: Context, words: str, among: Sequence[NodeKey] = ()) -> NodeKey:
     found = {target.node for target in nodes_of(context, words) if target.node is not None}
     # Who has left may still be taken off by his key.
     found |= {key for key in among if key.hex().startswith(words.lower())}
@@ -100,11 +130,15 @@ def _member(context: Context, words: str, among: Sequence[bytes] = ()) -> bytes:
     return found.pop()
 
 
-async def voters(context: Context, given: dict[str, Any]) -> Any:
+async def voters(context: Context, args: VotersListArgs) -> VotersView:
     """Who votes, who leads, and whether a majority is there."""
     replica = context.node.replica
-    place = resolve(replica, given["under"]) if given["under"] else replica.store.root
-    place, keys = named(replica.store, place)
+    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    return _voters_view(context, place)
+
+
+def _voters_view(context: Context, place: WorknodeId) -> VotersView:
+    place, keys = named(context.node.replica.store, place)
     label, here = context.labels(), context.node.voting(keys)
     linked = _linked(context)
     return {
@@ -123,12 +157,12 @@ async def voters(context: Context, given: dict[str, Any]) -> Any:
     }
 
 
-def can_decide(context: Context, keys: Collection[bytes]) -> bool:
+def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
     """Whether a majority of these voters can be asked now."""
     return 2 * len(_linked(context).intersection(keys)) > len(keys)
 
 
-def _linked(context: Context) -> set[bytes]:
+def _linked(context: Context) -> set[NodeKey]:
     """Who can be asked now, this node among them; in a large mesh a link is opened for it."""
     peers = context.node.known_peers()
     return {
@@ -140,11 +174,13 @@ def _linked(context: Context) -> set[bytes]:
 # -- exclusive tasks ----------------------------------------------------------------------------
 
 
-async def why_exclusive(context: Context, parent: bytes, given: dict[str, Any]) -> str | None:
+async def why_exclusive(
+    context: Context, parent: WorknodeId, *, kind: str, has_key: bool, is_requested: bool
+) -> str | None:
     """Why voters are to decide about a task that is being created; None if they are not."""
-    if given["exclusive"]:
+    if is_requested:
         return "as asked"
-    if given["kind"] not in CLAIMABLE or given["key"] is not None:
+    if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica
     for place in (parent, *above(replica.store, parent)):
@@ -158,7 +194,7 @@ async def why_exclusive(context: Context, parent: bytes, given: dict[str, Any]) 
     return None
 
 
-async def _why_now(context: Context, parent: bytes) -> str | None:
+async def _why_now(context: Context, parent: WorknodeId) -> str | None:
     """Whether agents often begin the same task, and a majority could keep them from it."""
     replica = context.node.replica
     last = (await recollection(context.node)).ended(ENDED_MAX)
@@ -169,7 +205,7 @@ async def _why_now(context: Context, parent: bytes) -> str | None:
     return f"{twice} of the last {len(last)} tasks were begun twice"
 
 
-def pays(context: Context, keys: Collection[bytes], twice: int, of: int) -> bool:
+def pays(context: Context, keys: Collection[NodeKey], twice: int, of: int) -> bool:
     """
     Whether it is time to ask voters, where that is left to the mesh.
 
@@ -184,10 +220,10 @@ def is_often(twice: int, of: int) -> bool:
 
 
 def exclusive(
-    replica: Replica, composed: Composed, parent: bytes, given: dict[str, Any], why: str
+    replica: Replica, composed: Composed, parent: WorknodeId, why: str, *, has_key: bool
 ) -> list[Write]:
     """The writes of a create, of a task about whose holder the voters named above it decide."""
-    if given["key"] is not None:
+    if has_key:
         # Else anybody could have created it, and named other voters.
         raise UsageError("an exclusive task has no --key", hint="leave out one of the two")
     create, *fields = composed.writes
@@ -206,16 +242,16 @@ def exclusive(
     return [evolve(create, is_exclusive=True), *fields, said, reason]
 
 
-def deciders(context: Context, node: bytes) -> list[str] | None:
+def deciders(context: Context, task_id: WorknodeId) -> list[str] | None:
     """The voters of an exclusive task; of another None, since its agents decide by themselves."""
-    record = context.node.replica.store.worknodes.get(node)
+    record = context.node.replica.store.worknodes.get(task_id)
     if record is None or not record.is_exclusive:
         return None
     label = context.labels()
     return [label(key) or key.hex()[:8] for key in record.seats[-1].keys]
 
 
-async def claim_writes(context: Context, claim: ClaimTask, given: dict[str, Any]) -> list[Write]:
+async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     """
     What claims the task, with the permit of its voters if it is exclusive.
 
@@ -227,11 +263,11 @@ async def claim_writes(context: Context, claim: ClaimTask, given: dict[str, Any]
     record = replica.store.worknodes.get(claim.node)
     if record is None or not record.is_exclusive:
         return [claim]
-    caller, course = Caller.of(context, given), replica.store.course(claim.node)
+    caller, course = Caller.of(context), replica.store.course(claim.node)
     if course.holder is not None and caller.has_made(replica, course.holder):
         return [claim]
     holder = course.holder
-    is_alone = holder is None or replica.store.order(dot_entry(holder.at))[0] != caller.author
+    is_alone = holder is None or replica.author_of(holder.at) != caller.author
     # Another session may have its permit, and not have claimed yet.
     is_alone = is_alone and context.node.tasks.taking.count(claim.node) <= 1
     seat = record.seats[-1]
@@ -244,9 +280,9 @@ async def claim_writes(context: Context, claim: ClaimTask, given: dict[str, Any]
         lambda number: Decide(number, seat.keys, seat.lot, claim.node, caller.session, is_alone)
     )
     assert isinstance(found, bytes), "a permit"
-    if await publish(context, claim.node, found, given["session"] or ""):
+    if await publish(context, claim.node, found):
         # Others decide about it by now, which this node had not heard.
-        return await claim_writes(context, claim, given)
+        return await claim_writes(context, claim)
     over = None if holder is None else holder.at
     return [
         AddToSet(claim.node, NS_WORK, PERMITS[1], found),

@@ -41,7 +41,7 @@ _CLAIMED: Final = "the Worknode with `claim`, `result` and `alternates`"
 
 _READY: Final = Operation(
     "ready",
-    "mesh.features.tasks.lifecycle:ready",
+    "mesh.features.tasks.claims:ready",
     (
         Argument("claim", "flag", default=False, help="Take the best that is to be had."),
         Argument("explain", "flag", default=False, help="Also what is not ready, and why."),
@@ -68,7 +68,7 @@ _READY: Final = Operation(
 
 _CLAIM: Final = Operation(
     "claim",
-    "mesh.features.tasks.lifecycle:claim",
+    "mesh.features.tasks.claims:claim",
     (_NODES, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
     effect="write",
     acts=True,
@@ -82,7 +82,7 @@ _CLAIM: Final = Operation(
 
 _RENEW: Final = Operation(
     "renew",
-    "mesh.features.tasks.lifecycle:renew",
+    "mesh.features.tasks.claims:renew",
     (_NODES,),
     effect="read",
     acts=True,
@@ -94,7 +94,7 @@ _RENEW: Final = Operation(
 
 _RELEASE: Final = Operation(
     "release",
-    "mesh.features.tasks.lifecycle:release",
+    "mesh.features.tasks.claims:release",
     (
         _NODES,
         Argument("later", value="TIME", help="Offer it again no sooner than in 5m, 2h, …"),
@@ -111,7 +111,7 @@ _RELEASE: Final = Operation(
 
 _PROGRESS: Final = Operation(
     "progress",
-    "mesh.features.tasks.lifecycle:progress",
+    "mesh.features.tasks.progress:progress",
     (
         _NODES._replace(is_several=False),
         Argument("percent", "int", required=True, place="PERCENT", least=0, most=100, help="Done."),
@@ -129,7 +129,7 @@ _PROGRESS: Final = Operation(
 
 _DONE: Final = Operation(
     "done",
-    "mesh.features.tasks.lifecycle:done",
+    "mesh.features.tasks.completion:done",
     (
         _NODES,
         Argument(
@@ -160,7 +160,7 @@ _DONE: Final = Operation(
 
 _FAIL: Final = Operation(
     "fail",
-    "mesh.features.tasks.lifecycle:fail",
+    "mesh.features.tasks.completion:fail",
     (_NODES, Argument("reason", value="TEXT", help="What went wrong."), _PROCESS),
     effect="write",
     acts=True,
@@ -174,7 +174,7 @@ _FAIL: Final = Operation(
 
 _AGENTS: Final = Operation(
     "agents",
-    "mesh.features.tasks.lifecycle:agents",
+    "mesh.features.tasks.progress:agents",
     (),
     effect="read",
     help="Who works on what.",
@@ -187,7 +187,7 @@ _AGENTS: Final = Operation(
 
 _BACKLOG: Final = Operation(
     "backlog",
-    "mesh.features.tasks.lifecycle:backlog",
+    "mesh.features.tasks.ready:backlog_counts",
     (_UNDER, _SKILLS),
     effect="read",
     help="How much there is to do.",
@@ -220,7 +220,7 @@ _BOARD: Final = Operation(
 
 _STEAL: Final = Operation(
     "steal",
-    "mesh.features.tasks.lifecycle:steal",
+    "mesh.features.tasks.claims:steal",
     (_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
     effect="write",
     acts=True,

@@ -25,8 +25,9 @@ from mesh.worknode.text import iso
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
-#: How often it is looked whether something has happened, and whether a process has ended.
+#: Polling interval for events; one poll costs about 0.1 ms.
 LOOK_S: Final = 0.2
+#: Interval between checks for claims whose process has exited.
 GIVE_BACK_S: Final = 1.0
 #: Events that are read at once.
 _EVENTS_AT_ONCE: Final = 256

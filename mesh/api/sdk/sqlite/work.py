@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Iterator
 from typing import Any, Final
 
-from capability.ids import NONCE_BYTES
+from capability.ids import NONCE_BYTES, WorknodeId
 from capability.values import TAG_PAIRS
 from mesh.api.sdk.sqlite.views import ROOT, Desk, called
 from mesh.api.sdk.sqlite.worknodes import apply, is_open
@@ -16,7 +16,7 @@ from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.writes import Append, SetRegister
 from mesh.observe.processes import lives
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX
+from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX, WaitReason, Waits
 from mesh.worknode.task_state import ENDED, FREE, MARKS
 from mesh.worknode.text import instant_value, iso, parse_duration
 
@@ -68,27 +68,29 @@ def backlog(desk: Desk, given: dict[str, Any]) -> dict[str, int]:
         if row["holder"] is not None:
             found["claimed"] += 1
             continue
-        why, needs = _waits(desk, row)
+        waits, needs = _waits(desk, row)
         put_off = row["not_before"] > desk.now_ms and row["status"] in FREE
-        found["waiting" if needs else "later" if put_off else "stuck" if why else "ready"] += 1
+        found["waiting" if needs else "later" if put_off else "stuck" if waits else "ready"] += 1
     return found
 
 
-def _waits(desk: Desk, row: sqlite3.Row) -> tuple[str | None, list[str]]:
+def _waits(desk: Desk, row: sqlite3.Row) -> tuple[Waits | None, list[str]]:
     """Why a task cannot be started now, None if it can; and what it waits for."""
     needs = [other["id"] for other in desk.ask(_OPEN_NEEDS, row["id"])]
     if row["status"] in ENDED:
-        return f"is {row['status']}", []
+        return Waits(WaitReason.ENDED, f"is {row['status']}"), []
     if needs:
-        return f"waits for {', '.join(needs[:3])}", needs
+        return Waits(WaitReason.DEPENDENCIES, f"waits for {', '.join(needs[:3])}"), needs
     if row["holder"] is not None:
-        return "is claimed", []
+        return Waits(WaitReason.CLAIMED, "is claimed"), []
     if row["status"] not in FREE:
-        return f"is {row['status']}", []
+        reason = WaitReason.MARKED if row["status"] in MARKS else WaitReason.STATUS
+        return Waits(reason, f"is {row['status']}"), []
     if row["expires"] is not None and row["expires"] <= desk.now_ms:
-        return "is expired", []
+        return Waits(WaitReason.EXPIRED, "is expired"), []
     if row["not_before"] > desk.now_ms:
-        return f"is put off for {(row['not_before'] - desk.now_ms) / 1000:.0f} s", []
+        left_s = (row["not_before"] - desk.now_ms) / 1000
+        return Waits(WaitReason.DEFERRED, f"is put off for {left_s:.0f} s"), []
     return None, []
 
 
@@ -97,7 +99,7 @@ def show(desk: Desk, given: dict[str, Any]) -> Any:
     row = desk.find(given["node"])
     if row["kind"] not in CLAIMABLE:
         return desk.view(row["id"])
-    why, needs = _waits(desk, row)
+    waits, needs = _waits(desk, row)
     needed_by = [
         each["node"] for each in desk.ask("SELECT node FROM waits WHERE other = ?", row["id"])
     ]
@@ -106,7 +108,7 @@ def show(desk: Desk, given: dict[str, Any]) -> Any:
     )
     return {
         **desk.task_view(row["id"]),
-        "why": why,
+        "why": waits.why if waits else None,
         "waits_for": needs,
         "needed_by": [node for node in needed_by if node != row["parent"]],
         "took_s": took,
@@ -167,11 +169,10 @@ def claim(desk: Desk, given: dict[str, Any]) -> Any:
         return desk.task_view(row["id"])
     if row["holder"] is not None:
         raise _held(desk, row)
-    why, needs = _waits(desk, row)
+    waits, _ = _waits(desk, row)
     # Whoever names a task that has failed lately wants to try it now, and a mark claims nothing.
-    may_claim = why is None or why.startswith("is put off") or row["status"] in MARKS
-    if needs or not may_claim:
-        raise Precondition(f"{row['id'][:8]} {why}", hint="take another: ready()")
+    if waits is not None and waits.reason not in {WaitReason.DEFERRED, WaitReason.MARKED}:
+        raise Precondition(f"{row['id'][:8]} {waits.why}", hint="take another: ready()")
     return _take(desk, row["id"])
 
 
@@ -186,13 +187,13 @@ def progress(desk: Desk, given: dict[str, Any]) -> Any:
     """Percent and a note; whoever has lost the task is told instead."""
     row = desk.find(given["node"])
     _refuse_lost(desk, row)
-    node = bytes(NONCE_BYTES)
+    node = WorknodeId(bytes(NONCE_BYTES))
     writes: list[Any] = [SetRegister(node, 0, "progress", given["percent"])]
     apply(desk, row["id"], [*writes, *_note(node, given)])
     return desk.task_view(row["id"])
 
 
-def _note(node: bytes, given: dict[str, Any]) -> list[Any]:
+def _note(node: WorknodeId, given: dict[str, Any]) -> list[Any]:
     return (
         [Append(node, 0, "comments", (TAG_PAIRS, ("text", given["note"])))] if given["note"] else []
     )
@@ -220,7 +221,7 @@ def release(desk: Desk, given: dict[str, Any]) -> Any:
         raise _held(desk, row)
     _end(desk, row, "released", "pending")
     desk.tell("task.released", row["id"], [])
-    node = bytes(NONCE_BYTES)
+    node = WorknodeId(bytes(NONCE_BYTES))
     writes = _note(node, given)
     if given["later"]:
         until_ms = desk.now_ms + 1000 * parse_duration(given["later"])

@@ -8,7 +8,7 @@ import sqlite3
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from capability.ids import NONCE_BYTES
+from capability.ids import NONCE_BYTES, NodeKey, WorknodeId
 from mesh.api.sdk.sqlite.views import ROOT, Desk, called
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet, SetRegister, Write
@@ -25,8 +25,8 @@ from mesh.worknode.text import id_bytes, id_text, iso, node_of, parse_nanosecond
 #: Fields that a node looks after, and a file cannot.
 _UNKEPT: Final = frozenset({"max_duration", "region", "tasks_max", "agents_max", "depth_max"})
 _LINKS: Final = ("depends_on", "blocks", "waived")
-_NOBODY: Final = bytes(32)
-_MESH_OF_FILE: Final = bytes(16)
+_NOBODY: Final = NodeKey(bytes(32))
+_MESH_OF_FILE: Final = WorknodeId(bytes(16))
 
 _WAY: Final = """
 WITH RECURSIVE way (id) AS (
@@ -36,7 +36,7 @@ SELECT 1 FROM way WHERE id = ?
 
 
 def _door(desk: Desk) -> Door:
-    def find(text: str) -> bytes:
+    def find(text: str) -> WorknodeId:
         found = id_bytes(desk.find(text)["id"])
         assert found is not None, "ids are written by this module"
         return found
@@ -58,7 +58,7 @@ def create(desk: Desk, given: dict[str, Any]) -> Any:
         fields=fields,
         key=None if given["key"] is None else shared_key(given["key"]),
         nonce=os.urandom(NONCE_BYTES) if given["key"] is None else None,
-        after=[id_bytes(desk.find(other)["id"]) or b"" for other in given["after"]],
+        after=[id_bytes(desk.find(other)["id"]) or WorknodeId(b"") for other in given["after"]],
     )
     node = id_text(composed.node)
     existed = desk.one("SELECT 1 FROM worknodes WHERE id = ?", node) is not None
@@ -84,7 +84,7 @@ def create(desk: Desk, given: dict[str, Any]) -> Any:
 def update(desk: Desk, given: dict[str, Any]) -> Any:
     """Set fields, add to and remove from sets."""
     row, changes = desk.find(given["node"]), dict(given["set"])
-    node, fields = id_bytes(row["id"]) or b"", json.loads(row["fields"])
+    node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
     for name, expected in given["expect"]:
         stands = row["status"] if name == "status" else fields.get(name)
         refuse_other(SHIPPED[row["kind"]], name, expected, stands, _door(desk))
@@ -146,7 +146,7 @@ def _relate(desk: Desk, node: str, write: Write) -> None:
     """Keep links where SQL finds them; what would wait for itself is refused."""
     if not isinstance(write, AddToSet | RemoveFromSet) or write.name not in _LINKS:
         return
-    other = id_text(node_of(write.value) or b"")
+    other = id_text(node_of(write.value) or WorknodeId(b""))
     if isinstance(write, RemoveFromSet):
         desk.database.execute(
             "DELETE FROM links WHERE node = ? AND name = ? AND other = ?", (node, write.name, other)

@@ -186,7 +186,7 @@ async def test_what_is_told_comes_as_lines_before_the_answer(
 ) -> None:
     async def counting(context: Context, given: dict[str, Any]) -> Any:
         for number in range(given["to"]):
-            await context.tell(number)
+            await context.emit(number)
         return "done"
 
     table["counting"] = Operation("counting", counting, (Argument("to", "int"),))
@@ -213,7 +213,7 @@ async def test_who_hangs_up_within_a_stream_ends_it_in_order(
         ends.append(ended := trio.Event())
         try:
             while True:
-                await context.tell("x" * 1_000)
+                await context.emit("x" * 1_000)
         finally:
             ended.set()
 
@@ -242,7 +242,7 @@ async def test_who_reads_nothing_does_not_hold_up_the_stop(
 
     async def endless(context: Context, _: dict[str, Any]) -> Any:
         while True:
-            await context.tell("x" * 10_000)
+            await context.emit("x" * 10_000)
             told.append(trio.current_time())
 
     table["endless"] = Operation("endless", endless, is_stream=True)

@@ -127,7 +127,7 @@ async def test_what_is_told_comes_before_the_answer(
 ) -> None:
     async def counting(context: Context, given: dict[str, Any]) -> Any:
         for number in range(given["to"]):
-            await context.tell(number)
+            await context.emit(number)
         return "done"
 
     table["counting"] = Operation("counting", counting, (Argument("to", "int"),))
@@ -147,7 +147,7 @@ async def test_who_hangs_up_ends_a_stream_and_a_stop_ends_all(
 
     async def endless(context: Context, _: dict[str, Any]) -> Any:
         try:
-            await context.tell("begun")
+            await context.emit("begun")
             await trio.sleep_forever()
         finally:
             ended.set()

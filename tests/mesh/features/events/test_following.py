@@ -35,7 +35,7 @@ async def followed(context: Context, node: str, *, key: str = "title") -> list[t
         told.append((event["type"], event[key]))
 
     with trio.move_on_after(LISTEN_S):
-        await do(evolve(context, tell=tell), "watch", node=node, cursor=0)
+        await do(evolve(context, emit=tell), "watch", node=node, cursor=0)
     return told
 
 

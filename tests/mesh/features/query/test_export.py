@@ -76,7 +76,7 @@ async def test_much_comes_in_parts_or_not_at_all(
         async def tell(part: dict[str, str]) -> None:
             parts.append(part["text"])
 
-        heard = Context(mesh.context.node, is_running=True, tell=tell, is_heard=True)
+        heard = Context(mesh.context.node, is_running=True, emit=tell, has_listener=True)
         found = await perform(heard, OPERATIONS["export"], {"format": "csv"})
         assert found == {"count": 71, "text": None}
         assert len(parts) == 2 and len("".join(parts).splitlines()) == 72

@@ -1,0 +1,34 @@
+"""Short references to members and Worknodes in results."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from capability.ids import WorknodeId
+from mesh.replica.replica import Replica
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.text import id_text
+
+
+class MemberRef(TypedDict):
+    """A member's key and name."""
+
+    node_id: str
+    name: str
+
+
+class WorknodeRef(TypedDict):
+    """A Worknode's id and title."""
+
+    id: str
+    short: str
+    title: str
+
+
+def worknode_ref(replica: Replica, worknode_id: WorknodeId) -> WorknodeRef:
+    """Return a reference to an existing Worknode."""
+    return {
+        "id": id_text(worknode_id),
+        "short": short_id(replica, worknode_id),
+        "title": title_of(replica, worknode_id),
+    }

@@ -1,0 +1,29 @@
+"""The JSON documents of an event stream."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+from mesh.worknode.text import Json
+
+
+class EventView(TypedDict):
+    """One event; `short` and `title` are None if its Worknode does not exist here."""
+
+    type: str
+    cursor: int
+    at: str
+    hlc: int
+    by: str | None
+    session: str | None
+    node: str
+    short: str | None
+    title: str | None
+    data: Json
+
+
+class StreamNotice(TypedDict):
+    """A keepalive (`mark`), or notice that the subscriber missed events (`reset`)."""
+
+    type: Literal["mark", "reset"]
+    cursor: int

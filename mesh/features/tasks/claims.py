@@ -1,0 +1,339 @@
+"""
+Claims: selecting a task, claiming it, checking that the claim is still valid, and releasing it.
+
+This module decides whether the caller may write a claim. Concurrent claims from different nodes are
+resolved by `mesh.worknode.task_state`; `claim_reaper` releases the claims of ended sessions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.classes import frozen
+from mesh.core.errors import BackPressure, Conflict, Denied, Precondition
+from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
+from mesh.features.agents.assignment import assignees, mine
+from mesh.features.agents.claim_views import (
+    LEASE_BEATS,
+    Caller,
+    WorkView,
+    in_words,
+    is_away,
+    is_silent,
+    told,
+    way_on,
+    who_holds,
+    work_view,
+)
+from mesh.features.agents.registry import agent_writes, helped_write
+from mesh.features.memory.handlers import comment_on
+from mesh.features.tasks.ready import TaskFilter, explain, list_ready, offers
+from mesh.features.voting.voters import claim_writes, deciders
+from mesh.operations.args import (
+    ClaimArgs,
+    ReadyArgs,
+    ReleaseArgs,
+    RenewArgs,
+    StealArgs,
+)
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns, caught_up
+from mesh.swarm.offers import Choice
+from mesh.swarm.selection import heard_s
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import instant_value, parse_duration
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+#: Tasks that one `ready --claim` tries to get; each was lost to somebody else. A guess.
+_TRIES_MAX: Final = 16
+
+
+@frozen(kw_only=True)
+class ClaimOptions:
+    """
+    The caller's options for a new claim.
+
+    Attributes:
+        offline: How long the claim survives without heartbeats, such as "8h".
+        branch: The git branch to record on the task.
+    """
+
+    offline: str | None = None
+    branch: str | None = None
+
+
+# -- taking -------------------------------------------------------------------------------------
+
+
+async def ready(context: Context, args: ReadyArgs) -> WorkView | Sequence[WorknodeSummary] | None:
+    await caught_up(context.node, Turns(context.node))
+    task_filter = TaskFilter(under=args["under"], skills=args["skills"])
+    if args["claim"]:
+        options = ClaimOptions(offline=args["offline"], branch=args["branch"])
+        return await claim_best(context, task_filter, options, will_retry=args["waits"])
+    return await (explain if args["explain"] else list_ready)(context, task_filter, args["limit"])
+
+
+async def claim_best(
+    context: Context,
+    task_filter: TaskFilter,
+    options: ClaimOptions,
+    *,
+    will_retry: bool = False,
+    is_stealing: bool = False,
+) -> WorkView | None:
+    """
+    Claim the best available task, or return None if there is none.
+
+    *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
+    tasks of other regions are considered.
+    """
+    node, session = context.node, context.session
+    for _ in range(_TRIES_MAX):
+        await node.settled()
+        task, pause = _select(context, task_filter, will_retry=will_retry, is_stealing=is_stealing)
+        if task is None:
+            break
+        promised = node.tasks.promised
+        promised.add(task)
+        with suppress(Conflict, Precondition):  # Somebody was faster.
+            try:
+                if pause:
+                    await trio.sleep(pause)
+                    await node.settled()
+                await _claim(context, task, options)
+            except Denied:
+                # It may not work for others; that is no reason to stop waiting for its own.
+                if is_stealing or not _is_elsewhere(context, task):
+                    raise
+                break
+            finally:
+                promised.discard(task)
+            if node.beats.links:
+                await trio.sleep(heard_s(node.beats))
+                await node.settled()
+                refuse_lost(context, task)
+            node.waiting.found(session)
+            return work_view(context, task)
+    now_ms = node.now().mono_ms
+    node.waiting.found_none(session, now_ms)
+    await node.idle(node.waiting.count(now_ms))
+    return None
+
+
+def _select(
+    context: Context, task_filter: TaskFilter, *, will_retry: bool, is_stealing: bool
+) -> Choice:
+    """Choose the task to try next, and how long to pause before claiming it."""
+    node, available = context.node, offers(context, task_filter)
+    if is_stealing:
+        return available.elsewhere()
+    waited_ms = node.waiting.waited_ms(context.session, node.now().mono_ms)
+    return available.best(waited_ms=waited_ms, waits=will_retry, is_bound=bool(task_filter.under))
+
+
+def _is_elsewhere(context: Context, task_id: WorknodeId) -> bool:
+    """Whether the task belongs to a region other than this node's."""
+    home = context.node.beats.region
+    return bool(home) and context.node.tasks.region(task_id) not in {"", home}
+
+
+async def steal(context: Context, args: StealArgs) -> WorkView | None:
+    """Take a task of another region, whatever there is to do in the own one."""
+    if not context.node.beats.region:
+        raise Precondition(
+            "this node is in no region, so all tasks are its own",
+            hint="say where it is: mesh up --region us-east",
+        )
+    task_filter = TaskFilter(under=args["under"], skills=args["skills"])
+    options = ClaimOptions(offline=args["offline"], branch=args["branch"])
+    return await claim_best(context, task_filter, options, is_stealing=True)
+
+
+async def claim(context: Context, args: ClaimArgs) -> WorkView:
+    task_id = resolve(context.node.replica, args["node"])
+    await _claim(context, task_id, ClaimOptions(offline=args["offline"], branch=args["branch"]))
+    return work_view(context, task_id)
+
+
+def _lease_ms(context: Context, offline: str | None) -> int:
+    """How long the caller may be silent; people, who type at a terminal, for ever."""
+    if offline:
+        return 1_000 * parse_duration(offline)
+    return 0 if context.is_person else LEASE_BEATS * context.node.beats.beat_ms
+
+
+async def _claim(context: Context, task_id: WorknodeId, options: ClaimOptions) -> None:
+    """Claim *task_id* for the caller, or raise Conflict or Precondition, with nothing changed."""
+    _refuse_marked(context, task_id)
+    await submit_claim(
+        context, prepare_claim(context, task_id, options.offline), branch=options.branch
+    )
+    replica = context.node.replica
+    holder = replica.store.course(task_id).holder
+    if holder is None or not Caller.of(context).has_made(replica, holder):
+        raise _held(context, task_id)
+
+
+async def submit_claim(
+    context: Context, claim: ClaimTask, *more: Write, branch: str | None = None
+) -> None:
+    """Claim a task, with the permit of its voters if need be, and do *more* with it."""
+    taking = context.node.tasks.taking
+    taking.append(claim.node)
+    try:
+        # Who hangs up after his permit has the task, and others see it: it can be given back.
+        with trio.CancelScope(shield=deciders(context, claim.node) is not None):
+            writes = await claim_writes(context, claim)
+            await submit_as_agent(context, claim.node, [*writes, *more], branch=branch)
+    finally:
+        taking.remove(claim.node)
+
+
+def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) -> ClaimTask:
+    """Claims *task_id* if it is free, or takes it over from somebody silent."""
+    replica, backlog = context.node.replica, context.node.tasks
+    kind = kind_of(replica.store, task_id)
+    if kind not in CLAIMABLE:
+        raise Precondition(
+            f"{short_id(replica, task_id)} is a {kind}, and only tasks are claimed",
+            hint="mesh ready",
+        )
+    course = replica.store.course(task_id)
+    lease_ms, holder = _lease_ms(context, offline), course.holder
+    if holder is not None and Caller.of(context).has_made(replica, holder):
+        return ClaimTask(task_id, lease_ms)
+    if holder is not None and not is_silent(context, task_id):
+        raise _held(context, task_id, suggest_force=context.is_person)
+    waits = backlog.waits(task_id, context.node.now().wall_ms)
+    # Whoever names a task that has failed lately wants to try it now; and whoever has marked one as
+    # begun has not claimed it by that, and goes on with it.
+    may_claim = waits is None or waits.may_claim or waits.is_marked
+    if waits is not None and holder is None and not may_claim:
+        error = BackPressure if waits.is_full else Precondition
+        short = short_id(replica, task_id)
+        row = backlog.row(task_id)
+        hint = way_on("" if waits.on or row is None else row.status, short)
+        if waits.why == "waits for":
+            first = short_id(replica, waits.on[0])
+            hint = f"finish that, or go on without it: mesh dep waive {short} {first}"
+        raise error(f"{short} {in_words(replica, waits)}", hint=hint)
+    return ClaimTask(task_id, lease_ms, over=None if holder is None else holder.at)
+
+
+def _refuse_marked(context: Context, task_id: WorknodeId) -> None:
+    """Leave a task to those who are at it, as its status and its assignees say by hand."""
+    replica = context.node.replica
+    waits = context.node.tasks.waits(task_id, context.node.now().wall_ms)
+    names = assignees(replica, task_id)
+    if waits is None or not waits.is_marked or not names or mine(context)(task_id):
+        return
+    short = short_id(replica, task_id)
+    raise Conflict(
+        f"{short} {waits.why}, by {', '.join(names)}", hint=f"if not: mesh release {short}"
+    )
+
+
+def _held(context: Context, task_id: WorknodeId, *, suggest_force: bool = False) -> Conflict:
+    replica = context.node.replica
+    course, short = replica.store.course(task_id), short_id(replica, task_id)
+    if course.holder is None:
+        return Conflict(f"{short} is {course.status}", hint="take another: mesh ready --claim")
+    hint = "take another: mesh ready --claim"
+    if suggest_force:
+        # People know whether somebody is gone for good; an agent would help itself.
+        hint += f"; if nobody is at it any more: mesh release --force {short}"
+    is_gone = is_away(context, replica.author_of(course.holder.at))
+    away = ", whose machine is not heard" if is_gone else ""
+    return Conflict(f"{short} is held by {who_holds(context, course.holder)}{away}", hint=hint)
+
+
+async def submit_as_agent(
+    context: Context, task_id: WorknodeId, writes: list[Write], *, branch: str | None = None
+) -> None:
+    """Do *writes*, and say beside them who works, and where."""
+    session, node = context.session, context.node
+    process, region = context.process, node.beats.region
+    who = agent_writes(node.replica, session, process, node_name=node.name, region=region)
+    beside = [*who, *branch_writes(context, task_id, branch)]
+    if _is_elsewhere(context, task_id) and any(isinstance(w, FinishTask) and w.ok for w in writes):
+        beside.append(helped_write(node.replica, session, node.tasks.region(task_id)))
+    try:
+        await context.node.submit([*beside, *writes], session=session)
+    except Denied:
+        if not beside:
+            raise
+        # Whoever may work below one project only has no place among the agents.
+        await context.node.submit(writes, session=session)
+    except Conflict as error:
+        raise _held(context, task_id) from error
+
+
+# -- holding ------------------------------------------------------------------------------------
+
+
+async def renew(context: Context, args: RenewArgs) -> WorkView:
+    """Whether the caller's claim holds; the node's own beats keep it."""
+    task_id = resolve(context.node.replica, args["node"])
+    refuse_lost(context, task_id)
+    return work_view(context, task_id)
+
+
+def refuse_lost(context: Context, task_id: WorknodeId) -> None:
+    """Tell a caller whose claim is over, and who may not have heard of it."""
+    replica = context.node.replica
+    course = replica.store.course(task_id)
+    own = Caller.of(context).last_claim(replica, course)
+    if own is None or own is course.holder:
+        return
+    now = "" if course.holder is None else f", {who_holds(context, course.holder)} works on it"
+    raise Conflict(
+        f"your claim on {short_id(replica, task_id)} is over: {told(course, own)}{now}",
+        hint="stop; what is finished can still be delivered: mesh done",
+    )
+
+
+def note_writes(context: Context, task_id: WorknodeId, note: str | None) -> list[Write]:
+    """A comment, if one was given."""
+    return [comment_on(context, task_id, note)] if note else []
+
+
+def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> list[Write]:
+    """Where the work is, for whoever goes on with it."""
+    known = look(context.node.replica, task_id).register(NS_PLAIN, "branch")
+    return [SetRegister(task_id, NS_PLAIN, "branch", branch)] if branch not in (None, known) else []
+
+
+async def release(context: Context, args: ReleaseArgs) -> WorkView:
+    """Give a task back, so that others are offered it at once."""
+    task_id = resolve(context.node.replica, args["node"])
+    replica = context.node.replica
+    holder = replica.store.course(task_id).holder
+    waits = context.node.tasks.waits(task_id, context.node.now().wall_ms)
+    is_marked = waits is not None and waits.is_marked
+    if holder is None and not is_marked:
+        raise Precondition(f"nobody holds {short_id(replica, task_id)}", hint="mesh agents")
+    if (
+        holder is not None
+        and not args["force"]
+        and not Caller.of(context).has_made(replica, holder)
+    ):
+        raise _held(context, task_id)
+    free = SetRegister(task_id, *STATUS, "pending")
+    writes: list[Write] = [free if is_marked else ReleaseTask(task_id, by_right=args["force"])]
+    writes += note_writes(context, task_id, args["note"])
+    if args["later"]:
+        until_ms = context.node.now().wall_ms + 1_000 * parse_duration(args["later"])
+        writes.append(SetRegister(task_id, NS_PLAIN, "not_before", instant_value(until_ms)))
+    await context.node.submit(writes, session=context.session)
+    return work_view(context, task_id)

@@ -1,0 +1,90 @@
+"""Progress: reporting it, and listing the agents that are at work."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+from capability.ids import NodeKey, session_id
+from capability.ops import NS_WORK
+from mesh.core.inputs import LOCAL
+from mesh.core.writes import SetRegister, Write
+from mesh.features.agents.claim_views import (
+    Caller,
+    LeaseState,
+    TaskRef,
+    WorkView,
+    claim_view,
+    task_ref,
+    work_view,
+)
+from mesh.features.tasks.claims import (
+    branch_writes,
+    note_writes,
+    refuse_lost,
+)
+from mesh.operations.args import (
+    AgentsArgs,
+    ProgressArgs,
+)
+from mesh.operations.context import Context
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import Json
+
+AgentState = Literal["working", "away", "silent"]
+
+
+class AgentView(TypedDict):
+    """An agent and one task that it has claimed."""
+
+    agent: str | None
+    name: str
+    session: str | None
+    node: str
+    state: AgentState
+    task: TaskRef
+    region: str | None
+    progress: Json
+    since: str
+    lease: LeaseState
+
+
+async def progress(context: Context, args: ProgressArgs) -> WorkView:
+    """Percent and a note; whoever has lost the task is told instead."""
+    task_id = resolve(context.node.replica, args["node"])
+    refuse_lost(context, task_id)
+    writes: list[Write] = [SetRegister(task_id, NS_WORK, "progress", args["percent"])]
+    writes += [
+        *note_writes(context, task_id, args["note"]),
+        *branch_writes(context, task_id, args["branch"]),
+    ]
+    await context.node.submit(writes, session=context.session, level=LOCAL)
+    return work_view(context, task_id)
+
+
+async def agents(context: Context, _: AgentsArgs) -> list[AgentView]:
+    """Who holds what."""
+    backlog = context.node.tasks
+    nobody = Caller(NodeKey(b""), session_id(""))
+    found: list[AgentView] = []
+    for task in backlog.claimed():
+        held = claim_view(context, task, nobody)
+        assert held is not None, "it is claimed"
+        author = NodeKey(bytes.fromhex(held["node_id"]))
+        beat = context.node.beats.last_beat(author)
+        state: AgentState = "away" if held["away"] else "working"
+        shown = context.view(task)
+        found.append(
+            {
+                "agent": held["agent"],
+                "name": held["name"],
+                "session": held["session"],
+                "node": context.labels()(author) or held["node_id"][:8],
+                "state": "silent" if held["lease"] == "silent" else state,
+                "task": task_ref(shown),
+                "region": beat.region if beat is not None else None,
+                "progress": shown["fields"].get("progress"),
+                "since": held["since"],
+                "lease": held["lease"],
+            }
+        )
+    return found
