@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import field, frozen
+from mesh.core.inputs import EVENTUAL
+from mesh.core.writes import Write
 from mesh.node.node import Node
 from mesh.node.services import Services
+from mesh.operations.guards import guards
 from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
 
 
@@ -35,6 +38,7 @@ class Context:
         session: The calling agent's session; empty for the node's default session.
         process: The process whose exit ends the session; empty if there is none.
         is_person: Whether the caller is a person at a terminal.
+        operation: The name of the operation; empty for the node's own background work.
     """
 
     node: Node
@@ -47,10 +51,16 @@ class Context:
     session: str = ""
     process: str = ""
     is_person: bool = False
+    operation: str = ""
 
     @property
     def services(self) -> Services:
         return self.node.services
+
+    async def submit(self, writes: Sequence[Write], *, level: str = EVENTUAL) -> None:
+        """Write as the caller, atomically and durably, unless a guard refuses."""
+        extra = [write for guard in guards() for write in await guard(self, writes)]
+        await self.node.submit([*writes, *extra], session=self.session, level=level)
 
     def views(self) -> Views:
         """Return a view builder. Do not keep it across an await: the replica may change."""

@@ -45,6 +45,7 @@ async def perform(context: Context, operation: Operation, given: object) -> Any:
     arguments = check(operation.arguments, given)
     context = evolve(
         context,
+        operation=operation.name,
         is_short=arguments.pop("answer") == "short",
         session=arguments.pop("session") or "",
         process=arguments.pop("process", None) or "",

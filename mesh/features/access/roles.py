@@ -70,7 +70,7 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
     made = Role(name, perms, about, is_shipped=False, model=model)
     if made != known:
         write = SetRegister(store.root, NS_CONFIG, ROLE_PREFIX + name, made.to_value())
-        await context.node.submit([write], session=context.session)
+        await context.submit([write])
     return _shown(made)
 
 

@@ -66,7 +66,7 @@ async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
         to, called = await address_of(context, whom)
         stations.append({"to": to, "called": called, "after_s": every_s if number else 0})
     write = SetRegister(place, NS_PLAIN, PATH, from_json(stations))
-    await context.node.submit([write], session=context.session)
+    await context.submit([write])
     return _shown(context, place)
 
 
@@ -124,7 +124,7 @@ async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
         SetRegister(alert, NS_PLAIN, ESCALATES, True),
         AddToSet(alert, NS_PLAIN, "related", node_value(about)),
     ]
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return context.response(alert)
 
 
@@ -140,5 +140,5 @@ async def end(context: Context, args: EscalationEndArgs) -> WorknodeSummary:
     if args["note"]:
         said = (TAG_PAIRS, ("text", args["note"]))
         writes.append(Append(alert, NS_COMMENT, "comments", said))
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return context.response(alert)

@@ -104,7 +104,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> TriggerView:
         nonce=os.urandom(NONCE_BYTES),
     )
     _try(context, composed.node, parent, fields)
-    await context.node.submit(composed.writes, session=context.session)
+    await context.submit(composed.writes)
     return _shown(context, composed.node)
 
 
@@ -304,7 +304,7 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
         raise Precondition("it was removed", hint="mesh trigger add")
     if context.view(node)["status"] != status:
         write = SetRegister(node, NS_WORK, "status", status)
-        await context.node.submit([write], session=context.session)
+        await context.submit([write])
     return _shown(context, node)
 
 

@@ -151,7 +151,7 @@ async def forget(context: Context, args: ForgetArgs) -> PeerStatus:
     await context.node.forget(NodeKey(bytes.fromhex(peer["node_id"])))
     # That it is down is no news to anybody any more.
     if writes := over(context.node.replica, peer["node_id"]):
-        await context.node.submit(writes, session=context.session)
+        await context.submit(writes)
     return peer
 
 

@@ -101,7 +101,7 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
         text = " ".join(filter(None, [_reminder(context, known), await _mail(context, known)]))
     elif moment == END and sessions.is_found(session) and not sessions.is_person(session):
         for task in known.held:
-            await context.node.submit([ReleaseTask(task)], session=session)
+            await context.submit([ReleaseTask(task)])
     return {"text": text, "halts": bool(text) and halts}
 
 

@@ -66,5 +66,5 @@ async def emit(context: Context, args: EmitArgs) -> WorknodeSummary:
     ]
     if about is not None:
         writes.append(AddToSet(event, NS_PLAIN, "related", node_value(about)))
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return context.response(event)

@@ -228,7 +228,7 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
         accepts,
     )
     write = SetRegister(place, NS_PLAN, FIELD, from_json(made.as_json()))
-    await context.node.submit([write], session=context.session)
+    await context.submit([write])
     return _shown(context, made)
 
 
@@ -250,5 +250,5 @@ async def remove(context: Context, args: MembraneRemoveArgs) -> MembraneView:
     if known is None or look(replica, place).register(NS_PLAN, FIELD) is None:
         raise NotFound("it has no membrane of its own", hint="mesh membrane show NODE")
     write = SetRegister(place, NS_PLAN, FIELD, None)
-    await context.node.submit([write], session=context.session)
+    await context.submit([write])
     return _shown(context, known)

@@ -121,7 +121,7 @@ async def _carry_out(context: Context, plan: ImportPlan, issues: int) -> None:
     writes, replica = 0, context.node.replica
     for batch in plan.steps():
         if batch:
-            await context.node.submit(batch, session=context.session)
+            await context.submit(batch)
             writes += len(batch)
             percent = 50 * plan.looked_at // max(1, issues)
             await context.emit({"writes": writes, "issues": issues, "percent": percent})

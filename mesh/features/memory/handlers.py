@@ -130,20 +130,19 @@ async def _keep(
         more = [("related", one) for one in said["related"]]
         return made.node, list(update_writes(door, kind, made.node, set=new, add=more))
 
-    session = context.session
     if under:
         node, writes = composed(resolve(replica, under))
-        await context.node.submit(writes, session=session)
+        await context.submit(writes)
         return node
     node, writes = composed(folder_named(replica.store, FOLDER))
     try:
-        await context.node.submit([*folder_writes(replica.store, FOLDER), *writes], session=session)
+        await context.submit([*folder_writes(replica.store, FOLDER), *writes])
     except Denied:
         if not held:
             raise
         # Whoever may work below one project only says it there.
         node, writes = composed(held[0])
-        await context.node.submit(writes, session=session)
+        await context.submit(writes)
     return node
 
 
@@ -197,7 +196,7 @@ async def decide(context: Context, args: DecideArgs) -> RememberedView:
     node = await _keep(context, args["under"], "decision", title_from(args["question"]), fields)
     if old is not None:
         word = SetRegister(old, NS_WORK, "status", "superseded")
-        await context.node.submit([word], session=context.session)
+        await context.submit([word])
     return remembered_view(context, node)
 
 

@@ -76,7 +76,7 @@ async def tell(context: Context, args: TellArgs) -> MessageView:
         SetRegister(message, NS_PLAIN, _CALLED, called),
         AddToSet(message, NS_PLAIN, _TO, address),
     ]
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return message_view(context, message)
 
 
@@ -146,7 +146,7 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
         for message in found:
             writes.append(AddToSet(message, NS_PLAIN, _READ, me))
             writes.append(SetRegister(message, NS_WORK, "status", "read"))
-        await context.node.submit(writes, session=context.session)
+        await context.submit(writes)
     return views
 
 

@@ -211,7 +211,7 @@ async def deliver(
         SetRegister(task, NS_PLAIN, "_result", account),
         ReleaseTask(task),
     ]
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return check
 
 
@@ -260,7 +260,7 @@ async def verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
     task = node_of(look(replica, check).register(NS_PLAIN, CHECKS))
     if task is None:
         raise Precondition(f"{short_id(replica, check)} checks nothing", hint="mesh ready")
-    sight, who, session = look(replica, task), who_says(context), context.session
+    sight, who = look(replica, task), who_says(context)
     made = to_json(sight.register(NS_PLAIN, DELIVERED))
     course = replica.store.course(task)
     if course.is_ended:
@@ -279,7 +279,7 @@ async def verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
             )
         account = sight.register(NS_PLAIN, "_result")
         writes += [ClaimTask(task, 0), FinishTask(task, ok=True, account=account)]
-    await context.node.submit(writes, session=session)
+    await context.submit(writes)
     return context.response(task)
 
 
@@ -324,7 +324,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
     if len(known) >= GATES_MAX and name not in {gate.name for gate in known}:
         raise UsageError(f"there are {GATES_MAX} gates already", hint="mesh gate remove")
     write = SetRegister(place, NS_PLAN, PREFIX + name, from_json(asks))
-    await context.node.submit([write], session=context.session)
+    await context.submit([write])
     return _view(context, Gate(name, place, asks))
 
 
@@ -335,7 +335,7 @@ async def remove(context: Context, args: GateRemoveArgs) -> GateView:
     if gate is None or gate.place != place:
         raise NotFound(f"no gate {name!r:.60} there", hint="mesh gate list")
     write = SetRegister(place, NS_PLAN, PREFIX + name, None)
-    await context.node.submit([write], session=context.session)
+    await context.submit([write])
     return _view(context, gate)
 
 

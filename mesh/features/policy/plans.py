@@ -304,7 +304,7 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
         SetRegister(plan_id, NS_PLAN, "rules", from_json(rules)),
         SetRegister(plan_id, NS_PLAN, "phase", first),
     ]
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return _shown(context, place)
 
 
@@ -353,7 +353,7 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
         SetRegister(plan.id, NS_PLAN, "phase", None if is_end else wanted),
         SetRegister(plan.id, NS_WORK, "status", "completed" if is_end else "active"),
     ]
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return _shown(context, place)
 
 

@@ -60,7 +60,7 @@ async def save(context: Context, args: ViewSaveArgs) -> SavedView:
     if replica.store.exists(made.node):
         writes = list(update_writes(door, KIND, made.node, set=asked))
     writes[:0] = folder_writes(replica.store, FOLDER)
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return _read(context.node.replica, made.node)
 
 

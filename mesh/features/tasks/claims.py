@@ -269,12 +269,12 @@ async def submit_as_agent(
     if _is_elsewhere(context, task_id) and any(isinstance(w, FinishTask) and w.ok for w in writes):
         beside.append(helped_write(node.replica, session, node.tasks.region(task_id)))
     try:
-        await context.node.submit([*beside, *writes], session=session)
+        await context.submit([*beside, *writes])
     except Denied:
         if not beside:
             raise
         # Whoever may work below one project only has no place among the agents.
-        await context.node.submit(writes, session=session)
+        await context.submit(writes)
     except Conflict as error:
         raise _held(context, task_id) from error
 
@@ -335,5 +335,5 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
     if args["later"]:
         until_ms = context.node.now().wall_ms + 1_000 * parse_duration(args["later"])
         writes.append(SetRegister(task_id, NS_PLAIN, "not_before", instant_value(until_ms)))
-    await context.node.submit(writes, session=context.session)
+    await context.submit(writes)
     return work_view(context, task_id)

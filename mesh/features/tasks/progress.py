@@ -57,7 +57,7 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
         *note_writes(context, task_id, args["note"]),
         *branch_writes(context, task_id, args["branch"]),
     ]
-    await context.node.submit(writes, session=context.session, level=LOCAL)
+    await context.submit(writes, level=LOCAL)
     return work_view(context, task_id)
 
 

@@ -52,9 +52,7 @@ async def account_of(context: Context, task_id: WorknodeId, text: str | None) ->
     ]
     for number, part in enumerate(_parts(text), 1):
         name = BODY if number == 1 else f"{BODY}_{number}"
-        await context.node.submit(
-            [*first, SetRegister(document, NS_PLAIN, name, part)], session=context.session
-        )
+        await context.submit([*first, SetRegister(document, NS_PLAIN, name, part)])
         first = []
     return node_value(document)
 

@@ -61,7 +61,7 @@ class TaskDetails(WorkView, Levels):
 
 async def _submit(context: Context, writes: Sequence[Write]) -> None:
     if writes:
-        await context.node.submit(writes, session=context.session)
+        await context.submit(writes)
 
 
 async def create(context: Context, args: CreateArgs) -> Created:

@@ -71,7 +71,7 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
         # What cannot be read again would be set aside by every node.
         Kind.from_value(name, kind.to_value())
         write = SetRegister(store.root, NS_CONFIG, KIND_PREFIX + name, kind.to_value())
-        await context.node.submit([write], session=context.session)
+        await context.submit([write])
     return _shown(kind)
 
 

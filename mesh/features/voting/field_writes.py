@@ -87,10 +87,9 @@ async def _write(
     # Beside what is signed or counted there is more than can wait here.
     can_wait = not any(one.level is not None and one.level.name in DECIDED for one in every)
     is_local = can_wait and (local or all(one.now == "local" for one in every))
-    session = context.session
     # Somebody may have written down what was decided here.
     if made:
-        await context.node.submit(made, session=session, level=LOCAL if is_local else EVENTUAL)
+        await context.submit(made, level=LOCAL if is_local else EVENTUAL)
 
 
 async def _decide(
@@ -115,7 +114,7 @@ async def _decide(
         # Also when somebody else wanted the same, or this node itself, and heard no answer then.
         return stands
     if stands:
-        await context.node.submit(stands, session=context.session)
+        await context.submit(stands)
     who = context.labels()(found.by) or found.by.hex()[:8]
     now = in_words(to_json(decision.value))
     short = short_id(context.node.replica, write.node)

@@ -22,9 +22,7 @@ async def publish(context: Context, task: WorknodeId, found: bytes) -> bool:
         Succession.decode(found)
     except FormError:
         return False
-    await context.node.submit(
-        [AddToSet(task, NS_WORK, SUCCESSIONS[1], found)], session=context.session
-    )
+    await context.submit([AddToSet(task, NS_WORK, SUCCESSIONS[1], found)])
     return True
 
 

@@ -103,7 +103,7 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
     if args["level"] == USUAL and not _is_said_above(replica, place, name):
         value = None
     write = SetRegister(place, NS_CONFIG, LEVEL_PREFIX + name, value)
-    await context.node.submit([write], session=context.session)
+    await context.submit([write])
     return await levels_list(context, args)
 
 

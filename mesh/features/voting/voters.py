@@ -116,7 +116,7 @@ async def _passed_on(context: Context, place: WorknodeId) -> VotersChange:
 async def _set(context: Context, place: WorknodeId, keys: Sequence[NodeKey]) -> None:
     value: Value = (TAG_LIST, *keys) if keys else None
     write = SetRegister(place, NS_CONFIG, FIELD, value)
-    await context.node.submit([write], session=context.session)
+    await context.submit([write])
 
 
 def _member(context: Context, words: str, among: Sequence[NodeKey] = ()) -> NodeKey:
