@@ -33,13 +33,14 @@ class OutputClosed(Exception):
 class App:
     """The global options of one run of the command, and its output."""
 
-    __slots__ = ("_began_s", "_home", "_width", "is_json", "session", "warned")
+    __slots__ = ("_began_s", "_home", "_warnings", "_width", "is_json", "session", "warned")
 
     def __init__(self) -> None:
         self._home: Path | None = None
         self.is_json = False
         self.session = os.environ.get("MESH_SESSION", "")
         self.warned: set[str] = set()
+        self._warnings: list[str] = []
         self._width = 0
         self._began_s = time.monotonic()
 
@@ -63,7 +64,8 @@ class App:
         self.clear_progress()
         interrupts.answering()
         if self.is_json:
-            _print_json({"schema_version": SCHEMA_VERSION, "data": data})
+            warnings = {"warnings": self._warnings} if self._warnings else {}
+            _print_json({"schema_version": SCHEMA_VERSION, "data": data, **warnings})
         elif text:
             _print(printable(text))
         interrupts.decided(code)
@@ -88,6 +90,12 @@ class App:
             self.warned.add(text)
             self.clear_progress()
             _say(text)
+
+    def warning(self, text: str) -> None:
+        """Print an operation's warning to standard error, and add it to the JSON envelope."""
+        if text not in self._warnings:
+            self._warnings.append(text)
+            self.note(printable(f"mesh: warning: {text}"))
 
     def warn(self, error: MeshError) -> None:
         """Say an error of one part, beside the result of the others."""

@@ -39,7 +39,13 @@ def call(
 
             try:
                 return client.call(
-                    socket_path, name, arguments, timeout_s=timeout_s, told=told, warn=app.note
+                    socket_path,
+                    name,
+                    arguments,
+                    timeout_s=timeout_s,
+                    told=told,
+                    warn=app.note,
+                    on_warning=app.warning,
                 )
             except client.NotRunning:
                 pass
@@ -64,4 +70,4 @@ def _direct(
     from mesh.core.progress import reported_to  # noqa: PLC0415 - as above
 
     with reported_to(app.progress):
-        return perform(app.home.path, name, arguments, told=told)
+        return perform(app.home.path, name, arguments, told=told, on_warning=app.warning)

@@ -86,9 +86,13 @@ def call(
     timeout_s: float | None = None,
     told: Callable[[Any], None] | None = None,
     warn: Callable[[str], None],
+    on_warning: Callable[[str], None] | None = None,
 ) -> Any:
     """
     Do one operation on the node that listens at *path*.
+
+    *warn* receives notes about the connection, and the operation's warnings unless *on_warning*
+    takes them.
 
     Raises:
         NotRunning: Nobody listens there; nothing was sent.
@@ -119,6 +123,8 @@ def call(
         )
     if "error" in found:
         raise Answered(found["error"], found["status"])
+    for warning in found.get("warnings", ()):
+        (on_warning or warn)(warning)
     return found["data"]
 
 

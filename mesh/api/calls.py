@@ -94,7 +94,7 @@ class Calls:
         began_s, is_wrong = trio.current_time(), True
         self.node.asked_s = perf_counter()
         try:
-            found = success(await perform(context, operation, given))
+            found = success(await perform(context, operation, given), context.warnings)
             is_wrong = False
             return found, 200  # noqa: TRY300 - `is_wrong` stands between
         except Exception as error:  # noqa: BLE001 - one call's mistake is not the node's end

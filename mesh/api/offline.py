@@ -21,6 +21,7 @@ def perform(
     arguments: Mapping[str, Any],
     *,
     told: Callable[[Any], None] | None = None,
+    on_warning: Callable[[str], None] | None = None,
 ) -> Any:
     """
     Open the replica in *home*, do one operation, close it. Nothing is sent to anybody.
@@ -40,6 +41,10 @@ def perform(
             operation = OPERATIONS[name]
             if operation.acts:
                 await give_back(node)
-            return await perform_operation(context, operation, arguments)
+            result = await perform_operation(context, operation, arguments)
+            if on_warning is not None:
+                for warning in context.warnings:
+                    on_warning(warning)
+            return result
 
     return trio.run(work)

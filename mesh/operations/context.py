@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import field, frozen
@@ -13,6 +13,9 @@ from mesh.node.node import Node
 from mesh.node.services import Services
 from mesh.operations.guards import guards
 from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
+
+#: Warnings of one call. Further ones are dropped.
+WARNINGS_MAX: Final = 20
 
 
 async def _discard(_: object) -> None:
@@ -39,6 +42,7 @@ class Context:
         process: The process whose exit ends the session; empty if there is none.
         is_person: Whether the caller is a person at a terminal.
         operation: The name of the operation; empty for the node's own background work.
+        warnings: What `warn` has collected. Contexts derived with `evolve` share the list.
     """
 
     node: Node
@@ -52,10 +56,16 @@ class Context:
     process: str = ""
     is_person: bool = False
     operation: str = ""
+    warnings: list[str] = field(factory=list)
 
     @property
     def services(self) -> Services:
         return self.node.services
+
+    def warn(self, text: str) -> None:
+        """Report *text* to the caller together with a successful result."""
+        if text not in self.warnings and len(self.warnings) < WARNINGS_MAX:
+            self.warnings.append(text)
 
     async def submit(self, writes: Sequence[Write], *, level: str = EVENTUAL) -> None:
         """Write as the caller, atomically and durably, unless a guard refuses."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from capability.errors import CapabilityError
@@ -14,8 +14,10 @@ from mesh.operations.version import SCHEMA_VERSION
 STATUS: Final = {1: 500, 2: 400, 3: 404, 4: 409, 5: 412, 6: 403, 7: 503}
 
 
-def success(data: object) -> dict[str, Any]:
-    return {"schema_version": SCHEMA_VERSION, "data": data}
+def success(data: object, warnings: Sequence[str] = ()) -> dict[str, Any]:
+    """Wrap a result. The key `warnings` is present only if there are any."""
+    envelope = {"schema_version": SCHEMA_VERSION, "data": data}
+    return {**envelope, "warnings": list(warnings)} if warnings else envelope
 
 
 def failure(error: MeshError) -> dict[str, Any]:

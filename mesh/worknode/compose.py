@@ -8,7 +8,7 @@ would be taken instead. Nothing is read from a replica but what the caller's *fi
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, assert_never
 
 from capability.ids import CLASS_OWN, CLASS_SHARED, NodeKey, WorknodeId, own_key, worknode_id
@@ -70,16 +70,21 @@ def shared_key(text: str) -> bytes:
 
 
 def field_of(
-    kind: Kind, name: str, *, unknown: FieldType = "register", held: Collection[str] = ()
+    kind: Kind,
+    name: str,
+    *,
+    unknown: FieldType = "register",
+    held: Collection[str] = (),
+    warn: Callable[[str], None] | None = None,
 ) -> Field:
     """
-    The field *name* of *kind*; of an open kind one that it does not name is of type *unknown*.
+    Return the field *name* of *kind*. An open kind's undeclared fields have the type *unknown*.
 
-    What is like a field that the kind names is taken for a mistake, unless it is *held* already or
-    is said to be new: `new:NAME`.
+    An undeclared name that resembles a declared one is probably a typo, unless the Worknode has
+    it already (*held*) or it is written `new:NAME`. Writes pass *warn* and store it anyway.
 
     Raises:
-        UsageError: It is such a mistake, the kind is closed, or the name cannot be a field's.
+        UsageError: The kind is closed, the name is invalid, or it is a typo and *warn* is None.
     """
     known = kind.field(name)
     if known is not None:
@@ -103,10 +108,11 @@ def field_of(
         )
     near = None if name in held or given != name else nearest(name, names)
     if near is not None:
-        raise UsageError(
-            f"kind {kind.name!r} has no field {name!r}",
-            hint=f"did you mean {near}? For a new field write {NEW}{name}",
-        )
+        problem = f"kind {kind.name!r} has no field {name!r}"
+        hint = f"did you mean {near}? For a new field write {NEW}{name}"
+        if warn is None:
+            raise UsageError(problem, hint=hint)
+        warn(f"{problem}, so it is treated as a custom field; {hint}")
     return kind.field(name) or Field(name, unknown, "any", NS_PLAIN)
 
 
@@ -157,7 +163,7 @@ def create_writes(
     ]
     writes.append(_set(field_of(known, "title"), node, checked_title(title), door))
     for name, given in (fields or {}).items():
-        field = field_of(known, name)
+        field = field_of(known, name, warn=door.warn)
         if field.type == "register":
             given = checked_title(given) if name == "title" else given  # noqa: PLW2901
             writes.append(_set(field, node, given, door))
@@ -217,7 +223,7 @@ def update_writes(
     held = [name for _, name, _ in sight.cell_keys()]
     writes: list[Write] = []
     for name, given in (set or {}).items():
-        field = field_of(known, name, held=held)
+        field = field_of(known, name, held=held, warn=door.warn)
         if field.type == "set":
             writes += _set_all(field, node, given, door, sight)
             continue
@@ -229,10 +235,10 @@ def update_writes(
         value = checked_title(given) if name == "title" else given
         writes.append(_set(field, node, value, door))
     for name, given in add:
-        field = field_of(known, name, unknown="set", held=held)
+        field = field_of(known, name, unknown="set", held=held, warn=door.warn)
         writes += [_put_in(field, node, item, door) for item in _members(field, given, door)]
     for name, given in remove:
-        field = field_of(known, name, unknown="set", held=held)
+        field = field_of(known, name, unknown="set", held=held, warn=door.warn)
         parts = _members(field, given, door)
         # A member may have a comma in it: what is not there is taken out at no cost.
         items = parts if parts == [given] or field.value == "node" else [given, *parts]

@@ -45,6 +45,8 @@ class Door:
     now_ms: int = 0
     zone: tzinfo = UTC
     find: Callable[[str], WorknodeId] = _find_nothing
+    #: Receives warnings about input that is accepted but is probably a mistake.
+    warn: Callable[[str], None] = lambda _: None
 
 
 def parse(field: Field, given: Json, door: Door) -> Value:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -39,8 +40,12 @@ def test_a_long_result_is_named_by_its_words_and_shown_where_it_is(founded: Mach
 
 
 def test_a_field_that_others_call_otherwise_is_found(founded: Machine) -> None:
-    error = founded.fails(2, "create", "Fix it", "--set", "due_by=2030-01-02")
-    assert "did you mean due?" in error["hint"]
+    created = founded.run("create", "Fix it", "--set", "due_by=2030-01-02", "--json")
+    envelope = json.loads(created.stdout)
+    assert envelope["data"]["fields"]["due_by"] == "2030-01-02"
+    (warning,) = envelope["warnings"]
+    assert "did you mean due?" in warning
+    assert f"mesh: warning: {warning}" in created.stderr
 
 
 def test_a_program_that_cannot_run_is_said_why(

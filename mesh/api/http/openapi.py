@@ -129,6 +129,7 @@ def _answer(row: Operation) -> dict[str, Any]:
         "properties": {
             "schema_version": {"type": "integer", "const": SCHEMA_VERSION},
             "data": {"description": row.answer},
+            "warnings": {"type": "array", "items": {"type": "string"}},
         },
     }
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
 from functools import wraps
@@ -23,6 +24,9 @@ from mesh.operations.version import JSON_TYPE, VERSION, VERSION_HEADER
 HEADERS: Final = {VERSION_HEADER: VERSION}
 #: When to come again where nothing has happened, in seconds.
 _RETRY_AFTER_S: Final = "1"
+#: Carries one warning, as a JSON string, where the response has no envelope.
+WARNING_HEADER: Final = "Mesh-Warning"
+_WARNINGS: Final = "mesh.warnings"
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
@@ -84,11 +88,14 @@ def answering(endpoint: Endpoint) -> Endpoint:
     @wraps(endpoint)
     async def answer(request: Request) -> Response:
         try:
-            return await endpoint(request)
+            response = await endpoint(request)
         except MeshError as error:
             return refuse(error)
         except ClientDisconnect:
             return Response(status_code=400)
+        for warning in request.scope.get(_WARNINGS, ()):
+            response.headers.append(WARNING_HEADER, json.dumps(warning))
+        return response
 
     return answer
 
@@ -102,4 +109,5 @@ async def ask(calls: Calls, request: Request, name: str, given: dict[str, Any]) 
         document, status = await calls.answer(operation, arguments)
     if "error" in document:
         raise error_of({**document, "status": status})
+    request.scope.setdefault(_WARNINGS, []).extend(document.get("warnings", ()))
     return document["data"]

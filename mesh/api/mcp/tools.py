@@ -63,6 +63,7 @@ async def mcp(context: Context, args: McpArgs) -> McpResult:
         return {"reply": answer(found, text, is_error=True)}
     if len(text) > ANSWER_CHARACTERS_MAX:
         text = f"{text[:ANSWER_CHARACTERS_MAX]}\n… there is more: ask for less, or `show` one id"
+    text += "".join(f"\nWarning: {warning}" for warning in context.warnings)
     return {"reply": answer(found, text)}
 
 
@@ -91,8 +92,7 @@ class _Desk:
         common = {key: value for key, value in self._common.items() if key in taken}
         every = {**common, **given}
         arguments = {key: value for key, value in every.items() if value is not None}
-        context = Context(self._context.node, is_running=self._context.is_running)
-        return await perform(context, OPERATIONS[name], arguments)
+        return await perform(self._context, OPERATIONS[name], arguments)
 
     async def offered(self, under: str | None, after: str | None, limit: int) -> list[Any]:
         """What is ready behind *after*; only what is shown is looked at as a whole."""

@@ -15,7 +15,7 @@ from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from crdt.classes import define
 from mesh.api.sdk.blocking import Blocking
-from mesh.api.sdk.errors import error_of
+from mesh.api.sdk.errors import error_of, log_warning
 from mesh.api.sdk.helpers import Helpers
 from mesh.api.sdk.lines import Away, Broken, Request
 from mesh.api.sdk.session import Caller, Desk, Opened, Session
@@ -80,6 +80,8 @@ async def _answer(request: Request) -> Any:
         continue
     if "error" in answer:
         raise error_of(answer)
+    for warning in answer.get("warnings", ()):
+        log_warning(warning)
     return answer["data"]
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec
 
 from capability.errors import CapabilityError
 from crdt.classes import frozen
+from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import Helpers
 from mesh.api.sdk.session import Caller, Desk, Session
 from mesh.core.errors import NotFound, Precondition, UsageError
@@ -48,10 +49,14 @@ class Node(plain.Node, Session):
             self._has_looked = True
             await self.settled()
             await give_back(self)
+        context = self._context()
         try:
-            return await perform(self._context(), row, arguments)
+            result = await perform(context, row, arguments)
         except CapabilityError as error:
             raise as_mesh_error(error) from error
+        for warning in context.warnings:
+            log_warning(warning)
+        return result
 
     async def follow(self, arguments: dict[str, Any]) -> Followed:
         given = check(OPERATIONS["watch"].arguments, arguments)

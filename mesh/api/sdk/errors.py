@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -42,6 +43,11 @@ _BY_STATUS: Final[Mapping[int, type[MeshError]]] = {
     503: Unavailable,
     504: Unknown,
 }
+
+
+def log_warning(text: str) -> None:
+    """Report an operation's warning. Unless logging is configured, it goes to standard error."""
+    logging.getLogger("mesh").warning("%s", text)
 
 
 def error_of(answer: Mapping[str, Any]) -> MeshError:

@@ -168,6 +168,7 @@ def door_of(context: Context) -> Door:
         now_ms=context.node.now().wall_ms,
         zone=LocalZone(),
         find=partial(resolve, replica),
+        warn=context.warn,
     )
 
 

@@ -180,12 +180,13 @@ def test_a_wrong_choice_is_answered_with_the_nearest_and_all(typed: str, meant: 
 @pytest.mark.parametrize(
     ("typed", "meant"), [("prioriy", "priority"), ("Label", "labels"), ("tags", "labels")]
 )
-def test_a_field_that_is_like_another_is_refused_with_its_name(typed: str, meant: str) -> None:
-    for acts in ({"set": {typed: "1"}}, {"add": [(typed, "1")]}):
-        with pytest.raises(UsageError) as caught:
-            updated(**acts)
-        assert f"did you mean {meant}?" in caught.value.hint
-        assert f"new:{typed}" in caught.value.hint
+def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, meant: str) -> None:
+    warnings: list[str] = []
+    door = Door(REGISTRY, warn=warnings.append)
+    writes = update_writes(door, "task", NODE, set={typed: "1"}, add=[(typed, "2")])
+    assert writes == (SetRegister(NODE, NS_PLAIN, typed, "1"), AddToSet(NODE, NS_PLAIN, typed, "2"))
+    assert len(warnings) == 2
+    assert all(f"did you mean {meant}?" in text and f"new:{typed}" in text for text in warnings)
 
 
 def test_who_means_a_new_field_says_so_once() -> None:

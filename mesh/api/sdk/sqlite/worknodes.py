@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from capability.ids import NONCE_BYTES, NodeKey, WorknodeId
+from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.sqlite.views import ROOT, Desk, called
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet, SetRegister, Write
@@ -41,7 +42,7 @@ def _door(desk: Desk) -> Door:
         assert found is not None, "ids are written by this module"
         return found
 
-    return Door(KindRegistry(), desk.now_ms, LocalZone(), find)
+    return Door(KindRegistry(), desk.now_ms, LocalZone(), find, log_warning)
 
 
 def create(desk: Desk, given: dict[str, Any]) -> Any:
