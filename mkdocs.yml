@@ -18,43 +18,9 @@ theme:
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
 
-nav:
-  - index.md
-  - Use it:
-      - cli.md
-      - tasks.md
-      - triggers.md
-      - plans.md
-      - gates.md
-      - membranes.md
-      - queries.md
-      - agents.md
-      - page.md
-      - http.md
-      - kinds.md
-      - import-beads.md
-      - import-lists.md
-      - claude-flow.md
-  - Run it:
-      - operations.md
-      - failure-modes.md
-      - limits.md
-      - security.md
-  - Build on it:
-      - api.md
-      - five-agents.md
-      - a-night.md
-      - formats.md
-      - formats-wire.md
-      - formats-state.md
-      - decisions.md
-      - simulations.md
-      - benchmarks.md
-      - testing.md
-      - literature.md
-      - internals/replication.md
-      - internals/engine.md
-      - internals/simulator.md
+# The navigation follows docs/index.md: link a new page there.
+hooks:
+  - tools/docs_navigation.py
 
 validation:
   omitted_files: warn

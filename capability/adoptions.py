@@ -7,7 +7,7 @@ have to be.
 What it covers counts as if the adopter had written it: each operation is judged by his authority.
 It heals what grants and cuts refuse, never a fork.
 
-Source: docs/formats.md, rule 12.
+Source: docs/internals/formats/log.md, rule 12.
 """
 
 from __future__ import annotations

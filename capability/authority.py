@@ -5,8 +5,9 @@ Everything here is a function of the bytes of a grant and of its parents: V(byte
 signature, which was verified when the entry was admitted. Ids are hashes of these bytes, so a
 result may be kept for ever under the grant's id. Whether the grant *counts* is the ledger's.
 
-Source: docs/formats.md §Authority bodies; Miller, Yee, Shapiro: Capability Myths Demolished, 2003
-    (attenuation); Birgisson et al.: Macaroons, NDSS 2014 (caveats as a conjunction).
+Source: docs/internals/formats/log.md §Authority bodies;
+    Miller, Yee, Shapiro: Capability Myths Demolished, 2003 (attenuation);
+    Birgisson et al.: Macaroons, NDSS 2014 (caveats as a conjunction).
 """
 
 from __future__ import annotations

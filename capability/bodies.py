@@ -5,7 +5,7 @@ Each `decode_x` takes the body's bytes and raises FormError only; each `encode` 
 same error, what no decoder would read back. Rows and pairs are strictly ascending, so that one
 meaning has one encoding. The other authority bodies are in `capability.reserved`.
 
-Source: docs/formats.md §Authority bodies.
+Source: docs/internals/formats/log.md §Authority bodies.
 """
 
 from __future__ import annotations

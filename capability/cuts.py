@@ -10,7 +10,7 @@ several that bind, each must be satisfied.
 The grant itself goes on counting: who was let in stays known, and what he wrote before the cut can
 be fetched and judged.
 
-Source: docs/formats.md, rule 11.
+Source: docs/internals/formats/log.md, rule 11.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The body of a data entry: tables of references, Worknodes and names, and the ops
 `decode_data` checks the tables. Each op is looked at by itself (`parse_op`): one that is
 malformed or of a later version is held without effect and strands no other.
 
-Source: docs/formats.md §Data body, §Operations.
+Source: docs/internals/formats/log.md §Data body, §Operations.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ Who changes such a field says which decision it has seen there, and of all who h
 one is let through. The signed value stands beside the plain one, which versions that know no
 decisions go on to show.
 
-Source: docs/formats.md §Decided fields.
+Source: docs/internals/formats/log.md §Decided fields.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ The entry: one signed link of one author's hash chain, and how its bytes are mad
 Only the header is signed, so a fork is proved by two headers. The id is the hash of the header
 without the signature: a signer can make many signatures over one header, and these are not forks.
 
-Source: docs/formats.md §Entry.
+Source: docs/internals/formats/log.md §Entry.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ class CapabilityError(Exception):
 
 
 class FormError(CapabilityError):
-    """Bytes from outside do not have the form that docs/formats.md gives; nothing was applied."""
+    """The bytes do not follow docs/internals/formats/log.md; nothing was applied."""
 
 
 class SignatureRefused(CapabilityError):

@@ -16,7 +16,7 @@ grant, two pins could make two branches count, of which a row covers one.
 
 A pin that names an entry which is not held has no effect yet.
 
-Source: docs/formats.md, rule 9.
+Source: docs/internals/formats/log.md, rule 9.
 """
 
 from __future__ import annotations

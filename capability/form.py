@@ -2,7 +2,7 @@
 Checks of form that every decoder of signed bytes is written with; each raises FormError only.
 
 A check returns what it was given, with its type narrowed, so that a decoder reads like the
-format's own line. `what` is the field's name in docs/formats.md.
+format's own line. `what` is the field's name in docs/internals/formats/log.md.
 """
 
 from __future__ import annotations

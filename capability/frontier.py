@@ -5,7 +5,7 @@ Each lane number has a tree of its own: 256 buckets by the first byte of the aut
 encoded rows ascending by author. Equal roots mean equal rows. A changed row makes its bucket
 dirty, and a root recomputes only dirty buckets: O(rows of the bucket) + 8 KiB of hashing.
 
-Source: docs/formats-state.md §Frontier root.
+Source: docs/internals/formats/state.md §Frontier root.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ What counts, given what is held: the steps of a verdict, and the caches of what 
 The ledger keeps what is held and says when something of it has changed; it alone may change the
 lanes, links and pins that it shares with this.
 
-Source: docs/formats.md, rules 1, 3, 7, 9, 11 and 12.
+Source: docs/internals/formats/log.md, rules 1, 3, 7, 9, 11 and 12.
 """
 
 from __future__ import annotations

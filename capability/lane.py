@@ -8,7 +8,7 @@ depends on it: `fork_seq`, `proof` and paths are functions of the set of entries
 The end of a lane, which limits what its verdicts are worth, is the ledger's; see `stray` for the
 bound on what is held without being of any use.
 
-Source: docs/formats.md, rules 2 and 9.
+Source: docs/internals/formats/log.md, rules 2 and 9.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ an entry is within the limit is settled by the entries before it in its own chai
 of the authority lanes, which read no data lane: so it is the same wherever these are the same, and
 whatever came first. When authority changes, an end may move either way.
 
-Source: docs/formats.md, rule 3.
+Source: docs/internals/formats/log.md, rule 3.
 """
 
 from __future__ import annotations

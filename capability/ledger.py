@@ -16,7 +16,7 @@ Cost: a data entry O(1), a grant O(its chain). What touches a fork of an authori
 pin, a pinned tip) judges all grants and pins anew, O(a log a) for a of them; a fork of a data lane
 does not, since no grant depends on it.
 
-Source: docs/formats.md, rules 1, 2, 3, 7, 9 and 11.
+Source: docs/internals/formats/log.md, rules 1, 2, 3, 7, 9 and 11.
 """
 
 from __future__ import annotations

@@ -46,10 +46,10 @@ CITES_MAX: Final = 8
 KILLS_MAX: Final = 1024
 #: A field's or event type's name in UTF-8 bytes.
 NAME_BYTES_MAX: Final = 128
-#: Hard end of an authority lane (rule 3 of docs/formats.md): never limited by verdicts.
+#: Hard end of an authority lane (rule 3 of docs/internals/formats/log.md): whatever is valid.
 AUTHORITY_SEQ_MAX: Final = 1 << 20
-#: Dead entries after which a data lane ends (docs/formats.md, rule 3). A guess: a day of them,
-#: one a minute.
+#: Dead entries after which a data lane ends (docs/internals/formats/log.md, rule 3). A guess:
+#: a day of them, one a minute.
 VOID_SUFFIX_MAX: Final = 1440
 #: Limits that a genesis sets for its mesh.
 GENESIS_LIMITS_MAX: Final = 64

@@ -8,7 +8,7 @@ ledger's; so is who is introduced.
 A leaf that names an entry of another kind is as one that is not held: ids of data are not indexed,
 and what cites it is undecided for ever.
 
-Source: docs/formats.md, rules 1 and 2.
+Source: docs/internals/formats/log.md, rules 1 and 2.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The operations that a data entry carries, as values; their bytes are `capability
 A cell is (node, ns, name, type of op): the type comes with the op, so no schema can change what
 the fold of an entry is.
 
-Source: docs/formats.md §Operations.
+Source: docs/internals/formats/log.md §Operations.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Permission bits: what a grant allows, as plain integers so that attenuation is o
 No bit implies another. `child & ~parent == 0` is the whole test, and it stays one because there
 is no "administrator may do everything".
 
-Source: docs/formats.md §Permissions.
+Source: docs/internals/formats/log.md §Permissions.
 """
 
 from __future__ import annotations

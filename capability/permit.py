@@ -6,7 +6,7 @@ that is drawn for it, so that a permit is good for no other task. Who is to hold
 among them, and each signs the outcome. Its index is the place of the decision among all that these
 voters have made, and the number of the attempt.
 
-Source: docs/formats.md §Permits.
+Source: docs/internals/formats/log.md §Permits.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@ The recovery code: what a founder writes on paper, and the key that is made of i
 
     code  base32 (lower case, in groups of four) of secret b16 ‖ 4 check bytes
 
-Source: docs/formats.md §11.
+Source: docs/internals/formats/log.md §11.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ Work goes by rank. What a fork settles at a rank, pins and grants of lesser rank
 what changes at a rank bears on greater ranks only: so each act is judged once, and whatever it
 rests on has been judged before it.
 
-Source: docs/formats.md, rules 9 and 11; that judging everything in the order of rank gives the same
-is a property in tests/capability/test_rejudging.py.
+Source: docs/internals/formats/log.md, rules 9 and 11; that judging everything in the order of
+rank gives the same is a property in tests/capability/test_rejudging.py.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ their entries cite. What they made before goes on counting, and with it all whom
 A rotation ranks before all else, and rests on the recovery key's own log alone. The first that
 counts holds; there is none as long as that log has forked at its place.
 
-Source: docs/formats.md, rule 13.
+Source: docs/internals/formats/log.md, rule 13.
 """
 
 from __future__ import annotations

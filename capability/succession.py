@@ -5,7 +5,7 @@ Voters leave, or move to other machines. More than half of those who decide abou
 others do from now on, and let nobody have it any more. It gets another lot by that, so that the
 same voters may come back later, and the decisions of its new voters count on from theirs.
 
-Source: docs/formats.md §Permits.
+Source: docs/internals/formats/log.md §Permits.
 """
 
 from __future__ import annotations

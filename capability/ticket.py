@@ -10,7 +10,7 @@ has not heard of the grant. Nothing in it is believed before `verify_ticket` has
 
 No message and no repr here shows the seed.
 
-Source: docs/formats.md §Ticket.
+Source: docs/internals/formats/log.md §Ticket.
 """
 
 from __future__ import annotations

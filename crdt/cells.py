@@ -19,7 +19,7 @@ from typing import Final
 from crdt.classes import define, field
 from crdt.codec import Value
 
-#: A cell type is the code of the operation that adds to it (docs/formats.md §Operations).
+#: A cell type is the code of the operation that adds to it (docs/internals/formats/log.md).
 REGISTER: Final = 3
 MULTI: Final = 4
 SET: Final = 5

@@ -1,7 +1,7 @@
 """
 All work in one of several regions: how long it takes when the others help, and what that costs.
 
-    python -m simulations.sharing --svg docs/sharing.svg
+    python -m simulations.sharing --svg docs/images/sharing.svg
     python -m simulations.sharing --nodes 20 --agents 20 --tasks 2000 --log FILE
 
 Regions are `APART_MS` from each other, one way. W seconds of work by P agents take W/P at best. The

@@ -83,20 +83,16 @@ def test_every_command_that_a_page_names_exists(page: Path) -> None:
     assert sorted(named(prose(page)) - real) == []
 
 
-def test_every_command_is_on_the_page_of_commands() -> None:
-    # `help` itself is named in the text as `mesh help exit-codes`.
-    assert sorted(set(commands(mesh)) - named(prose(DOCS / "cli.md"))) == []
-
-
-def test_the_page_of_commands_says_what_the_table_says() -> None:
+def test_the_command_reference_is_up_to_date() -> None:
     page = reference.PAGE.read_text()
-    assert page == reference.with_reference(page), "write it: python -m tools.cli_reference"
+    assert page == reference.render(), "run `make generate`"
+    assert sorted(set(commands(mesh)) - named(page)) == []
 
 
 def test_every_option_that_the_page_of_commands_gives_a_command_exists() -> None:
     context = click.Context(mesh)
     wrong = []
-    for span in CODE.findall(prose(DOCS / "cli.md")):
+    for span in CODE.findall(prose(DOCS / "reference/json.md")):
         words = span.strip("` ").split()
         if not _is_call(span.strip("` ")):
             continue
@@ -112,16 +108,14 @@ def test_every_option_that_the_page_of_commands_gives_a_command_exists() -> None
     assert wrong == []
 
 
-def test_every_page_is_in_the_navigation_and_on_the_front_page() -> None:
-    navigation = (ROOT / "mkdocs.yml").read_text()
-    front = (DOCS / "index.md").read_text()
-    pages = [page.name for page in DOCS.glob("*.md") if page.name != "index.md"]
-    assert [name for name in pages if f"- {name}" not in navigation] == []
-    assert [name for name in pages if f"]({name})" not in front] == []
+def test_the_index_links_to_every_page() -> None:
+    index = (DOCS / "index.md").read_text()
+    pages = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")} - {"index.md"}
+    assert sorted(name for name in pages if f"]({name})" not in index) == []
 
 
 def test_what_the_api_page_names_is_there() -> None:
-    targets = re.findall(r"^::: (\S+)$", (DOCS / "api.md").read_text(), re.MULTILINE)
+    targets = re.findall(r"^::: (\S+)$", (DOCS / "reference/python.md").read_text(), re.MULTILINE)
     assert targets
     for target in targets:
         package, _, attribute = target.rpartition(".")
@@ -146,7 +140,7 @@ def test_the_site_builds_strictly(tmp_path: Path) -> None:
         text=True,
     )
     assert done.returncode == 0, done.stderr
-    reference = (tmp_path / "api" / "index.html").read_text()
+    reference = (tmp_path / "reference/python/index.html").read_text()
     assert "BackPressure" in reference
     elsewhere = re.findall(r'<(?:script|link)[^>]+(?:src|href)="https?://[^"]*', reference)
     assert elsewhere == []
@@ -159,7 +153,7 @@ EVENT = re.compile(
 
 
 def test_every_event_of_the_log_is_on_the_page_of_operations_with_its_level() -> None:
-    page = (DOCS / "operations.md").read_text()
+    page = (DOCS / "reference/log-events.md").read_text()
     rows = re.findall(r"^\| (`[^|]+`) \| (info|warning|error) \|", page, re.MULTILINE)
     on_page = {event: level for events, level in rows for event in re.findall(r"`([^`]+)`", events)}
     found: dict[str, str | None] = {}
@@ -182,7 +176,9 @@ def test_examples_in_python_are_python() -> None:
 
 
 def test_the_page_of_commands_has_the_exit_codes_of_the_errors() -> None:
-    table = re.findall(r"^\| (\d) \| ", (DOCS / "cli.md").read_text(), re.MULTILINE)
+    table = re.findall(
+        r"^\| (\d) \| ", (DOCS / "reference/conventions.md").read_text(), re.MULTILINE
+    )
     classes = [errors.MeshError]
     for found in classes:
         classes += found.__subclasses__()

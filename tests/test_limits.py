@@ -4,7 +4,7 @@ import pkgutil
 import re
 from pathlib import Path
 
-PAGE = Path(__file__).parent.parent / "docs" / "limits.md"
+PAGE = Path(__file__).parent.parent / "docs/reference/limits.md"
 ROW = re.compile(r"^\| `([a-z_.]+\.[A-Z0-9_]+)` \| ([^|]*) \|", re.MULTILINE)
 
 

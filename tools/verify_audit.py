@@ -4,7 +4,7 @@ Check a file of `mesh audit --export` off line, without a node and without trust
     python tools/verify_audit.py FILE
 
 It needs Python, PyNaCl and msgpack, and shares no code with the mesh: it was written from
-docs/formats.md. For each entry that is said to count it looks for the right by which it does:
+docs/internals/formats/log.md. For each entry marked as valid it checks the authorization:
 signatures, the chain of grants from the founder's key, their times and scopes, what was revoked,
 and the permission for each operation. So no file can show a right that nobody gave. It may be
 older than the last revocation: it says when it was made. Of a forked log any pin that binds is

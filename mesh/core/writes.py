@@ -2,7 +2,7 @@
 What a local session asks to be written, before it is authorised, stamped and signed.
 
 Fields carry their namespace and type, so that no schema is needed to fold them; doors fill these in
-from the kind's schema. Values follow the value grammar of docs/formats.md.
+from the kind's schema. Values follow the value grammar of docs/internals/formats/log.md.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ place on that neither knows. So the headers are asked for from the tip downwards
 the one above it, the first by the pin, so that no peer can lead anywhere else. Then the entries
 come by their ids, lowest first, and the replica takes them however full the lane is of others.
 
-Source: docs/formats-wire.md §Forks.
+Source: docs/internals/formats/wire.md §Forks.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """
-What peers say to each other. Bytes are `mesh.engine.wire`'s; meaning is docs/formats-wire.md's.
+Peer messages, as defined in docs/internals/formats/wire.md. `mesh.engine.wire` encodes them.
 
 A message here has the right form and nothing more: whoever handles it decides what it is worth.
 """

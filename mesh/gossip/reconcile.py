@@ -23,7 +23,7 @@ How the engine drives it; every method returns effects or an `Outcome`:
 Hostile rows cost bounded questions: a peer that does not deliver what its rows promise is reported,
 not asked again for a growing pause, and the same lanes are asked of other links.
 
-Source: docs/formats-wire.md §Exchange.
+Source: docs/internals/formats/wire.md §Exchange.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
 The handshake of one connection: both ends prove their keys, within a time for each message.
 
-Source: docs/formats-wire.md; the bounds on sizes are in `mesh.channel.channel`.
+Source: docs/internals/formats/wire.md; the bounds on sizes are in `mesh.channel.channel`.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 What one row of the table of operations says.
 
 From a row follow its command with options and help, its place on the node's socket, and its part
-of docs/cli.md. Whatever asks for an operation reads this table, so it loads nothing of the mesh:
-a handler is a name here, and is imported by the door that calls it.
+of docs/reference/cli.md. Whatever asks for an operation reads this table, so it loads nothing of
+the mesh: a handler is a name here, and is imported when it is called.
 """
 
 # Annotations are values here: as texts each would be compiled at every start of a command.

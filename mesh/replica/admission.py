@@ -1,5 +1,5 @@
 """
-Admission: what becomes of an entry that a peer has sent (the table at the end of docs/formats.md).
+Admission of an entry that a peer has sent (see docs/internals/formats/log.md).
 
     bad form, hash, size, signature   the link is closed
     another mesh, not after its prev  refused for good, and reported

@@ -7,7 +7,7 @@ The state hash: what two replicas compare to know that they hold the same state.
 It is additive, so that a change costs one leaf, and lazy, so that a burst of writes costs one. It
 finds bugs; no decision about security rests on it, since sums of hashes can be forged.
 
-Source: docs/formats-state.md §State hash.
+Source: docs/internals/formats/state.md §State hash.
 """
 
 from __future__ import annotations

@@ -89,17 +89,17 @@ def main(arguments: list[str]) -> None:
         if question not in PICTURES:
             curves += found.curves
         elif write:
-            picture = REPOSITORY / "docs" / f"{question}.svg"
+            picture = REPOSITORY / "docs/images" / f"{question}.svg"
             picture.write_text(svg(found.curves, PICTURES[question]))
         print(table(found.rows), flush=True)
     text = _document(rows, curves)
     print(text)
     if write:
-        page = REPOSITORY / "docs" / "benchmarks.md"
+        page = REPOSITORY / "docs/internals/benchmarks.md"
         before, _, rest = page.read_text().partition(BEGIN)
         page.write_text(f"{before}{BEGIN}\n{text}\n{END}{rest.partition(END)[2]}")
         if curves:
-            (page.parent / "benchmarks.svg").write_text(svg(curves))
+            (REPOSITORY / "docs/images/benchmarks.svg").write_text(svg(curves))
 
 
 if __name__ == "__main__":

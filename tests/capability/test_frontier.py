@@ -32,7 +32,7 @@ def naive_row(author: bytes, seq: int, head: bytes, proof: bytes) -> bytes:
 
 
 def naive_root(rows: list[tuple[bytes, int, bytes, bytes]]) -> bytes:
-    """The root by the words of docs/formats-state.md."""
+    """The root by the words of docs/internals/formats/state.md."""
     hashes = []
     for first in range(256):
         bucket = sorted(row for row in rows if row[0][0] == first)

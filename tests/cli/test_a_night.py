@@ -1,4 +1,4 @@
-"""The story on docs/a-night.md: its commands and its agents, as they stand there."""
+"""Run the commands and agents of docs/examples/unattended-run.md as written."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.mesh.features.automation.test_triggers import Clock, clock, look
 from tests.mesh.node.test_node import founded
 
 __all__ = ["clock"]
-PAGE = ROOT / "docs" / "a-night.md"
+PAGE = ROOT / "docs/examples/unattended-run.md"
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
 AGENT = re.compile(r"^`(\w+)` [^\n]*:\n\n```sh\n(#!/bin/sh\n.*?)^```", re.MULTILINE | re.DOTALL)
 

@@ -1,5 +1,5 @@
 """
-The formats a second time, written from docs/formats.md alone; it writes the vectors beside it.
+A second implementation of docs/internals/formats/log.md, which writes the test vectors.
 
 Nothing of the project is imported: a vector that both sides make the same way by calling the
 same code would show nothing. `python -m tests.vectors.naive` writes the files anew, and a change

@@ -26,7 +26,7 @@ class BlockingVerbs:
     @abstractmethod
     def ask(self, operation: str, /, **arguments: Any) -> Any:
         """
-        Do any operation of docs/cli.md, and return its data.
+        Do any operation of docs/reference/cli.md, and return its data.
 
         *operation* is called as its command, with `_` between two words; the arguments as its
         options and places. None is the same as left out.

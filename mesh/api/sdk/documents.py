@@ -1,5 +1,5 @@
 """
-What the mesh answers: JSON objects as docs/cli.md describes them, with their common keys by name.
+The JSON objects of docs/reference/json.md, with their common keys as attributes.
 
 They are dictionaries, so that nothing of an answer is hidden, and all of it can be written as JSON.
 """

@@ -42,7 +42,9 @@ class Node(plain.Node, Session):
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         row = OPERATIONS.get(operation)
         if row is None:
-            raise NotFound(f"no operation {operation!r:.60}", hint="docs/cli.md lists them")
+            raise NotFound(
+                f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
+            )
         if row.is_stream:
             raise UsageError(f"{operation} has no end", hint="iterate over `events()`")
         if row.acts and not self._has_looked:

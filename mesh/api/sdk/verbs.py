@@ -1,4 +1,4 @@
-"""Operations of the table as methods: what they take and return is what docs/cli.md says."""
+"""Operations as methods. docs/reference/cli.md describes their arguments and results."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Verbs:
     @abstractmethod
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         """
-        Do any operation of docs/cli.md, and return its data.
+        Do any operation of docs/reference/cli.md, and return its data.
 
         *operation* is called as its command, with `_` between two words; the arguments as its
         options and places. None is the same as left out.

@@ -2,8 +2,8 @@
 An audit as a file that anybody can check without a node, and without believing who made it.
 
 It has the whole authority log, the entries asked for, and of their logs as many signed headers as
-show what stands before a revocation. `tools/verify_audit.py` reads it; docs/formats-state.md says
-what is in it.
+show what stands before a revocation. `tools/verify_audit.py` reads it;
+docs/internals/formats/state.md defines the format.
 """
 
 from __future__ import annotations

@@ -97,7 +97,7 @@ _LIST: Final = Operation(
     effect="read",
     help="Worknodes, filtered.",
     text="They come in the order of the tree, unless --sort says otherwise. Conditions are in "
-    "docs/queries.md.",
+    "docs/guides/queries.md.",
     answer="a list of Worknodes; with --fields of `id, short` and these",
     errors=(_MISSING, (5, "what --past names does not stand there now")),
 )

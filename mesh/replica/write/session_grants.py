@@ -30,7 +30,7 @@ from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import may_issue, revoked_by, session_grant, session_of
 from mesh.worknode.store import Births
 
-#: Why a node writes no more of a lane that has ended (docs/formats.md, rule 3): no peer takes it.
+#: Errors for a log that has ended (docs/internals/formats/log.md, rule 3): no peer takes it.
 ENDED: Final = "this node's own log has ended: too many of its entries do not count"
 FULL: Final = "this node has given as many grants and pins as it may"
 #: The way back for whoever was put out.

@@ -288,7 +288,7 @@ TABLE: tuple[tuple[str, When, str, str, Then], ...] = (
 
 
 def naive(story: Sequence[Act]) -> dict[str, object]:
-    """The rules of docs/formats.md as a table that is read from the top for each act."""
+    """The rules of docs/internals/formats/log.md as a decision table."""
     task = Task(story)
     for at, act in enumerate(story):
         came_to = ""

@@ -29,7 +29,7 @@ def measured(workload: str, topology: str, algorithm: str) -> Figures:
 
 def check(workload: str, topology: str, algorithms: Sequence[str]) -> None:
     """What a row says of these algorithms is within tolerance of the paper, and as measured."""
-    page = (ROOT / "docs" / "literature.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/internals/literature.md").read_text(encoding="utf-8")
     line = re.search(rf"^\| {workload} {topology} \|(.*)$", page, re.MULTILINE)
     assert line is not None
     documented = dict(zip(LITERATURE, line[1].split("|"), strict=False))

@@ -84,7 +84,9 @@ class OnFile(Opened):
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         if operation not in HANDLERS:
             if operation not in OPERATIONS:
-                raise NotFound(f"no operation {operation!r:.60}", hint="docs/cli.md lists them")
+                raise NotFound(
+                    f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
+                )
             raise Precondition(
                 f"a file of tasks has no {operation!r}",
                 hint=f"a mesh has: mesh migrate {self._path}",

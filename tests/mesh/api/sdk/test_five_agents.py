@@ -1,4 +1,4 @@
-"""The story on docs/five-agents.md, run as it stands there."""
+"""The story on docs/examples/five-agents.md, run as it stands there."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from mesh import connect
 from tests.mesh.api.sdk.test_connection import served
 
-PAGE = Path(__file__).parents[4] / "docs" / "five-agents.md"
+PAGE = Path(__file__).parents[4] / "docs/examples/five-agents.md"
 
 
 async def test_each_begins_when_those_before_it_are_done(

@@ -1,4 +1,4 @@
-"""The steps that docs/tasks.md has, each done on a node."""
+"""The steps that docs/guides/tasks.md has, each done on a node."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mesh.core.errors import Conflict, Precondition
 from mesh.worknode.kinds import TASK_STATUSES
 from tests.mesh.features.tasks.test_lifecycle import Desk, desk
 
-PAGE = (Path(__file__).parents[4] / "docs" / "tasks.md").read_text()
+PAGE = (Path(__file__).parents[4] / "docs/guides/tasks.md").read_text()
 STEPS = re.findall(r"^\| (\w+) \| `([^`]+)` \| (\w+) \|$", PAGE, re.MULTILINE)
 #: How a new task gets there; the last failure is the one too many.
 WAYS = {
