@@ -50,6 +50,31 @@ def pytest_configure() -> None:
     os.environ.setdefault(SEED, str(random.SystemRandom().randrange(1 << 32)))
 
 
+#: Test files that take long. They are marked `integration`, so `make quick` leaves them out.
+LONG = (
+    "capability/test_histories.py",
+    "crdt/test_lattice.py",
+    "features/backup/test_snapshots.py",
+    "features/monitoring/test_causes.py",
+    "features/monitoring/test_peer_down.py",
+    "features/tasks/test_regions.py",
+    "gossip/test_network.py",
+    "gossip/test_soak.py",
+    "gossip/test_views.py",
+    "replica/state/test_compare.py",
+    "replica/test_members.py",
+    "replica/test_order.py",
+    "worknode/test_equivalence.py",
+)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        if item.nodeid.partition("::")[0].endswith(LONG):
+            item.add_marker(pytest.mark.integration)
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reports = [*terminalreporter.getreports("passed"), *terminalreporter.getreports("failed")]
     said = [line for each in reports for name, line in each.user_properties if name == SAID]

@@ -37,7 +37,7 @@ class Installation(Machine):
         }
 
     def run(self, *arguments, **options):
-        return super().run(*arguments, **self.environment | {"cwd": self.project} | options)
+        return super().run(*arguments, **self.environment | options | {"cwd": self.project})
 
     def shell(self, command, stdin=""):
         """Run *command* in the project, as the agent that holds the task "Build"."""

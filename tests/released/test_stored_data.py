@@ -9,7 +9,9 @@ import pytest
 
 import mesh
 from mesh.api.offline import perform
+from mesh.node.repair import repair_home
 from mesh.node.restore import restore_home
+from mesh.storage import Home
 from tests.released.compare import differences
 from tests.released.queries import read_home, read_task_file
 from tests.released.sample import SAMPLES, unpack
@@ -78,12 +80,22 @@ def test_released_claim_is_completed_and_unblocks_its_dependant(tmp_path, facts)
     assert [task["id"] for task in perform(home, "ready", {"under": ids["shop"]})] == [ids["ship"]]
 
 
-@pytest.mark.parametrize("name", ["plain.backup", "encrypted.backup"])
-def test_backup_restores_the_released_state(tmp_path, facts, name):
-    home = tmp_path / "restored"
-    passphrase = tmp_path / "passphrase" if name == "encrypted.backup" else None
-    restore_home(tmp_path / name, home, facts["now_ms"], passphrase_file=passphrase)
+def test_encrypted_backup_restores_the_released_state(tmp_path, facts):
+    home, name = tmp_path / "restored", "encrypted.backup"
+    restore_home(tmp_path / name, home, facts["now_ms"], passphrase_file=tmp_path / "passphrase")
     assert perform(home, "status", {})["state_hash"] == facts[name]
+
+
+def test_backup_of_a_mesh_with_peers_restores_unsent_writes_after_recovery(tmp_path, facts):
+    home = tmp_path / "restored"
+    assert restore_home(tmp_path / "plain.backup", home, facts["now_ms"]).waits
+    repair_home(Home.open(home), alone=True)
+    perform(home, "status", {})
+
+    def contents(home):
+        return {item["id"]: item["fields"] for item in perform(home, "list", {})}
+
+    assert contents(home) == contents(tmp_path / "home")
 
 
 def test_task_file_gives_the_released_results_and_accepts_work(tmp_path):
