@@ -1,7 +1,8 @@
-"""Where alerts go: the terminal, a file, a web address, a mailbox."""
+"""Alert channels: the terminal, a file, a webhook or a mailbox."""
 
 from __future__ import annotations
 
+import html
 import json
 import os
 import sys
@@ -9,10 +10,14 @@ from functools import partial
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
-#: Whoever takes an alert must have taken it within this time.
+from mesh.operations.version import VERSION
+
+#: Timeout for each step of a delivery.
 DELIVER_S: Final = 10.0
 _SMTP_PORT: Final = 25
 _SMTPS_PORT: Final = 465
+#: Discord rejects a longer `content`.
+_DISCORD_CHARACTERS: Final = 2_000
 CONSOLE: Final = "console"
 FILE: Final = "file:"
 MAIL: Final = "mailto:"
@@ -20,67 +25,85 @@ WEB: Final = ("http://", "https://")
 
 
 def is_channel(text: str) -> bool:
-    """Whether *text* names a way that there is."""
+    """Whether *text* is a valid channel address."""
     if text.startswith(MAIL):
         return "@" in text
     is_file = text.startswith(FILE + "/")
     return text == CONSOLE or is_file or (text.startswith(WEB) and bool(urlsplit(text).hostname))
 
 
-def deliver(channel: str, told: dict[str, Any], mail_server: str) -> None:
+def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
     """
-    Hand one alert over. Blocks for `DELIVER_S` at most for each step; for a thread.
+    Deliver one alert. This blocks, so call it in a thread.
 
     Raises:
-        OSError: It was not taken.
+        OSError: The receiver did not accept it.
     """
-    line = json.dumps(told, ensure_ascii=False)
     if channel == CONSOLE:
-        print(in_words(told), file=sys.stderr, flush=True)  # noqa: T201 - that is what it is
+        print(_summary(alert), file=sys.stderr, flush=True)  # noqa: T201 - the console channel
     elif channel.startswith(FILE):
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
         with os.fdopen(os.open(channel.removeprefix(FILE), flags, 0o600), "a") as file:
-            file.write(f"{line}\n")
+            file.write(f"{json.dumps(alert, ensure_ascii=False)}\n")
     elif channel.startswith(MAIL):
-        _mail(channel.removeprefix(MAIL), told, mail_server)
+        _send_mail(channel.removeprefix(MAIL), alert, mail_server)
     else:
-        import urllib.request  # noqa: PLC0415 - no start waits for it
-
-        request = urllib.request.Request(  # noqa: S310 - `is_channel` lets only the web through
-            channel, line.encode(), {"Content-Type": "application/json"}
-        )
-        with urllib.request.urlopen(request, timeout=DELIVER_S):  # noqa: S310 - as above
-            pass
+        _post(channel, alert)
 
 
-def in_words(told: dict[str, Any]) -> str:
-    """One line for people."""
-    if told["state"] == "over":
-        return f"over: {told['found']}"
-    return f"{told['severity'].upper()}: {told['found']} — {told['remedy']}"
+def _summary(alert: dict[str, Any]) -> str:
+    if alert["state"] == "over":
+        return f"over: {alert['found']}"
+    return f"{alert['severity'].upper()}: {alert['found']} — {alert['remedy']}"
 
 
-def _mail(whom: str, told: dict[str, Any], server: str) -> None:
-    import smtplib  # noqa: PLC0415 - no start waits for it
+def _post(url: str, alert: dict[str, Any]) -> None:
+    """Post the alert with the keys that Slack and Mattermost (`text`) and Discord require."""
+    import urllib.request  # noqa: PLC0415 - slow to import
+
+    message = f"[{alert['mesh']}] {_summary(alert)}"
+    # An alert may quote a task's title, which must not become a link or mention a whole channel.
+    body = alert | {
+        "text": html.escape(message, quote=False),
+        "content": message[:_DISCORD_CHARACTERS],
+        "allowed_mentions": {"parse": []},
+    }
+    # Discord rejects urllib's default user agent.
+    headers = {"Content-Type": "application/json", "User-Agent": f"worknode-mesh/{VERSION}"}
+    data = json.dumps(body, ensure_ascii=False).encode()
+    request = urllib.request.Request(url, data, headers)  # noqa: S310 - checked by `is_channel`
+    with urllib.request.urlopen(request, timeout=DELIVER_S):  # noqa: S310 - as above
+        pass
+
+
+def _send_mail(recipients: str, alert: dict[str, Any], server: str) -> None:
+    import smtplib  # noqa: PLC0415 - slow to import
     import ssl  # noqa: PLC0415 - as above
     from email.message import EmailMessage  # noqa: PLC0415 - as above
+    from email.utils import formatdate, make_msgid  # noqa: PLC0415 - as above
 
-    letter = EmailMessage()
-    letter["Subject"] = f"[{told['mesh']}] {' '.join(told['found'].split())[:150]}"
-    letter["To"] = whom
-    letter["From"] = f"worknode-mesh <{whom}>"
-    letter.set_content(f"{in_words(told)}\n\nat {told['at']}, said by {told['node']}\n")
-    place = urlsplit(server if "://" in server else f"smtp://{server}")
-    port = place.port or _SMTP_PORT
-    # By itself smtplib believes any certificate, and would hand the password to anybody.
-    trust = ssl.create_default_context()
-    make = partial(smtplib.SMTP_SSL, context=trust) if port == _SMTPS_PORT else smtplib.SMTP
+    sender = recipients.partition(",")[0].strip()
+    message = EmailMessage()
+    message["Subject"] = " ".join(f"[{alert['mesh']}] {alert['found'][:150]}".split())
+    message["To"] = recipients
+    message["From"] = f"worknode-mesh <{sender}>"
+    message["Date"] = formatdate(localtime=True)
+    message["Message-ID"] = make_msgid(domain=sender.rpartition("@")[2])
+    # RFC 3834: suppresses out-of-office replies.
+    message["Auto-Submitted"] = "auto-generated"
+    text = f"{_summary(alert)}\n\nReported by {alert['node']} at {alert['at']}.\n"
+    message.set_content(text, cte="quoted-printable")
+    address = urlsplit(server if "://" in server else f"smtp://{server}")
+    port = address.port or _SMTP_PORT
+    # By default smtplib accepts any certificate, and would send the password to an impostor.
+    tls = ssl.create_default_context()
+    connect = partial(smtplib.SMTP_SSL, context=tls) if port == _SMTPS_PORT else smtplib.SMTP
     try:
-        with make(place.hostname or "localhost", port, timeout=DELIVER_S) as connection:
-            if place.username:
+        with connect(address.hostname or "localhost", port, timeout=DELIVER_S) as connection:
+            if address.username:
                 if port != _SMTPS_PORT:
-                    connection.starttls(context=trust)
-                connection.login(unquote(place.username), unquote(place.password or ""))
-            connection.send_message(letter)
+                    connection.starttls(context=tls)
+                connection.login(unquote(address.username), unquote(address.password or ""))
+            connection.send_message(message)
     except smtplib.SMTPException as error:
         raise OSError(str(error)) from error

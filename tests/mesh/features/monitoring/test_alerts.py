@@ -87,6 +87,7 @@ def test_a_file_and_a_web_address_get_the_same(tmp_path: Path) -> None:
     class Hook(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             taken.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            assert self.headers["User-Agent"].startswith("worknode-mesh/")
             self.send_response(204 if self.path == "/good" else 500)
             self.end_headers()
 
@@ -97,10 +98,16 @@ def test_a_file_and_a_web_address_get_the_same(tmp_path: Path) -> None:
         deliver(f"http://127.0.0.1:{port}/good", TOLD, "")
         with pytest.raises(OSError, match="500"):
             deliver(f"http://127.0.0.1:{port}/bad", TOLD, "")
+        deliver(f"http://127.0.0.1:{port}/good", TOLD | {"found": "<!channel> " * 300}, "")
     deliver(f"file:{tmp_path}/alerts", TOLD, "")
     deliver(f"file:{tmp_path}/alerts", TOLD, "")
     lines = (tmp_path / "alerts").read_text().splitlines()
-    assert [json.loads(line) for line in lines] == [TOLD, TOLD] == taken
+    assert [json.loads(line) for line in lines] == [TOLD, TOLD]
+    plain, _, hostile = taken
+    assert plain.items() >= TOLD.items()
+    assert plain["text"] == plain["content"] and TOLD["found"] in plain["text"]
+    assert "<" not in hostile["text"]
+    assert len(hostile["content"]) == 2_000 and hostile["allowed_mentions"] == {"parse": []}
 
 
 def test_a_letter_says_what_to_do() -> None:
@@ -127,6 +134,8 @@ def test_a_letter_says_what_to_do() -> None:
     assert "rcpt TO:<ops@example.com>" in lines
     assert "Subject: [acme] the disk takes nothing" in lines
     assert any("free space" in line for line in lines)
+    assert {"Date", "Message-ID", "From", "To"} <= {line.partition(":")[0] for line in lines}
+    assert all(map(str.isascii, lines)), "the server did not offer 8BITMIME"
 
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is missing")
