@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
@@ -10,6 +11,22 @@ from typing import Any, Final
 UNKNOWN: Final = "-"
 _TITLE_CHARACTERS: Final = 60
 _UNITS: Final = ((86_400, "days"), (3_600, "h"), (60, "min"), (1, "s"))
+#: Anything but Latin letters and the symbols that commands print, which all take one cell.
+_MAYBE_WIDE: Final = "[^\0-\u02ff\u2010-\u2027✓→█]"
+
+
+def cell_width(text: str) -> int:
+    """The number of terminal cells that *text* takes."""
+    if text.isascii() or not re.search(_MAYBE_WIDE, text):
+        return len(text)
+    import wcwidth  # noqa: PLC0415 - slow to import
+
+    return wcwidth.width(text)
+
+
+def pad(text: str, width: int) -> str:
+    """*text* with trailing spaces, up to *width* terminal cells."""
+    return text + " " * (width - cell_width(text))
 
 
 def one_line(value: object) -> str:
@@ -35,8 +52,8 @@ def table(rows: Iterable[Sequence[object]], header: Sequence[str]) -> str:
     widths, width = _widths(every), _terminal_width()
     lines = []
     for row in every:
-        line = "  ".join(cell.ljust(widths[i]) for i, cell in enumerate(row)).rstrip()
-        lines.append(line if len(line) <= width else line[: width - 1] + "…")
+        line = "  ".join(pad(cell, widths[i]) for i, cell in enumerate(row)).rstrip()
+        lines.append(cut(line, width))
     return "\n".join(lines)
 
 
@@ -47,7 +64,7 @@ def fits(rows: Sequence[Sequence[str]], header: Sequence[str]) -> bool:
 
 
 def _widths(rows: Sequence[Sequence[str]]) -> list[int]:
-    return [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return [max(map(cell_width, column)) for column in zip(*rows, strict=True)]
 
 
 def _terminal_width() -> int:
@@ -68,8 +85,20 @@ def known(value: object, unit: str = "") -> str:
 
 
 def cut(text: str, most: int = _TITLE_CHARACTERS) -> str:
-    """*text*, or its beginning where it is longer."""
-    return text if len(text) <= most else text[: most - 1] + "…"
+    """Shorten *text* to at most *most* terminal cells, never within a character."""
+    if cell_width(text) <= most:
+        return text
+    if not re.search(_MAYBE_WIDE, text):
+        return text[: most - 1] + "…"
+    import wcwidth  # noqa: PLC0415 - slow to import
+
+    head, room = "", most - 1
+    for grapheme in wcwidth.iter_graphemes(text):
+        room -= cell_width(grapheme)
+        if room < 0:
+            break
+        head += grapheme
+    return head + "…"
 
 
 def lasted(seconds: float) -> str:

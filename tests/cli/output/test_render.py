@@ -134,3 +134,15 @@ def test_where_it_is_narrow_history_still_shows_what_was_written(
         "  set  title  Write the plan",
         "  set  notes  hm",
     ]
+
+
+def test_tables_are_measured_in_terminal_cells(monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = [("登录", "a"), ("cafe\u0301", "b"), ("👩\u200d🚀", "登录错误" * 9)]
+    monkeypatch.setenv("COLUMNS", "14")
+    assert render.table(rows, ("TITLE", "ID")).splitlines() == [
+        "TITLE  ID",
+        "登录   a",
+        "cafe\u0301   b",
+        "👩\u200d🚀     登录错…",
+    ]
+    assert render.cut("👩\u200d🚀" * 3, 4) == "👩\u200d🚀…"
