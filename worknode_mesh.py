@@ -17,7 +17,13 @@ if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
     from typing import NoReturn
 
-__all__ = ["FOLDER", "main", "offer"]
+    from mesh.api.sdk.connection import connect
+    from mesh.api.sdk.embedded import open_node
+    from mesh.api.sdk.work import Snooze
+
+__all__ = ["FOLDER", "Snooze", "connect", "main", "offer", "open_node"]
+
+_SDK = {"Snooze": "work", "connect": "connection", "open_node": "embedded"}
 
 _HERE = os.path.dirname(os.path.abspath(__file__))  # noqa: PTH100, PTH120 - see above
 _INSTALLED = os.path.join(_HERE, "_worknode_mesh")  # noqa: PTH118 - see above
@@ -42,6 +48,45 @@ def offer() -> None:
     sys.meta_path.append(_LastFinder)
     # For type checkers, which tidy the paths that they are told. Python does not: no such folder.
     sys.path.append(f"{FOLDER}/types/..")
+
+
+def __getattr__(name: str) -> object:
+    """Load the SDK on first use, even where `import mesh` finds the user's own `mesh`."""
+    if name not in _SDK:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from importlib import import_module  # noqa: PLC0415 - see above
+
+    _extend_mesh()
+    return getattr(import_module(f"mesh.api.sdk.{_SDK[name]}"), name)
+
+
+def _extend_mesh() -> None:
+    """Make our subpackages importable from whichever module has the name `mesh`."""
+    from importlib import import_module, util  # noqa: PLC0415 - see above
+    from importlib.machinery import PathFinder  # noqa: PLC0415 - see above
+    from pkgutil import iter_modules  # noqa: PLC0415 - see above
+
+    ours = os.path.join(FOLDER, "mesh")  # noqa: PTH118 - see above
+    script = getattr(sys.modules["__main__"], "__file__", None)
+    spec = sys.modules["mesh"].__spec__ if "mesh" in sys.modules else util.find_spec("mesh")
+    if "mesh" not in sys.modules and (spec is None or (script and spec.origin == script)):
+        # Importing a script that is itself called mesh.py would run it a second time.
+        spec = PathFinder.find_spec("mesh", [FOLDER])
+        assert spec is not None and spec.loader is not None
+        sys.modules["mesh"] = util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules["mesh"])
+    package = import_module("mesh")
+    path = list(getattr(package, "__path__", ()))
+    if ours in map(os.path.abspath, path):
+        return
+    taken = {module.name for module in iter_modules(path)} | vars(package).keys()
+    clashes = sorted(taken & {module.name for module in iter_modules([ours])})
+    if clashes:
+        raise ImportError(
+            f"{package!r} defines mesh.{clashes[0]}, which worknode-mesh also needs; "
+            "rename it, or use the `mesh` command or the HTTP API"
+        )
+    package.__path__ = [*path, ours]
 
 
 def main() -> NoReturn:

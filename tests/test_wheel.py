@@ -6,7 +6,6 @@ import os
 import pkgutil
 import subprocess
 import sys
-import sysconfig
 import zipfile
 from pathlib import Path
 
@@ -84,7 +83,7 @@ def installed(wheel: Path, tmp_path: Path) -> Environment:
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(found.site)
     # What it depends on is there already, and no .pth file of that folder is heeded.
-    (found.site / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    (found.site / "dependencies.pth").write_text(str(Path(pytest.__file__).parent.parent))
     (tmp_path / "bin/mesh").write_text("from worknode_mesh import main\n\nmain()\n")
     return found
 
@@ -128,3 +127,26 @@ def test_each_python_finds_the_offer_in_its_own_form() -> None:
     called = f"import {module}; {module}.{function}()\n"
     assert (ROOT / "worknode_mesh.pth").read_text() == called
     assert callable(pkgutil.resolve_name(name))
+
+
+@pytest.mark.parametrize("own_file", ["mesh/cube.obj", "mesh/__init__.py", "mesh.py"])
+def test_the_sdk_loads_beside_a_users_own_mesh(installed: Environment, own_file: str) -> None:
+    project = installed.folder / "project"
+    (project / own_file).parent.mkdir(parents=True)
+    (project / own_file).write_text("WHOSE = 'theirs'\n")
+    code = "from worknode_mesh import connect; import mesh; print(connect, vars(mesh).get('WHOSE'))"
+    output = installed.run("-c", code, at=project)
+    assert "function connect" in output
+    assert ("theirs" in output) == own_file.endswith(".py")
+
+
+def test_a_script_called_mesh_runs_once(installed: Environment) -> None:
+    script = installed.folder / "mesh.py"
+    script.write_text("from worknode_mesh import connect\nprint(connect.__name__)\n")
+    assert installed.run(str(script)) == "connect\n"
+
+
+def test_a_clash_with_a_users_own_module_is_named(installed: Environment) -> None:
+    project = packages(installed.folder / "project", "mesh", "mesh/core")
+    with pytest.raises(AssertionError, match=r"defines mesh\.core"):
+        installed.run("-c", "import worknode_mesh; worknode_mesh.connect", at=project)
