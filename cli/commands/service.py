@@ -76,7 +76,8 @@ def status(app: App, *, system: bool) -> int:
     """Say whether the service is there and runs. Exit 1 if it does not."""
     found = service_of(_home(app).path, is_system=system)
     is_there = found.path.exists()
-    active = is_there and _ask(found.status).returncode == 0
+    result = _ask(found.status) if is_there else None
+    active = result is not None and found.is_running(result.returncode, result.stdout)
     words = "runs" if active else "does not run" if is_there else "is not installed"
     app.done(_data(found) | {"active": active}, f"{found.name} {words}", code=int(not active))
     return int(not active)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import plistlib
 import pwd
+import re
 import sys
 from collections.abc import Sequence
 from hashlib import blake2b
@@ -35,10 +36,16 @@ class Service:
     #: Run one after the other; of `remove` failures do not count: it may be stopped already.
     install: tuple[tuple[str, ...], ...]
     remove: tuple[tuple[str, ...], ...]
-    #: Ends with 0 while it runs.
+    #: Its exit code and output go to `is_running`.
     status: tuple[str, ...]
     #: After the file is gone.
     forget: tuple[tuple[str, ...], ...] = ()
+    #: A regular expression that the output of `status` matches while the service runs.
+    running_pattern: str = ""
+
+    def is_running(self, exit_code: int, output: str) -> bool:
+        """Interpret the result of the `status` command."""
+        return exit_code == 0 and re.search(self.running_pattern, output) is not None
 
 
 def service_of(home: Path, *, is_system: bool, platform: str = sys.platform) -> Service:
@@ -128,4 +135,6 @@ def _launchd(name: str, home: Path, command: Sequence[str], *, is_system: bool) 
         install=(("launchctl", "bootstrap", domain, str(path)),),
         remove=(("launchctl", "bootout", f"{domain}/{name}"),),
         status=("launchctl", "print", f"{domain}/{name}"),
+        # The command also succeeds for a job that is loaded but stopped.
+        running_pattern=r"(?m)^\s*state = running$",
     )

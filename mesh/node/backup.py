@@ -27,6 +27,7 @@ from mesh.core.errors import Conflict, NotHereYet, StorageError, UsageError
 from mesh.core.version import VERSION
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
+from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import storage_error
 from mesh.storage.sqlite import copy_database
@@ -144,7 +145,7 @@ def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any]) -> None:
             }
             archive.writestr(MANIFEST, json.dumps(told, indent=2) + "\n")
         file.flush()
-        os.fsync(file.fileno())
+        full_fsync(file.fileno())
 
 
 def _seal(archive: Path, part: Path, passphrase: bytes) -> None:
@@ -153,7 +154,7 @@ def _seal(archive: Path, part: Path, passphrase: bytes) -> None:
         for chunk in sealed(source, passphrase, salt=os.urandom(SALT_BYTES)):
             sink.write(chunk)
         sink.flush()
-        os.fsync(sink.fileno())
+        full_fsync(sink.fileno())
 
 
 def _created(path: Path) -> BinaryIO:

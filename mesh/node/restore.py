@@ -40,6 +40,7 @@ from mesh.node.repair import repair_home
 from mesh.node.swap import remove
 from mesh.replica.repair.recovery import META_BLOCKED, META_RESTORED
 from mesh.storage import Home, HomeExists, SqliteStore
+from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import storage_error
 from mesh.storage.wal import wal_of
@@ -155,7 +156,7 @@ def _unpack(file: Any, source: Path, stage: Path) -> dict[str, Any]:
                     if copy_summed(packed, sink) != sums[name]:
                         raise _refused(source, f"{name} is not the one that was written")
                     sink.flush()
-                    os.fsync(sink.fileno())
+                    full_fsync(sink.fileno())
             return told
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError) as error:
         raise _refused(source, str(error)) from error

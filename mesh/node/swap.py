@@ -17,6 +17,7 @@ from typing import Final
 
 from mesh.core.errors import StorageError
 from mesh.storage import Home
+from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import repair_mark
 from mesh.storage.wal import wal_of
@@ -139,7 +140,7 @@ def _whole(path: Path, content: Path | str) -> None:
                 with content.open("rb") as source:
                     shutil.copyfileobj(source, target)
             target.flush()
-            os.fsync(target.fileno())
+            full_fsync(target.fileno())
         part.replace(path)
     except BaseException:
         # On a full disk half a copy would only take the space that a person is making.

@@ -20,6 +20,7 @@ from typing import Final
 from capability.passphrase import SALT_BYTES, WrongPassphrase, opened, sealed
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.storage import fscrypt
+from mesh.storage.fsync import full_fsync
 from mesh.storage.home import Home
 from mesh.storage.keyfile import sync_folder
 
@@ -101,7 +102,7 @@ def _copy(source: str, target: str) -> None:
     if Path(source).is_file():
         shutil.copy2(source, target)
         with Path(target).open("rb") as file:
-            os.fsync(file.fileno())
+            full_fsync(file.fileno())
 
 
 def _exchange(one: Path, other: Path) -> None:

@@ -27,6 +27,7 @@ from typing import Final
 
 from mesh.core.errors import StorageError
 from mesh.storage.errors import HomeExists, KeyFileRefused
+from mesh.storage.fsync import full_fsync
 
 MAGIC: Final = b"WNMKEY\r\n"
 VERSION: Final = 1
@@ -116,7 +117,7 @@ def sync_folder(path: Path) -> None:
     """Make names that were made or removed in a folder durable."""
     handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(handle)
+        full_fsync(handle)
     finally:
         os.close(handle)
 
@@ -130,7 +131,7 @@ def _write_whole(path: Path, data: bytes) -> None:
         written = os.write(handle, data)
         if written != len(data):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(path))
-        os.fsync(handle)
+        full_fsync(handle)
     finally:
         os.close(handle)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from mesh.core.errors import Unavailable
+from mesh.storage.fsync import full_fsync
 
 #: Who has held a lock for longer is gone. Source: Claude Flow 3.77.
 STALE_S: Final = 30.0
@@ -76,5 +77,5 @@ def write_whole(path: Path, document: Any) -> None:
     with new.open("w", encoding="utf-8") as file:
         json.dump(document, file, ensure_ascii=False, indent=2)
         file.flush()
-        os.fsync(file.fileno())
+        full_fsync(file.fileno())
     new.replace(path)

@@ -19,6 +19,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.sessions import Process, read_process
 from mesh.node.node import Node
+from mesh.storage.fsync import full_fsync
 
 FOLDER: Final = "processes"
 Restart = Literal["always", "on-failure", "never"]
@@ -84,7 +85,7 @@ def write(folder: Path, plan: Plan, state: State) -> None:
     with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
         json.dump(told, file)
         file.flush()
-        os.fsync(file.fileno())
+        full_fsync(file.fileno())
     new.replace(folder / f"{plan.name}.json")
 
 

@@ -117,3 +117,10 @@ def test_a_node_says_when_it_is_ready_alive_and_stopping(founded: Machine, tmp_p
     (ready,) = (text for text in told if "READY=1" in text)
     assert ready.splitlines()[1].startswith("STATUS=node ")
     assert told.count("WATCHDOG=1") >= 3
+
+
+def test_a_loaded_but_stopped_launchd_job_is_not_running(tmp_path: Path) -> None:
+    job = service_of(tmp_path, is_system=False, platform="darwin")
+    assert job.is_running(0, "gui/501/job = {\n\tstate = running\n\tpid = 412\n}\n")
+    assert not job.is_running(0, "gui/501/job = {\n\tstate = not running\n}\n")
+    assert not job.is_running(113, "")
