@@ -63,7 +63,16 @@ def arguments_of(operation: Operation, typed: Mapping[str, Any]) -> dict[str, An
         # 0 is a value.
         if value is not None and value is not False and value != []:
             given[argument.name] = value
-    return given
+    return _with_zone(operation, given)
+
+
+def _with_zone(operation: Operation, args: dict[str, Any]) -> dict[str, Any]:
+    """Default to the shell's time zone: a node started by a service manager may have another."""
+    if all(argument.name != "zone" for argument in operation.arguments):
+        return args
+    from mesh.operations.local_time import zone_name  # noqa: PLC0415 - slow to import
+
+    return {"zone": zone_name(), **args}
 
 
 def _with_fields(typed: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -12,7 +12,8 @@ def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
     """With the next firing, which shows whether the zone is the right one."""
     if isinstance(data, list):
         return "\n".join(map(trigger_add, data))
-    return f"✓ {data['status']} {short(data)}  {one_line(data['title'])}{_next(data)}"
+    existed = "already exists, " if data.get("existed") else ""
+    return f"✓ {existed}{data['status']} {short(data)}  {one_line(data['title'])}{_next(data)}"
 
 
 trigger_pause = trigger_resume = trigger_add

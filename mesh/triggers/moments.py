@@ -55,7 +55,26 @@ def zone_of(name: str) -> ZoneInfo:
 
 def following(schedule: str, zone: str, after_ms: int) -> Moment | None:
     """The first firing after *after_ms*; None if there is none within 50 years."""
-    return next(_each(schedule, zone, after_ms), None)
+    # In a repeated hour, cronsim may return a firing from the hour's first pass, which is over.
+    return next((one for one in _each(schedule, zone, after_ms) if one.at_ms > after_ms), None)
+
+
+def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
+    """
+    Refuse a schedule that would not fire as written.
+
+    Firings are identified by their minute, so a seconds field may name only one second.
+
+    Raises:
+        UsageError: The schedule is invalid, or fires more than once a minute.
+    """
+    following(schedule, zone, now_ms)
+    fields = schedule.split()
+    if len(fields) == 6 and not fields[0].isdecimal():
+        raise UsageError(
+            f"{schedule!r:.80} has a seconds field, but a trigger fires at most once a minute",
+            hint="use five fields: minute hour day month weekday, such as '*/5 * * * *'",
+        )
 
 
 def missed(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Moment]:
@@ -66,7 +85,11 @@ def missed(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Moment]
     """
     found: list[Moment] = []
     minute_ms = now_ms - now_ms % 60_000 + 60_000
-    for moment in _each(schedule, zone, minute_ms, is_reverse=True):
+    # cronsim searches by the local clock. In the second pass of a repeated hour, start after that
+    # hour, or the firings of its first pass would be skipped.
+    local = datetime.fromtimestamp(minute_ms // 1_000, zone_of(zone))
+    repeated_ms = minute_ms - round(local.replace(fold=0).timestamp() * 1_000)
+    for moment in _each(schedule, zone, minute_ms + repeated_ms, is_reverse=True):
         if moment.at_ms <= since_ms or (found and moment.at_ms <= now_ms - CATCH_UP_MS):
             break
         if moment.at_ms <= now_ms:
@@ -85,7 +108,7 @@ def _each(schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False) -
         every = CronSim(words, begin.astimezone(zone_of(zone)), reverse=is_reverse)
     except CronSimError as error:
         raise UsageError(
-            f"{schedule!r:.80} is no schedule: {error}",
+            f"{schedule!r:.80} is not a valid schedule: {error}",
             hint="minute hour day month weekday, such as '0 9 * * 1-5' or @daily",
         ) from error
     for at in every:
@@ -94,4 +117,4 @@ def _each(schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False) -
         yield Moment(round(at.timestamp() * 1_000), name)
 
 
-__all__ = ["CATCH_UP_MS", "Moment", "following", "missed", "zone_of"]
+__all__ = ["CATCH_UP_MS", "Moment", "check_schedule", "following", "missed", "zone_of"]

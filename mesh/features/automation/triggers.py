@@ -30,7 +30,7 @@ from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
 from mesh.triggers.effects import ASSIGNEES, Cause, effects
 from mesh.triggers.escalations import path_of
-from mesh.triggers.moments import following, zone_of
+from mesh.triggers.moments import check_schedule, following, zone_of
 from mesh.triggers.seen import with_failures
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.triggers.triggers import TRIGGERS_MAX
@@ -64,6 +64,12 @@ class TriggerView(WorknodeRef):
     problem: str | None
 
 
+class AddedTrigger(TriggerView):
+    """The result of `trigger add`; `existed` is true if an identical trigger was there."""
+
+    existed: bool
+
+
 class Firing(TypedDict):
     """One predicted firing, and the titles or commands that it would produce."""
 
@@ -78,34 +84,52 @@ class TriggerTest(TriggerView):
     firings: list[Firing]
 
 
-async def add(context: Context, args: TriggerAddArgs) -> TriggerView | list[TriggerView]:
+async def add(context: Context, args: TriggerAddArgs) -> AddedTrigger | list[AddedTrigger]:
     """A new trigger, or those of a template."""
     if args["template"] is None:
         return await _add(context, args)
     return [await _add(context, one) for one in of_template(args["template"], args)]
 
 
-async def _add(context: Context, args: TriggerAddArgs) -> TriggerView:
-    """One, which has been tried with what it would do now."""
+async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
+    """Add one trigger, unless an identical one exists: set-up scripts are run more than once."""
     replica = context.node.replica
-    if len(_all(context)) >= TRIGGERS_MAX:
-        raise BackPressure(f"there are {TRIGGERS_MAX} triggers already", hint="remove some")
     fields = {**_when(context, args), "zone": args["zone"] or zone_name()}
     fields |= {"action": await _action(context, args), "program": _program(context, args)}
     zone_of(fields["zone"])
     parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    title, existing = args["name"] or _name(args), _all(context)
+    for node in existing:
+        if _is_identical(context, node, parent, {**fields, "title": " ".join(title.split())}):
+            return {**_shown(context, node), "existed": True}
+    if len(existing) >= TRIGGERS_MAX:
+        raise BackPressure(f"there are {TRIGGERS_MAX} triggers already", hint="remove some")
     composed = create_writes(
         door_of(context),
         author=replica.author,
         parent=parent,
         kind=KIND,
-        title=args["name"] or _name(args),
+        title=title,
         fields={name: value for name, value in fields.items() if value not in (None, "")},
         nonce=os.urandom(NONCE_BYTES),
     )
     _try(context, composed.node, parent, fields)
     await context.submit(composed.writes)
-    return _shown(context, composed.node)
+    return {**_shown(context, composed.node), "existed": False}
+
+
+def _is_identical(
+    context: Context, node: WorknodeId, parent: WorknodeId, fields: dict[str, Json]
+) -> bool:
+    replica = context.node.replica
+    trigger = read_trigger(replica, node, is_any=True)
+    if trigger is None or trigger.place != parent:
+        return False
+    # A program runs only on the node that added the trigger.
+    if trigger.program and trigger.owner != replica.author:
+        return False
+    stored = context.view(node)["fields"] | {"span": trigger.span_s}
+    return all((stored.get(name) or None) == (value or None) for name, value in fields.items())
 
 
 def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
@@ -118,7 +142,7 @@ def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
         )
     found: dict[str, Json] = {"type": kind, "span": None, "condition": where}
     if kind == "cron":
-        following(text, args["zone"] or zone_name(), context.node.now().wall_ms)
+        check_schedule(text, args["zone"] or zone_name(), context.node.now().wall_ms)
         found["schedule"] = text
     elif kind == "event":
         found["condition"] = text if where is None else f"({text}) and ({where})"

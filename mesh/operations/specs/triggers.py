@@ -55,7 +55,12 @@ _ADD: Final = Operation(
             value="NODE",
             help="Where it stands: what it creates is there, what it looks at is below.",
         ),
-        Argument("zone", value="ZONE", bytes_max=64, help="Whose clock: Europe/Berlin."),
+        Argument(
+            "zone",
+            value="ZONE",
+            bytes_max=64,
+            help="Time zone, such as Europe/Berlin. Default: the shell's, or else the node's.",
+        ),
         Argument("name", value="TEXT", help="What it is called."),
         Argument(
             "template",
@@ -69,7 +74,7 @@ _ADD: Final = Operation(
     text="TYPE is cron, event, deadline or idle; WHEN a line of cron, a condition or a time, in "
     "quotes: mesh trigger add cron '0 9 * * 1-5' --create 'Review the code'. However many nodes "
     "run, each firing has one effect.",
-    answer=f"{_SHOWN}; of a template a list",
+    answer=f"{_SHOWN}, and `existed` for an identical trigger; a list for a template",
     needs="CREATE",
     errors=(_MISSING, _DENIED, (7, "there are too many")),
 )

@@ -89,3 +89,11 @@ def test_mistakes_are_said() -> None:
     for zone in ("Europe/Berln", "../../etc/passwd", ""):
         with pytest.raises(UsageError, match="no time zone"):
             zone_of(zone)
+
+
+@pytest.mark.parametrize("now", ["00:40", "01:00", "01:10", "01:29", "01:40", "02:10"])
+def test_a_daily_firing_is_in_the_past_during_the_repeated_hour(now: str) -> None:
+    now_ms = ms(f"2026-10-25T{now}")
+    coming = following("30 2 * * *", BERLIN, now_ms)
+    assert coming is not None and coming.name == "2026-10-26T02:30"
+    assert [one.name for one in missed("30 2 * * *", BERLIN, 0, now_ms)] == ["2026-10-25T02:30"]

@@ -222,7 +222,7 @@ async def test_what_a_trigger_would_do_is_said_before(tmp_path: Path, clock: Clo
     ("asked", "says"),
     [
         ({}, "when is it to fire"),
-        ({"type": "cron", "when": "9 o'clock", "create": "x"}, "is no schedule"),
+        ({"type": "cron", "when": "9 o'clock", "create": "x"}, "is not a valid schedule"),
         ({"type": "cron", "when": "@daily", "zone": "Mars", "create": "x"}, "no time zone"),
         ({"type": "cron", "when": "@daily"}, "what is it to do"),
         ({"type": "cron", "when": "@daily", "set": [["priority", "1"]]}, "--set is for"),
