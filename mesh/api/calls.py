@@ -20,6 +20,7 @@ from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error, failure, status_of, success
 from mesh.operations.spec import Operation
+from mesh.operations.tokens import Token
 from mesh.operations.version import VERSION
 
 #: Operations that run at once, and streams besides; beyond, callers are told to come again.
@@ -61,13 +62,19 @@ class Calls:
         finally:
             self._busy[queue] -= 1
 
-    async def answer(self, operation: Operation, given: object) -> tuple[dict[str, Any], int]:
+    async def answer(
+        self, operation: Operation, given: object, token: Token | None = None
+    ) -> tuple[dict[str, Any], int]:
         """The envelope, and the status that tells what kind of answer is in it."""
-        context = Context(self.node, is_running=True, stop=self.stop.set, web=self.web)
+        context = Context(self.node, is_running=True, stop=self.stop.set, web=self.web, token=token)
         return await self._answer(context, operation, given)
 
     async def tell(
-        self, operation: Operation, given: object, tell: Callable[[Any], Awaitable[None]]
+        self,
+        operation: Operation,
+        given: object,
+        tell: Callable[[Any], Awaitable[None]],
+        token: Token | None = None,
     ) -> tuple[dict[str, Any], int] | None:
         """As `answer`, and *tell* gets what is told on the way; None when the node stops."""
 
@@ -79,7 +86,7 @@ class Calls:
             scope.cancel()
 
         context = Context(
-            self.node, True, tell, has_listener=True, stop=self.stop.set, web=self.web
+            self.node, True, tell, has_listener=True, stop=self.stop.set, web=self.web, token=token
         )
         found = None
         async with trio.open_nursery() as nursery:

@@ -12,6 +12,9 @@ from mesh.core.writes import Write
 from mesh.node.node import Node
 from mesh.node.services import Services
 from mesh.operations.guards import guards
+from mesh.operations.token_scope import is_within, outside
+from mesh.operations.tokens import Token
+from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
 
 #: Warnings of one call. Further ones are dropped.
@@ -42,6 +45,8 @@ class Context:
         process: The process whose exit ends the session; empty if there is none.
         is_person: Whether the caller is a person at a terminal.
         operation: The name of the operation; empty for the node's own background work.
+        outer_operation: The operation that called this one, such as `mcp`; usually empty.
+        token: The caller's HTTP token; None for the machine's owner, who uses the socket.
         warnings: What `warn` has collected. Contexts derived with `evolve` share the list.
     """
 
@@ -56,11 +61,18 @@ class Context:
     process: str = ""
     is_person: bool = False
     operation: str = ""
+    outer_operation: str = ""
+    token: Token | None = None
     warnings: list[str] = field(factory=list)
 
     @property
     def services(self) -> Services:
         return self.node.services
+
+    def can_see(self, worknode_id: WorknodeId) -> bool:
+        """Whether the caller may read a Worknode: always, unless its token is confined."""
+        root = id_bytes(self.token.under) if self.token and self.token.under else None
+        return root is None or is_within(self.node.replica.store, worknode_id, root)
 
     def warn(self, text: str) -> None:
         """Report *text* to the caller together with a successful result."""
@@ -82,6 +94,8 @@ class Context:
 
     def response(self, worknode_id: WorknodeId) -> WorknodeSummary:
         """Return a Worknode in the detail that the caller asked for: a summary or all of it."""
+        if self.token is not None and not self.can_see(worknode_id):
+            raise outside(self.token, id_text(worknode_id))
         return self.views().brief(worknode_id) if self.is_short else self.view(worknode_id)
 
     def labels(self) -> Callable[[NodeKey], str]:

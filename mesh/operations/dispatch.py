@@ -15,6 +15,7 @@ from mesh.operations.context import Context
 from mesh.operations.envelope import as_mesh_error, failure, status_of
 from mesh.operations.spec import Handler, Operation
 from mesh.operations.specs import OPERATIONS
+from mesh.operations.token_scope import scoped_arguments
 
 __all__ = ["OPERATIONS", "handler_of", "perform"]
 
@@ -42,10 +43,11 @@ async def perform(context: Context, operation: Operation, given: object) -> Any:
     Raises:
         MeshError: What was wrong; for UsageError nothing was done.
     """
-    arguments = check(operation.arguments, given)
+    arguments = scoped_arguments(context, operation, check(operation.arguments, given))
     context = evolve(
         context,
         operation=operation.name,
+        outer_operation=context.operation,
         is_short=arguments.pop("answer") == "short",
         session=arguments.pop("session") or "",
         process=arguments.pop("process", None) or "",

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 Guard: TypeAlias = "Callable[[Context, Sequence[Write]], Awaitable[Sequence[Write]]]"
 
-_GUARDS: Final[tuple[str, ...]] = ()
+_GUARDS: Final[tuple[str, ...]] = ("mesh.operations.token_scope:check",)
 
 
 @cache

@@ -91,6 +91,11 @@ class Operation(NamedTuple):
         sent_as: What the command asks for, where nodes of the first version call it otherwise.
         is_command: Whether the command line has it under this name.
         is_quiet: Whether its command says nothing where there is no mesh, without an error.
+        may: The least `--may` level that lets an HTTP token call it. Leave it at `all` if it
+            changes who may do what, runs programs, or reads or writes the node's files.
+        subtree: None closes it to tokens that are confined to a subtree. Otherwise the arguments
+            that name Worknodes; they must be in the subtree, and the first defaults to its root.
+            The handler filters whatever else it reads with `Context.can_see`.
         is_by_hand: Whether its command does more than to ask and show: it stands in `cli.commands`.
     """
 
@@ -110,6 +115,8 @@ class Operation(NamedTuple):
     is_command: bool = True
     is_quiet: bool = False
     is_by_hand: bool = False
+    may: Literal["read", "work", "all"] = "all"
+    subtree: tuple[str, ...] | None = None
 
     @property
     def words(self) -> list[str]:

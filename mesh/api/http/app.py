@@ -26,13 +26,14 @@ from mesh.api.calls import GRACE_S, Calls, operation_of, with_status
 from mesh.api.http import openapi
 from mesh.api.http.events import Events
 from mesh.api.http.mcp_http import McpDoor
-from mesh.api.http.request import HEADERS, admitted, answering, body_of, refuse, respond
+from mesh.api.http.request import HEADERS, admitted, answering, body_of, refuse, respond, token_of
 from mesh.api.http.rest import Paths
 from mesh.api.http.streams import Streamed
 from mesh.api.http.ui import Page
 from mesh.core.errors import MeshError, NotFound
 from mesh.operations.envelope import dump, failure, status_of
 from mesh.operations.spec import Operation
+from mesh.operations.tokens import Token
 from mesh.operations.version import LINES_TYPE, OPERATIONS_PATH
 
 #: Lines of a stream that wait for a slow reader; beyond, the operation waits.
@@ -75,12 +76,12 @@ class _Http:
         operation = operation_of(request.path_params["name"])
         with self.calls.place(operation):
             body = await body_of(request, operation.bytes_max)
-            given = admitted(self.calls, request, operation, body)
+            given = admitted(request, operation, body)
             if request.headers.get("accept") != LINES_TYPE:
-                return respond(*await self.calls.answer(operation, given))
-        return self._lines(operation, given)
+                return respond(*await self.calls.answer(operation, given, token_of(request)))
+        return self._lines(operation, given, token_of(request))
 
-    def _lines(self, operation: Operation, given: object) -> Response:
+    def _lines(self, operation: Operation, given: object, token: Token | None) -> Response:
         """What is told, then the answer."""
         send, receive = trio.open_memory_channel[bytes](LINES_WAITING_MAX)
 
@@ -91,7 +92,7 @@ class _Http:
             async with send:
                 try:
                     with self.calls.place(operation):
-                        found = await self.calls.tell(operation, given, tell)
+                        found = await self.calls.tell(operation, given, tell, token)
                 except MeshError as error:
                     found = failure(error), status_of(error)
                 if found is not None:

@@ -15,9 +15,9 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from crdt.classes import frozen
-from mesh.api.http.tokens import Token, Tokens
 from mesh.core.errors import Denied
 from mesh.operations.envelope import dump, failure
+from mesh.operations.tokens import Token, Tokens
 from mesh.operations.version import JSON_TYPE
 
 #: Where the token is found of whoever asks; nothing stands there for the owner at the socket.

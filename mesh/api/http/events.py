@@ -18,7 +18,7 @@ from starlette.routing import Route
 
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
-from mesh.api.http.request import HEADERS, admitted, answering, ask
+from mesh.api.http.request import HEADERS, admitted, answering, ask, token_of
 from mesh.api.http.streams import Streamed
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure
@@ -47,7 +47,7 @@ class Events:
         if after:
             given["cursor"] = cursor_of(after)
         operation = operation_of("watch")
-        arguments = admitted(self.calls, request, operation, given)
+        arguments = admitted(request, operation, given)
         with self.calls.place(operation):
             pass  # Full is said with a status, too.
         send, receive = trio.open_memory_channel[bytes](0)
@@ -59,7 +59,7 @@ class Events:
             async with send:
                 try:
                     with self.calls.place(operation):
-                        found = await self.calls.tell(operation, arguments, tell)
+                        found = await self.calls.tell(operation, arguments, tell, token_of(request))
                 except MeshError as error:
                     found = failure(error), 0
                 if found is not None and "error" in found[0]:

@@ -13,10 +13,10 @@ import trio
 from crdt.classes import define, field
 from mesh.api.calls import Calls
 from mesh.api.http.proxy import relay
-from mesh.api.http.tokens import Tokens
 from mesh.core.effects import Log
 from mesh.core.inputs import Address
 from mesh.node.node import Node
+from mesh.operations.tokens import Tokens
 from mesh.transport import tcp
 from mesh.transport.tcp import AddressInUse
 

@@ -14,11 +14,12 @@ from starlette.responses import Response
 
 from mesh.api.calls import BODY_S_MAX, Calls, operation_of, read_json, too_late, too_long
 from mesh.api.http.auth import TOKEN
-from mesh.api.http.token_scope import confined
 from mesh.api.sdk.errors import error_of
-from mesh.core.errors import Denied, MeshError, UsageError
+from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure, status_of
 from mesh.operations.spec import Operation
+from mesh.operations.token_scope import refuse_operation
+from mesh.operations.tokens import Token
 from mesh.operations.version import JSON_TYPE, VERSION, VERSION_HEADER
 
 HEADERS: Final = {VERSION_HEADER: VERSION}
@@ -30,23 +31,26 @@ _WARNINGS: Final = "mesh.warnings"
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
-def admitted(calls: Calls, request: Request, operation: Operation, given: Any) -> Any:
-    """The arguments *given*, with what the headers say: who asks, and the key. Raises Denied."""
+def token_of(request: Request) -> Token | None:
+    """Return the caller's token; None on the node's own socket."""
+    token: Token | None = request.scope.get(TOKEN)
+    return token
+
+
+def admitted(request: Request, operation: Operation, given: Any) -> Any:
+    """
+    Return the arguments *given*, with the request's idempotency key.
+
+    Raises:
+        Denied: The token cannot use the operation. Dispatch checks this too, but by then a stream
+            has sent its status line.
+    """
+    if (token := token_of(request)) is not None:
+        refuse_operation(token, operation, given)
     key = request.headers.get("idempotency-key")
     if key and operation.name == "create" and isinstance(given, dict):
-        given = {"key": key, **given}
-    token = request.scope.get(TOKEN)
-    if token is None:
-        return given
-    if not token.allows(operation, given):
-        raise Denied(
-            f"the token {token.name!r} is not for {operation.name}",
-            hint=f"it is for {', '.join(token.may)}; make another: mesh token create --may …",
-        )
-    if not isinstance(given, dict):
-        return given
-    given = confined(calls.node.replica, token, operation.name, given)
-    return {**given, "session": token.session}
+        return {"key": key, **given}
+    return given
 
 
 async def body_of(request: Request, bytes_max: int) -> Any:
@@ -104,9 +108,9 @@ async def ask(calls: Calls, request: Request, name: str, given: dict[str, Any]) 
     """Do one operation for *request*, and return its data. Raises MeshError."""
     operation = operation_of(name)
     known = {key: value for key, value in given.items() if value is not None}
-    arguments = admitted(calls, request, operation, known)
+    arguments = admitted(request, operation, known)
     with calls.place(operation):
-        document, status = await calls.answer(operation, arguments)
+        document, status = await calls.answer(operation, arguments, token_of(request))
     if "error" in document:
         raise error_of({**document, "status": status})
     request.scope.setdefault(_WARNINGS, []).extend(document.get("warnings", ()))

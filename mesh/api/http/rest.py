@@ -24,7 +24,7 @@ from starlette.routing import Route
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
 from mesh.api.http.events import cursor_of
-from mesh.api.http.request import HEADERS, admitted, answering, ask, object_of
+from mesh.api.http.request import HEADERS, admitted, answering, ask, object_of, token_of
 from mesh.api.sdk.documents import assigned
 from mesh.core.errors import UsageError
 from mesh.features.events.watch import Following
@@ -137,12 +137,12 @@ class Paths:
     async def events(self, request: Request) -> Response:
         """What has happened since an event's `cursor` or `hlc`, at most `EVENTS_MAX`."""
         since = cursor_of(request.query_params.get("since") or "0")
-        asked = admitted(self.calls, request, operation_of("watch"), {})
-        context = Context(self.calls.node, is_running=True)
+        admitted(request, operation_of("watch"), {})
+        context = Context(self.calls.node, is_running=True, token=token_of(request))
         # Numbers of events are small, and stamps are milliseconds since 1970 with more behind.
         is_stamp = since > 1 << 40
         args = WatchArgs(
-            node=asked.get("node"),
+            node=None,
             cursor=0 if is_stamp else since,
             types=(),
             limit=None,

@@ -9,12 +9,12 @@ from capability.bodies import CAVEAT_SESSION, SESSION
 from capability.ids import WorknodeId, session_id
 from capability.limits import CHAIN_DEPTH_MAX
 from capability.permissions import ALL, DELEGATE, READ
-from mesh.api.http.tokens import Token, Tokens, unknown
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.node.node import Node
 from mesh.operations.args import TokenCreateArgs, TokenListArgs, TokenRevokeArgs, UiArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tokens import MAY
+from mesh.operations.tokens import CODE_PREFIX, PAGE_PREFIX, Token, Tokens, unknown
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
@@ -132,7 +132,7 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
     url = await context.web()
     now_ms = context.node.now().wall_ms
     code, token = Tokens.of(context.node.home.path).create(
-        f"code-{secrets.token_hex(3)}",
+        f"{CODE_PREFIX}{secrets.token_hex(3)}",
         session=context.session or PAGE,
         may=(ENTER,),
         now_ms=now_ms,
@@ -144,11 +144,11 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
 def enter(tokens: Tokens, code: Token, now_ms: int) -> str:
     """A page's own token in exchange for the *code* of `mesh ui`. Raises NotFound, BackPressure."""
     tokens.revoke(code.name, now_ms)
-    pages = [token for token in tokens.valid(now_ms) if token.name.startswith(f"{PAGE}-")]
+    pages = [token for token in tokens.valid(now_ms) if token.name.startswith(PAGE_PREFIX)]
     for token in pages[: 1 - PAGES_MAX]:
         tokens.revoke(token.name, now_ms)
     secret, _ = tokens.create(
-        f"{PAGE}-{secrets.token_hex(3)}",
+        f"{PAGE_PREFIX}{secrets.token_hex(3)}",
         session=code.session,
         may=("work",),
         now_ms=now_ms,

@@ -20,9 +20,9 @@ from mesh.api.calls import Calls
 from mesh.api.http.auth import TOKEN
 from mesh.api.http.request import answering, respond
 from mesh.api.http.token_handlers import ENTER, enter
-from mesh.api.http.tokens import Tokens
 from mesh.core.errors import Denied
 from mesh.operations.envelope import success
+from mesh.operations.tokens import Tokens
 
 FILES: Final = Path(__file__).with_name("files")
 _TYPES: Final = {

@@ -110,10 +110,12 @@ async def prime(context: Context, _: PrimeArgs | ContinueArgs) -> Briefing:
         "running": context.is_running,
         "claims": [_task(context, task) for task in mine[:CLAIMS_MAX]],
         "ready": [_task(context, task) for task in ready],
-        "broken": broken(context, KNOWN_MAX) if may_plan(context) else [],
+        "broken": broken(context, KNOWN_MAX)
+        if context.can_see(store.root) and may_plan(context)
+        else [],
         "messages": [message_view(context, one) for one in messages[:KNOWN_MAX]],
         "blocked": _blocked(context, work),
-        "ended": [_ended(context, task) for task in memory.ended(ENDED_MAX)],
+        "ended": [_ended(context, task) for task in memory.ended(ENDED_MAX, context.can_see)],
         "decisions": latest("decision"),
         "errors": latest("issue"),
         "notes": latest("document"),
@@ -152,7 +154,7 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
             row = backlog.row(task)
             if row is None or not row.is_task or not row.is_open or row.holder is not None:
                 continue
-            waits = backlog.waits(task, now_ms)
+            waits = backlog.waits(task, now_ms) if context.can_see(task) else None
             if waits is not None and not waits.may_claim and len(found) < KNOWN_MAX:
                 why = in_words(replica, waits)
                 found.append({**reference(replica, task), "why": why})
@@ -192,4 +194,4 @@ def _latest(
         places = {place for each in (one, *about) for place in above(replica.store, each)}
         return near.isdisjoint(about | places)
 
-    return sorted(memory.latest([kind], 10 * KNOWN_MAX), key=is_far)[:KNOWN_MAX]
+    return sorted(memory.latest([kind], 10 * KNOWN_MAX, context.can_see), key=is_far)[:KNOWN_MAX]

@@ -36,7 +36,7 @@ async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary
             writes.append(SetRegister(agent, NS_PLAIN, name, args[name]))
     writes += [AddToSet(agent, NS_PLAIN, "capabilities", one) for one in args["capabilities"]]
     if writes:
-        await node.submit(writes, session=session)
+        await context.submit(writes)
     return context.response(agent)
 
 

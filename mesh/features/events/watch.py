@@ -92,6 +92,8 @@ class Following:
                 return {"type": "reset", "cursor": event.cursor}
             if self._types and event.type not in self._types:
                 continue
+            if not self._context.can_see(event.node):
+                continue
             about = event._replace(node=subject_of(replica, event)) if self._is_outside else event
             if self._under is None or concerns(replica.store, about, self._under):
                 told = _shown(replica, Views(replica, label=self._context.labels()), event)

@@ -152,7 +152,7 @@ def held_by(context: Context, caller: Caller) -> list[WorknodeId]:
     found = []
     for task in context.node.tasks.claimed():
         holder = replica.store.course(task).holder
-        if holder is not None and caller.has_made(replica, holder):
+        if holder is not None and caller.has_made(replica, holder) and context.can_see(task):
             found.append(task)
     return found
 
@@ -244,9 +244,9 @@ async def recall(context: Context, args: RecallArgs) -> list[RememberedView]:
     memory = await recollection(context.node)
     kinds = KINDS if args["kind"] is None else {_KINDS[args["kind"]]}
     if args["text"]:
-        found = memory.search(args["text"], kinds, args["limit"])
+        found = memory.search(args["text"], kinds, args["limit"], context.can_see)
     else:
-        found = memory.latest(kinds, args["limit"])
+        found = memory.latest(kinds, args["limit"], context.can_see)
     await context.node.settled()
     return [remembered_view(context, node) for node in found]
 
@@ -262,7 +262,7 @@ async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError
     text = _message(args["text"])
     memory = await recollection(context.node)
     await context.node.settled()
-    found = memory.alike(context.node.replica, text, args["limit"])
+    found = memory.alike(context.node.replica, text, args["limit"], context.can_see)
     return [{**remembered_view(context, node), "likeness": round(much, 2)} for much, node in found]
 
 
@@ -286,7 +286,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
     memory = await recollection(context.node)
     await context.node.settled()
     found: list[SimilarError] = []
-    for number, node in enumerate(memory.latest(["issue"], sys.maxsize), 1):
+    for number, node in enumerate(memory.latest(["issue"], sys.maxsize, context.can_see), 1):
         message = look(context.node.replica, node).register(NS_PLAIN, "error")
         if isinstance(message, str) and fitting.search(message):
             found.append({**remembered_view(context, node), "likeness": None})
@@ -300,6 +300,6 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
 async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[RememberedView]:
     """What has mended the same error before, from whichever machine it was said."""
     memory = await recollection(context.node)
-    found = memory.alike(context.node.replica, text, 3)
+    found = memory.alike(context.node.replica, text, 3, context.can_see)
     views = [remembered_view(context, node) for much, node in found if much >= SAME and node != but]
     return [view for view in views if view["fix"]]

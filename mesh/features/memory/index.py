@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 import sqlite3
 import weakref
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import nlargest
-from typing import Final
+from typing import Final, TypeAlias
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -45,6 +45,8 @@ _TABLE: Final = (
     "CREATE VIRTUAL TABLE words USING fts5(title, text, error, "
     "tokenize = 'porter unicode61 remove_diacritics 2')"
 )
+#: Whether the caller may see a Worknode; see `Context.can_see`.
+Visible: TypeAlias = Callable[[WorknodeId], bool]
 
 
 @define(eq=False)
@@ -116,33 +118,39 @@ class Recollection:
 
     # -- asking ---------------------------------------------------------------------------------
 
-    def latest(self, kinds: Iterable[str], count: int) -> list[WorknodeId]:
+    def latest(self, kinds: Iterable[str], count: int, visible: Visible) -> list[WorknodeId]:
         """The newest of these kinds that stand in the tree."""
         known = {n: at for kind in kinds for n, at in self.by_kind.get(kind, {}).items()}
         # Some may be archived; to look at each one's place first would cost more.
         for some in (4 * count, len(known)):
             newest = nlargest(some, known, key=known.__getitem__)
-            found = [node for node in newest if not is_archived(self.store, node)]
+            found = [node for node in newest if visible(node) and not is_archived(self.store, node)]
             if len(found) >= count or some >= len(known):
                 break
         return found[:count]
 
-    def ended(self, count: int) -> list[WorknodeId]:
+    def ended(self, count: int, visible: Visible = lambda _: True) -> list[WorknodeId]:
         """The tasks that were completed last, of those that stand in the tree."""
         last = sorted(self._ended, key=self._ended.__getitem__, reverse=True)
-        return [task for task in last if not is_archived(self.store, task)][:count]
+        return [task for task in last if visible(task) and not is_archived(self.store, task)][
+            :count
+        ]
 
-    def search(self, text: str, kinds: Iterable[str], limit: int) -> list[WorknodeId]:
+    def search(
+        self, text: str, kinds: Iterable[str], limit: int, visible: Visible
+    ) -> list[WorknodeId]:
         """Those that have most of the words of *text*, best first."""
         wanted = frozenset(kinds)
         found = self._matching("{title text}", _WORD.findall(searchable(text)), prefix="*")
-        return [node for node in found if self._kind(node) in wanted][:limit]
+        return [node for node in found if self._kind(node) in wanted and visible(node)][:limit]
 
-    def alike(self, replica: Replica, text: str, limit: int) -> list[tuple[float, WorknodeId]]:
+    def alike(
+        self, replica: Replica, text: str, limit: int, visible: Visible
+    ) -> list[tuple[float, WorknodeId]]:
         """Errors like that of *text*, the most alike first, with how much."""
         marks = words_of(text)
         found = []
-        for node in self._matching("error", marks):
+        for node in filter(visible, self._matching("error", marks)):
             error = look(replica, node).register(NS_PLAIN, "error")
             found.append((likeness(marks, words_of(error)) if isinstance(error, str) else 0, node))
         return nlargest(limit, (one for one in found if one[0] >= ALIKE), key=lambda one: one[0])

@@ -118,7 +118,7 @@ async def _senders(context: Context) -> dict[str, str]:
     """Who has sent messages of late: the address of each, and what it is called."""
     memory = await recollection(context.node)
     found: dict[str, str] = {}
-    for message in memory.latest(["message"], RECENT_MAX):
+    for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         sight = look(context.node.replica, message)
         address, name = (sight.register(NS_PLAIN, field) for field in (_ANSWERS, _FROM))
         if isinstance(address, str) and isinstance(name, str):
@@ -131,7 +131,7 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     me = who_says(context)
     if args["sent"]:
         memory = await recollection(context.node)
-        recent = memory.latest(["message"], RECENT_MAX)
+        recent = memory.latest(["message"], RECENT_MAX, context.can_see)
         return [
             one for one in (message_view(context, each) for each in recent) if one["from"] == me
         ]
@@ -159,7 +159,7 @@ async def unread(context: Context) -> list[WorknodeId]:
     mine.update(map(id_text, held_by(context, caller)))
     mine.update(PERSON + name for name in names_of(context, caller))
     me, found = who_says(context), []
-    for message in memory.latest(["message"], RECENT_MAX):
+    for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         sight = look(replica, message)
         is_mine = mine.intersection(map(str, sight.members(NS_PLAIN, _TO, SET)))
         is_read = me in sight.members(NS_PLAIN, _READ, SET)

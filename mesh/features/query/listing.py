@@ -295,7 +295,7 @@ async def each_view(
     views = Views(context.node.replica, label=label)
     turn = _TURN_VIEWS if make in {Views.view, Glance} else _TURN_LINES
     for number, (depth, worknode_id) in enumerate(list(worknodes), 1):
-        if keeps is None or keeps(worknode_id):
+        if context.can_see(worknode_id) and (keeps is None or keeps(worknode_id)):
             yield depth, make(views, worknode_id)
         if number % turn == 0:
             await trio.lowlevel.checkpoint()

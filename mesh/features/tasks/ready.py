@@ -82,7 +82,8 @@ def filter_of(context: Context, task_filter: TaskFilter) -> Callable[[WorknodeId
         row = backlog.row(task_id) if skills is not None else None
         if skills is not None and row is not None and not row.skills <= skills:
             return False
-        return under is None or under in above(replica.store, task_id)
+        is_below = under is None or under in above(replica.store, task_id)
+        return is_below and context.can_see(task_id)
 
     return is_wanted
 

@@ -54,12 +54,14 @@ FAMILY: Final = Family(
             help="What this node holds, and whom it is in touch with.",
             text="Only what is measured is shown.",
             answer="see below",
+            may="read",
         ),
         Operation(
             "peers",
             "mesh.features.cluster.handlers:peers",
             help="Who is known, where, and how the connection stands.",
             answer="a list, as in `status`",
+            may="read",
         ),
         Operation(
             "forget",
@@ -100,6 +102,7 @@ FAMILY: Final = Family(
             text='"In sync" means that digests were exchanged.',
             answer="`in_sync, peers`",
             errors=(_STOPPED, (7, "they do not agree within --timeout")),
+            may="read",
         ),
         Operation(
             "backup",

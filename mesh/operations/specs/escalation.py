@@ -29,6 +29,7 @@ FAMILY: Final = Family(
             answer="the escalation: a Worknode of kind `alert`",
             needs="CREATE",
             errors=(_MISSING, (5, "nobody has said whom to call"), _DENIED),
+            may="work",
         ),
         Operation(
             "escalation_set",
@@ -49,6 +50,7 @@ FAMILY: Final = Family(
             answer=_SHOWN + _OPEN,
             needs="WRITE",
             errors=(_MISSING, _DENIED),
+            may="work",
         ),
         Operation(
             "escalation_show",
@@ -58,6 +60,7 @@ FAMILY: Final = Family(
             help="Who is called, and what for now.",
             answer=_SHOWN + _OPEN,
             errors=(_MISSING,),
+            may="read",
         ),
         Operation(
             "escalation_end",
@@ -71,6 +74,7 @@ FAMILY: Final = Family(
             answer="the escalation",
             needs="WRITE",
             errors=(_MISSING, (5, "it is none"), _DENIED),
+            may="work",
         ),
     ),
     groups=(("escalation", "Whom to call when work is stuck."),),

@@ -33,6 +33,7 @@ FAMILY: Final = Family(
             help="Check this node now.",
             text="Exit code 1 if a critical check fails.",
             answer="a list of `check, ok, critical, took_ms, problems`",
+            may="read",
         ),
     ),
 )

@@ -19,6 +19,7 @@ FAMILY: Final = Family(
             help="The kinds that there are.",
             text="A field that every kind has is not among the `fields`.",
             answer=f"a list of {_ANSWER}",
+            may="read",
         ),
         Operation(
             "kind_add",

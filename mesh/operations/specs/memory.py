@@ -23,6 +23,8 @@ _PRIME: Final = Operation(
     "1,500 tokens. Where there is no mesh it says nothing, and that is no error.",
     answer="`mesh, node, agent, session, running, claims, ready, broken, blocked, "
     "ended, decisions, errors, notes`",
+    may="read",
+    subtree=(),
 )
 
 _CONTINUE: Final = _PRIME._replace(
@@ -60,6 +62,8 @@ _DECIDE: Final = Operation(
     answer=f"{_SAID}, `question, choice, rationale, made_by`",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
+    may="work",
+    subtree=("under", "supersedes"),
 )
 
 _REMEMBER: Final = Operation(
@@ -76,6 +80,8 @@ _REMEMBER: Final = Operation(
     answer=f"{_SAID}, `body`",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
+    may="work",
+    subtree=("under",),
 )
 
 _RECALL: Final = Operation(
@@ -91,6 +97,8 @@ _RECALL: Final = Operation(
     effect="read",
     help="Find decisions, errors and notes by their words, best first.",
     answer=f"a list of {_SAID}, with what each says",
+    may="read",
+    subtree=(),
 )
 
 _ERROR_ADD: Final = Operation(
@@ -112,6 +120,8 @@ _ERROR_ADD: Final = Operation(
     "like it that have a fix",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
+    may="work",
+    subtree=("under",),
 )
 
 _ERROR_FIND: Final = Operation(
@@ -128,6 +138,8 @@ _ERROR_FIND: Final = Operation(
     "which cost no more than the text is long; they need the package google-re2 beside the node.",
     answer=f"a list of {_SAID}, `error, fix, root_cause, file, likeness`, best first",
     errors=((5, "patterns are not installed"),),
+    may="read",
+    subtree=(),
 )
 
 _TELL: Final = Operation(
@@ -148,6 +160,7 @@ _TELL: Final = Operation(
     answer="`id, short, title, from, to, text, at, read_by`",
     needs="CREATE",
     errors=((3, "nobody is called so"), _DENIED),
+    may="work",
 )
 
 _INBOX: Final = Operation(
@@ -166,6 +179,7 @@ _INBOX: Final = Operation(
     text="They are marked as read by you, which the sender can see.",
     answer="a list of `id, short, title, from, to, text, at, read_by`",
     needs="WRITE",
+    may="read",
 )
 
 _HOOK: Final = Operation(
@@ -198,6 +212,7 @@ _HOOK: Final = Operation(
     text="Reads the event as JSON from standard input, and prints what that agent expects. It "
     "never fails: where no node runs, the agent goes on.",
     answer="`text, halts`",
+    may="work",
 )
 
 _MCP: Final = Operation(
@@ -223,6 +238,8 @@ _MCP: Final = Operation(
     help="Serve the mesh as tools to an agent, by the Model Context Protocol.",
     text="Messages come on standard input, and their answers go to standard output.",
     answer="`reply`: the answer as the protocol has it, or null",
+    may="read",
+    subtree=(),
 )
 
 _REGISTER: Final = Operation(
@@ -240,6 +257,7 @@ _REGISTER: Final = Operation(
     answer="the agent's Worknode",
     needs="CREATE",
     errors=(_DENIED,),
+    may="work",
 )
 
 _EMIT: Final = Operation(
@@ -258,6 +276,7 @@ _EMIT: Final = Operation(
     answer="its Worknode",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
+    may="work",
 )
 
 FAMILY: Final = Family(

@@ -20,6 +20,7 @@ _REPORT: Final = Operation(
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
     "last`; `by` is a list of `who, is_agent, finished, took_s`",
     errors=((3, "no such Worknode"),),
+    may="read",
 )
 
 _SQL: Final = Operation(

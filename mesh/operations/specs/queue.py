@@ -27,6 +27,8 @@ _DEP_ADD: Final = Operation(
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
     errors=(_MISSING, (5, "they wait for it already"), _DENIED),
+    may="work",
+    subtree=("node", "on"),
 )
 
 _DEP_REMOVE: Final = Operation(
@@ -38,6 +40,8 @@ _DEP_REMOVE: Final = Operation(
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
     errors=(_MISSING, (5, "it does not wait for them"), _DENIED),
+    may="work",
+    subtree=("node", "on"),
 )
 
 _DEP_WAIVE: Final = Operation(
@@ -51,6 +55,8 @@ _DEP_WAIVE: Final = Operation(
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
     errors=(_MISSING, (5, "it does not wait for them"), _DENIED),
+    may="work",
+    subtree=("node", "on"),
 )
 
 _DEP_TREE: Final = Operation(
@@ -61,6 +67,7 @@ _DEP_TREE: Final = Operation(
     help="What it waits for, and what that waits for.",
     answer="a list of Worknodes, each with its `depth`, `is_open` and `waived`; the task first",
     errors=(_MISSING,),
+    may="read",
 )
 
 _ARTIFACTS: Final = Operation(
@@ -72,6 +79,7 @@ _ARTIFACTS: Final = Operation(
     text="Results, and the documents below these tasks, those of the task itself last.",
     answer="a list of `task, title, kind, document, by, at, branch, text`",
     errors=(_MISSING,),
+    may="read",
 )
 
 _ASSIGN: Final = Operation(
@@ -90,6 +98,8 @@ _ASSIGN: Final = Operation(
     answer="the task",
     needs="WRITE",
     errors=(_MISSING, _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _HANDOFF: Final = Operation(
@@ -112,6 +122,7 @@ _HANDOFF: Final = Operation(
         (4, "somebody else holds it"),
         _DENIED,
     ),
+    may="work",
 )
 
 _REDRIVE: Final = Operation(
@@ -123,6 +134,8 @@ _REDRIVE: Final = Operation(
     answer="a list of the tasks",
     needs="WRITE",
     errors=(_MISSING, (5, "the task has neither failed nor expired"), _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _WAIT: Final = Operation(
@@ -156,6 +169,8 @@ _WAIT: Final = Operation(
         (5, "it has ended otherwise, or the node is not running"),
         (7, "the time is over"),
     ),
+    may="read",
+    subtree=("node",),
 )
 
 FAMILY: Final = Family(

@@ -64,6 +64,8 @@ _READY: Final = Operation(
     answer="a list of Worknodes; with --claim the one that was taken, or null",
     needs="CLAIM for --claim",
     errors=(_MISSING, _DENIED),
+    may="read",
+    subtree=("under",),
 )
 
 _CLAIM: Final = Operation(
@@ -78,6 +80,8 @@ _CLAIM: Final = Operation(
     answer=_CLAIMED,
     needs="CLAIM",
     errors=(_MISSING, _HELD, _NOT_READY, _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _RENEW: Final = Operation(
@@ -90,6 +94,8 @@ _RENEW: Final = Operation(
     text="Nothing has to be renewed: the node says for its agents that they live.",
     answer=_CLAIMED,
     errors=(_MISSING, _LOST),
+    may="read",
+    subtree=("node",),
 )
 
 _RELEASE: Final = Operation(
@@ -107,6 +113,8 @@ _RELEASE: Final = Operation(
     answer=_CLAIMED,
     needs="CLAIM, with --force APPROVE",
     errors=(_MISSING, _HELD, (5, "nobody holds it"), _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _PROGRESS: Final = Operation(
@@ -125,6 +133,8 @@ _PROGRESS: Final = Operation(
     answer=_CLAIMED,
     needs="WRITE",
     errors=(_MISSING, _LOST, _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _DONE: Final = Operation(
@@ -156,6 +166,8 @@ _DONE: Final = Operation(
     answer=f"{_CLAIMED}, with --claim-next `next`; `checked_by` if it has to pass gates first",
     needs="CLAIM",
     errors=(_MISSING, _HELD, (5, "it is not ready, or was made outside of the plan"), _DENIED),
+    may="work",
+    subtree=("under", "node"),
 )
 
 _FAIL: Final = Operation(
@@ -170,6 +182,8 @@ _FAIL: Final = Operation(
     answer=f"{_CLAIMED}, and `known`: what solved the same error before, as `error find` has it",
     needs="CLAIM",
     errors=(_MISSING, _LOST, _HELD, _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _AGENTS: Final = Operation(
@@ -183,6 +197,7 @@ _AGENTS: Final = Operation(
     answer="a list of `agent, name, session, node, region, state, task, progress, since, lease`; "
     "`state` is `working`, `away` while that machine is not heard and the task stays with it, or "
     "`silent` when others are offered it",
+    may="read",
 )
 
 _BACKLOG: Final = Operation(
@@ -195,6 +210,8 @@ _BACKLOG: Final = Operation(
     "is blocked or expired, and waits for a person.",
     answer="`ready, claimed, later, waiting, stuck`",
     errors=(_MISSING,),
+    may="read",
+    subtree=("under",),
 )
 
 _BOARD: Final = Operation(
@@ -216,6 +233,7 @@ _BOARD: Final = Operation(
     "comes in its order, the rest with the latest first.",
     answer="`under` and `columns`, each with its `count` and `tasks`",
     errors=(_MISSING,),
+    may="read",
 )
 
 _STEAL: Final = Operation(
@@ -230,6 +248,8 @@ _STEAL: Final = Operation(
     answer="the Worknode with `claim`, or null if no other region has anything ready",
     needs="CLAIM",
     errors=((5, "this node is in no region"), _DENIED),
+    may="work",
+    subtree=("under",),
 )
 
 _REGIONS: Final = Operation(
@@ -241,6 +261,7 @@ _REGIONS: Final = Operation(
     "how old the latest news of the region is, `helped` for which others it has done how many "
     "tasks.",
     answer="a list of `region, nodes, agents, ready, running, idle, heard_s, helped`",
+    may="read",
 )
 
 FAMILY: Final = Family(

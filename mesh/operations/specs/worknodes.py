@@ -51,6 +51,8 @@ _CREATE: Final = Operation(
     answer="the Worknode, with `existed`: whether that key was there already",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
+    may="work",
+    subtree=("under", "after"),
 )
 
 _SHOW: Final = Operation(
@@ -64,6 +66,8 @@ _SHOW: Final = Operation(
     "`waits_for`, `decided_by` if it is exclusive, `took_s` or, by the tasks beside it, "
     "`expected_s`. `levels` of fields that are not written as usual",
     errors=(_MISSING,),
+    may="read",
+    subtree=("node",),
 )
 
 #: How Worknodes are chosen from many.
@@ -100,6 +104,8 @@ _LIST: Final = Operation(
     "docs/guides/queries.md.",
     answer="a list of Worknodes; with --fields of `id, short` and these",
     errors=(_MISSING, (5, "what --past names does not stand there now")),
+    may="read",
+    subtree=("under", "past"),
 )
 
 _TREE: Final = Operation(
@@ -114,6 +120,8 @@ _TREE: Final = Operation(
     help="Worknodes below one, as a tree.",
     answer="a list of Worknodes, parents first, each with its `depth`",
     errors=(_MISSING,),
+    may="read",
+    subtree=("node",),
 )
 
 _SEARCH: Final = Operation(
@@ -129,6 +137,8 @@ _SEARCH: Final = Operation(
     answer="a list of Worknodes",
     errors=_LIST.errors,
     sent_as="list",
+    may="read",
+    subtree=("under", "past"),
 )
 
 _UPDATE: Final = Operation(
@@ -167,6 +177,8 @@ _UPDATE: Final = Operation(
         _DENIED,
         (7, "no majority of them is there"),
     ),
+    may="work",
+    subtree=("node",),
 )
 
 _COMMENT: Final = Operation(
@@ -180,6 +192,8 @@ _COMMENT: Final = Operation(
     answer="the Worknode",
     needs="COMMENT",
     errors=(_MISSING, _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _MOVE: Final = Operation(
@@ -192,6 +206,8 @@ _MOVE: Final = Operation(
     answer="the Worknode",
     needs="WRITE",
     errors=(_MISSING, (5, "it is the root, or the move would make a circle"), _DENIED),
+    may="work",
+    subtree=("node", "under"),
 )
 
 _ARCHIVE: Final = Operation(
@@ -204,6 +220,8 @@ _ARCHIVE: Final = Operation(
     answer="the Worknode",
     needs="ARCHIVE",
     errors=(_MISSING, (5, "it is the root"), _DENIED),
+    may="work",
+    subtree=("node",),
 )
 
 _HISTORY: Final = Operation(
@@ -222,6 +240,8 @@ _HISTORY: Final = Operation(
     answer="a list of `at, by, session, session_name, entry, counts, reason, did, field, value`, "
     "and `text` of results",
     errors=(_MISSING,),
+    may="read",
+    subtree=("node",),
 )
 
 _ORDER: Final = Operation(
@@ -237,6 +257,7 @@ _ORDER: Final = Operation(
     "wrote the second had the first already, `concurrent` that neither knew of the other.",
     answer="`order` (before, after, same, concurrent), `first` and `second`: `entry, at, by`",
     errors=(_MISSING,),
+    may="read",
 )
 
 _EXPORT: Final = Operation(
@@ -258,6 +279,7 @@ _EXPORT: Final = Operation(
     "spreadsheet, or markup in an outline.",
     answer="`count, text`",
     errors=(_MISSING,),
+    may="read",
 )
 
 _WATCH: Final = Operation(
@@ -295,6 +317,8 @@ _WATCH: Final = Operation(
     text="At NODE and below, or everywhere, until interrupted.",
     answer="a stream of `type, cursor, at, hlc, by, session, node, short, title, data`",
     errors=(_MISSING, (5, "the node is not running"), (7, "the node has stopped")),
+    may="read",
+    subtree=("node",),
 )
 
 FAMILY: Final = Family(

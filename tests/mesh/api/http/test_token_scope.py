@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from mesh.core.errors import Conflict, Denied
+from mesh.operations.specs import OPERATIONS
 from tests.mesh.api.http.test_listener import Site, site
 
 
@@ -49,7 +50,10 @@ async def test_it_works_in_its_part(tmp_path: Path) -> None:
         ("agents", {}),
         ("tell", {"to": "all", "text": "x"}),
         ("invite", {}),
-        ("mcp", {"message": {}}),
+        ("comment", {"node": "OTHER", "text": "x"}),
+        ("remember", {"text": "x", "under": "OTHER"}),
+        ("update", {"node": "MINE", "add": {"blocks": "OTHER"}}),
+        ("create", {"title": "x", "set": {"related": "OTHER"}}),
     ],
 )
 async def test_no_door_lets_it_out(tmp_path: Path, name: str, given: dict[str, Any]) -> None:
@@ -91,3 +95,81 @@ async def test_who_has_worked_everywhere_is_not_confined_afterwards(tmp_path: Pa
         mine = (await at.do("create", title="mine", session="coder"))["id"]
         with pytest.raises(Conflict, match="rights everywhere"):
             await at.do("token_create", under=mine, **{"as": "coder"})
+
+
+async def tool(at: Site, name: str, **arguments: Any) -> tuple[str, bool]:
+    """Call an MCP tool over HTTP; return its text and whether it is an error."""
+    params = {"name": name, "arguments": arguments}
+    call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+    result = json.loads((await at.ask("POST", "/mcp", call)).body)["result"]
+    return result["content"][0]["text"], result["isError"]
+
+
+async def test_the_subtree_is_where_things_are_now(tmp_path: Path) -> None:
+    async with site(tmp_path, name="boss") as at:
+        _, other, agent = await parts(at)
+        gone = (await agent.ask("POST", "/v1/op/create", {"title": "gone", "key": "k"})).data["id"]
+        await at.do("move", node=gone, under=other)
+        await at.do("update", node=gone, set={"title": "HIDDEN"})
+        for name, args in (
+            ("show", {"node": gone}),
+            ("update", {"node": gone, "set": {"notes": "x"}}),
+            ("create", {"title": "gone", "key": "k"}),
+        ):
+            assert (await agent.ask("POST", f"/v1/op/{name}", args)).status == 403
+        assert b"HIDDEN" not in (await agent.ask("GET", "/api/events?since=0")).body
+        await at.do("archive", node=gone)
+        assert (await agent.ask("POST", "/v1/op/show", {"node": gone})).status == 403
+
+        own = (await agent.ask("POST", "/v1/op/create", {"title": "own"})).data["id"]
+        assert (await agent.ask("POST", "/v1/op/archive", {"node": own})).data["archived"]
+        restored = await agent.ask("POST", "/v1/op/move", {"node": own, "under": "/mine"})
+        assert not restored.data["archived"]
+
+
+async def test_it_uses_comments_prime_and_mcp_and_learns_nothing_of_the_rest(
+    tmp_path: Path,
+) -> None:
+    error = "connection refused to database"
+    async with site(tmp_path, name="boss") as at:
+        _, other, agent = await parts(at)
+        await at.do("error_add", text=error, fix="HIDDEN")
+        await at.do("decide", question="Which database?", choice="HIDDEN", under=other)
+        await at.do("tell", to="all", text="HIDDEN")
+        await at.do("create", title="HIDDEN database", under=other, priority="0")
+        await at.do("done", node=(await at.do("create", title="HIDDEN too", under=other))["id"])
+        task = (await at.do("create", title="task", under="/mine"))["id"]
+
+        assert (
+            await agent.ask("POST", "/v1/op/comment", {"node": task, "text": "x"})
+        ).status == 200
+        calls: list[tuple[str, dict[str, Any], str]] = [
+            ("prime", {}, "task"),
+            ("ready", {}, "task"),
+            ("remember", {"text": "the database is slow"}, "slow"),
+            ("search", {"text": "database"}, "slow"),
+            ("search", {"text": error}, ""),
+            ("ready", {"claim": True}, "task"),
+            ("finish", {"id": task, "outcome": "failed", "text": error}, "Failed"),
+        ]
+        for name, arguments, expected in calls:
+            text, is_error = await tool(agent, name, **arguments)
+            assert not is_error and expected in text and "HIDDEN" not in text, (name, text)
+        assert (await tool(agent, "show", id=other))[1]
+
+
+async def test_a_read_token_gets_only_the_reading_tools(tmp_path: Path) -> None:
+    async with site(tmp_path, may=["read"]) as at:
+        await at.do("create", title="task")
+        assert not (await tool(at, "ready"))[1]
+        assert (await tool(at, "ready", claim=True))[1]
+        assert (await tool(at, "create", title="x"))[1]
+        tools = at._replace(token=(await at.do("token_create", may=["mcp"]))["token"])
+        assert not (await tool(tools, "create", title="x"))[1]
+        assert (await tools.ask("POST", "/v1/op/create", {"title": "x"})).status == 403
+
+
+def test_subtree_declarations_name_real_arguments() -> None:
+    for operation in OPERATIONS.values():
+        names = {argument.name for argument in operation.arguments}
+        assert set(operation.subtree or ()) <= names, operation.name

@@ -19,27 +19,20 @@ from attrs import asdict
 from crdt.classes import define, field, frozen
 from mesh.core.errors import BackPressure, Conflict, NotFound, StorageError
 from mesh.operations.spec import Operation
-from mesh.operations.specs import FAMILIES, OPERATIONS
+from mesh.operations.specs import OPERATIONS
 
 FILE: Final = "tokens.json"
 #: Tokens of one home. A guess: more than one machine has programs.
 TOKENS_MAX: Final = 256
 _PREFIX: Final = "mesh_"
-#: Families whose operations are work. What lets others in, or shuts them out, is none.
-_FAMILIES: Final = frozenset({"work", "queue", "escalation", "memory", "worknodes"})
-_WORK: Final = frozenset(
-    operation.name
-    for family in FAMILIES
-    if family.name in _FAMILIES
-    for operation in family.operations
-)
-#: Others that only look.
-_LOOKS: Final = frozenset({"status", "health", "report", "peers", "sync", "watch", "kind_list"})
+#: Name prefixes of the web UI's single-use sign-in codes, and of its browsers' tokens.
+CODE_PREFIX: Final = "code-"
+PAGE_PREFIX: Final = "page-"
 
 
 @frozen
 class Token:
-    """What whoever brings it may do, until when, and as whom."""
+    """What its bearer may do, until when, and as which session."""
 
     name: str
     digest: str
@@ -47,19 +40,23 @@ class Token:
     may: tuple[str, ...]
     created_ms: int
     expires_ms: int
-    #: The id of the Worknode below which alone it is for; empty: everywhere.
+    #: The id of the Worknode to whose subtree it is confined; empty if it is not confined.
     under: str = ""
 
-    def allows(self, operation: Operation, given: object) -> bool:
-        """Whether *operation* with these arguments is among what it is for."""
+    @property
+    def is_personal(self) -> bool:
+        """Whether it stands for the machine's user, so that it may say that a person is calling."""
+        return self.name.startswith((CODE_PREFIX, PAGE_PREFIX)) or "all" in self.may
+
+    def allows(self, operation: Operation, args: object) -> bool:
+        """Whether its `may` covers *operation* with these arguments."""
         if "all" in self.may or operation.name in self.may:
             return True
-        # `ready --claim` reads, and takes what it has found.
-        is_claim = isinstance(given, Mapping) and bool(given.get("claim"))
-        is_work = operation.name in _WORK
-        if operation.name in _LOOKS or (is_work and operation.effect == "read" and not is_claim):
+        # `ready --claim` is a read that claims what it finds.
+        is_claim = isinstance(args, Mapping) and bool(args.get("claim"))
+        if operation.may == "read" and not is_claim:
             return "read" in self.may or "work" in self.may
-        return is_work and "work" in self.may
+        return operation.may != "all" and "work" in self.may
 
 
 def _hash(secret: str) -> str:

@@ -1,0 +1,138 @@
+"""
+Token scope: which operations a token may call, and which Worknodes a confined token may touch.
+
+Arguments are checked against the operation's spec before the handler runs, and writes are checked
+by their effect. The token's session also has a grant for its subtree, which every replica enforces,
+but a grant follows where a Worknode was created. These checks follow where it is now.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Denied, UsageError
+from mesh.core.writes import AddToSet, Create, Move, RemoveFromSet, SetMulti, SetRegister, Write
+from mesh.operations.spec import Operation
+from mesh.operations.specs import OPERATIONS
+from mesh.operations.tokens import Token
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import Store
+from mesh.worknode.text import id_text, node_of
+from mesh.worknode.view import HIDDEN
+
+if TYPE_CHECKING:
+    from mesh.operations.context import Context
+
+
+def scoped_arguments(
+    context: Context, operation: Operation, args: dict[str, Any]
+) -> dict[str, Any]:
+    """
+    Return the validated arguments *args* as the caller's token may use them.
+
+    Raises:
+        Denied: The token does not allow the operation, or an argument is outside its subtree.
+    """
+    token = context.token
+    if token is None:
+        return args
+    refuse_operation(token, operation, args, outer=context.operation)
+    args = {**args, "session": token.session}
+    if not token.is_personal:
+        args.pop("person", None)
+    if not token.under:
+        return args
+    names = operation.subtree or ()
+    if names and args[names[0]] in (None, ""):
+        args[names[0]] = token.under
+    for name in names:
+        value = args[name]
+        for reference in value if isinstance(value, tuple) else [value] if value else []:
+            _refuse_reference(context, token, reference)
+    return args
+
+
+def refuse_operation(token: Token, operation: Operation, args: object, *, outer: str = "") -> None:
+    """Raise Denied unless *token* may call *operation*, directly or from the operation *outer*."""
+    # `--may mcp` covers the tools, which are made of other operations.
+    is_covered = outer in token.may and operation.may != "all"
+    if not is_covered and not token.allows(operation, args):
+        raise Denied(
+            f"the token {token.name!r} does not allow {operation.name}",
+            hint=f"it allows {', '.join(token.may)}; create another: mesh token create --may …",
+        )
+    if token.under and operation.subtree is None:
+        allowed = sorted(name for name, spec in OPERATIONS.items() if spec.subtree is not None)
+        raise Denied(
+            f"the token {token.name!r} is confined to a subtree, so it cannot use {operation.name}",
+            hint=f"it can use {', '.join(allowed)}",
+        )
+
+
+def _refuse_reference(context: Context, token: Token, reference: str) -> None:
+    try:
+        worknode_id = resolve(context.node.replica, reference)
+    except UsageError:
+        # The original message lists the candidates, which may be outside the subtree.
+        raise UsageError(
+            f"{reference!r:.80} does not name exactly one Worknode", hint="give the whole id"
+        ) from None
+    if not context.can_see(worknode_id):
+        raise outside(token, reference)
+
+
+def outside(token: Token, reference: str) -> Denied:
+    """Return the error for a Worknode that is outside the subtree of *token*."""
+    return Denied(
+        f"{reference!r:.80} is outside the subtree of the token {token.name!r}",
+        hint="`list` shows what the token can reach",
+    )
+
+
+def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
+    """Whether a Worknode is *root* or below it. An archived one counts where it was last."""
+    here: WorknodeId | None = worknode_id
+    # Former parents, unlike current ones, can form a cycle.
+    seen = set()
+    while here is not None and here != root and here not in seen:
+        seen.add(here)
+        parent = store.parent(here)
+        here = _parent_before_trash(store, here) if parent == TRASH else parent
+    return here == root
+
+
+def _parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
+    record, birth = store.worknodes.get(worknode_id), store.births.get(worknode_id)
+    moves = [move for move in record.moves.values() if move.parent != TRASH] if record else []
+    if moves:
+        return max(moves, key=lambda move: move.key).parent
+    return None if birth is None else birth.parent
+
+
+async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
+    """Guard: refuse a confined token's writes that change, or link to, anything outside."""
+    token, store = context.token, context.node.replica.store
+    if token is not None and token.under:
+        for write in writes:
+            for worknode_id in _affected(write):
+                # One that does not exist yet is created by this batch, whose Create is checked.
+                if store.exists(worknode_id) and not context.can_see(worknode_id):
+                    raise outside(token, id_text(worknode_id))
+    return ()
+
+
+def _affected(write: Write) -> Iterator[WorknodeId]:
+    if not isinstance(write, Create):
+        yield write.node
+    match write:
+        case Create(parent=parent) | Move(parent=parent):
+            yield parent
+        case RemoveFromSet(name=name) if name != "blocks":
+            pass  # Dropping any other link changes only the Worknode that had it.
+        case AddToSet() | RemoveFromSet() | SetRegister() | SetMulti():
+            target = node_of(write.value)
+            if target is not None and write.ns == NS_PLAIN and not write.name.startswith(HIDDEN):
+                yield target
