@@ -11,12 +11,12 @@ from cli.output.render import one_line, table
 def voters_list(data: dict[str, Any]) -> str:
     """Each voter, and whether a majority is there."""
     if not data["voters"]:
-        return "nobody votes here: mesh voters add NODE"
+        return "\n".join(["nobody votes here: mesh voters add NODE", *_stuck(data)])
     rows = [
         (
             f"{one_line(one['name'])} ({one['node_id'][:8]})",
             "here" if one["heard"] else "away",
-            "leads" if one["leads"] else "",
+            _voter_note(one),
         )
         for one in data["voters"]
     ]
@@ -36,10 +36,49 @@ def voters_list(data: dict[str, Any]) -> str:
         )
     for field in data.get("fields", ()):
         last += f"\n{_again(field)}"
-    return f"{table(rows, ('VOTER', 'IS', ''))}\n{last}"
+    return "\n".join([table(rows, ("VOTER", "IS", "")), last, *_stuck(data)])
 
 
 voters_add = voters_remove = voters_list
+
+
+def _voter_note(voter: dict[str, Any]) -> str:
+    if voter.get("abstains"):
+        return "does not vote: restored or repaired"
+    return "leads" if voter["leads"] else ""
+
+
+def _stuck(data: dict[str, Any]) -> list[str]:
+    tasks = data.get("stuck")
+    if not tasks:
+        return []
+    causes = {"no_majority": "no majority without", "holder_away": "held by absent node"}
+    rows = [
+        (
+            task["short"],
+            one_line(task["title"]),
+            f"{causes[task['cause']]} {one_line(', '.join(task['waits_for']))}",
+        )
+        for task in tasks
+    ]
+    return [
+        f"\n{count(data['stuck_count'], 'exclusive task is', 'exclusive tasks are')} stuck:",
+        table(rows, ("TASK", "TITLE", "CAUSE")),
+        "if those nodes are permanently gone: mesh voters recover TASK (it may run twice)",
+    ]
+
+
+def voters_recover(data: dict[str, Any]) -> str:
+    """Render what a recovery did, and its warning."""
+    task, successor = data["task"], data["successor"]
+    if successor is None:
+        lines = [f"✓ released {task['short']}  {one_line(task['title'])}"]
+    else:
+        lines = [f"✓ replaced {task['short']} by {successor['short']}  {one_line(task['title'])}"]
+    if removed := data["removed_voters"]:
+        names = one_line(", ".join(removed))
+        lines.append(f"removed from the voters: {names}; add others with `mesh voters add`")
+    return "\n".join([*lines, f"warning: {data['warning']}"])
 
 
 def levels_list(found: list[dict[str, Any]]) -> str:

@@ -66,14 +66,22 @@ ASKS_MAX: Final = 256
 #: Bounded because the persisted state of each group is also kept in memory.
 GROUPS_MAX: Final = 128
 _GROUP: Final = b"worknode-mesh group of voters"
-#: Of a home that was restored: its key. What that had voted may be forgotten, so it votes no more.
+#: Set to the node's key when its database is rebuilt by a restore or a repair. Raft is safe only if
+#: a voter remembers its votes, so that key never votes again.
 META_VOTING: Final = "voting"
+#: The key in the hello's extensions by which such a node tells its peers.
+EXT_ABSTAINS: Final = 2
 
 Wanted: TypeAlias = Decide | DecideValue | PassOn
 
 #: Askers of whom it is remembered by whom they have asked.
 #: Equal to the number of nodes that a mesh can know.
 ROUTES_MAX: Final = 1_024
+
+
+def abstains(meta: Meta, key: NodeKey) -> bool:
+    """Whether the node with this metadata and key has lost its voting state."""
+    return meta(META_VOTING) == key
 
 
 @define
@@ -264,7 +272,7 @@ class Voting:
 
     def _wake(self, voters: tuple[NodeKey, ...], now: Now) -> Group | None:
         """The group as it was left; None if this node has no vote there, or may not use it."""
-        if self.signer.public not in voters or self.meta(META_VOTING) == self.signer.public:
+        if self.signer.public not in voters or abstains(self.meta, self.signer.public):
             return None
         if voters not in self.kept and len(self.kept) >= GROUPS_MAX:
             return None
@@ -335,7 +343,10 @@ class Voting:
             return [Reply(request.item.request, Stands(answer.permit, answer.holder))]
         if answer.permit:
             return [Reply(request.item.request, answer.permit)]
-        error = Conflict("somebody else holds the task", hint="mesh ready")
+        error = Conflict(
+            "somebody else holds the task",
+            hint="take another (mesh ready); if that node is gone: mesh voters recover TASK",
+        )
         return [Reply(request.item.request, error=error)]
 
     def _leader(self, voters: tuple[NodeKey, ...]) -> NodeKey:

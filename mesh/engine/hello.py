@@ -38,6 +38,7 @@ from capability.ticket import join_proof, verify_join_proof
 from capability.verdict import Reason, Verdict
 from crdt.classes import define, field, frozen
 from crdt.codec import decode
+from mesh.consensus.voting import EXT_ABSTAINS, abstains
 from mesh.core.inputs import Address, Now
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS
 from mesh.core.ports import LogReader
@@ -153,6 +154,7 @@ def say(
             node_key=replica.author,
         )
     auth_root, data_root = replica.port.roots()
+    abstention = ((EXT_ABSTAINS, True),) if abstains(reader.meta, replica.author) else ()
     return Hello(
         proto_min=PROTO_MIN,
         proto_max=PROTO_MAX,
@@ -166,7 +168,7 @@ def say(
         region=config.region,
         wall_ms=max(now.wall_ms, 0),
         join=Join(chain_of(replica, reader), signature),
-        ext=((EXT_NAME, config.name),),
+        ext=((EXT_NAME, config.name), *abstention),
     )
 
 

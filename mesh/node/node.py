@@ -16,7 +16,7 @@ import trio
 from capability.ids import NodeKey, WorknodeId
 from capability.keys import SeedSigner, self_test
 from crdt.classes import define, field
-from mesh.consensus.raft import Raft
+from mesh.consensus.group import Group
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.inputs import (
@@ -282,10 +282,9 @@ class Node:
         """Seal all pending rows, so that they can spread."""
         return await self.request(Seal, timeout_s=timeout_s)
 
-    def voting(self, voters: tuple[NodeKey, ...]) -> Raft | None:
-        """What this node knows of a group in which it votes; None while that rests."""
-        group = self._parts.driver.engine.machines.voting.groups.get(voters)
-        return None if group is None else group.raft
+    def voting(self, voters: tuple[NodeKey, ...]) -> Group | None:
+        """Return this node's state in a voter group, for reading; None unless that is active."""
+        return self._parts.driver.engine.machines.voting.groups.get(voters)
 
     async def idle(self, agents: int) -> None:
         """So many agents here wait for work; the others hear of it with the next beat."""

@@ -18,6 +18,7 @@ from typing import Final
 
 from capability.keys import SeedSigner
 from crdt.classes import frozen
+from mesh.consensus.voting import META_VOTING
 from mesh.core.errors import MeshError, Precondition, StorageError
 from mesh.core.records import PutMeta, Record
 from mesh.node.clock import wall_ms
@@ -201,13 +202,16 @@ def _build(
             f"{home.database_path}: not even the mesh's first entry can be read ({reason})",
             hint="keep a copy of the home; `mesh join` anew in another one brings what had spread",
         )
+    author = SeedSigner(home.seed()).public
     rebuilt = rebuild(
         remains_of(found, mesh_id, is_damaged=is_damaged),
-        author=SeedSigner(home.seed()).public,
+        author=author,
         mode=mode,
         is_signed=lambda entry: Salvage.is_signed(entry, mesh_id),
     )
-    lay_database(new, found, rebuilt.records)
+    # Votes are not salvaged: the ones that can be read may not be the latest.
+    abstention = [PutMeta(META_VOTING, author)] if rebuilt.waits else []
+    lay_database(new, found, [*rebuilt.records, *abstention])
     return rebuilt.entries, rebuilt.kept, rebuilt.unreadable, rebuilt.waits
 
 

@@ -672,6 +672,7 @@ class ViewShowArgs(TypedDict):
 
 class VotersAddArgs(TypedDict):
     who: str
+    others: tuple[str, ...]
     under: str | None
 
 
@@ -679,8 +680,13 @@ class VotersListArgs(TypedDict):
     under: str | None
 
 
+class VotersRecoverArgs(TypedDict):
+    node: str
+
+
 class VotersRemoveArgs(TypedDict):
     who: str
+    others: tuple[str, ...]
     under: str | None
 
 

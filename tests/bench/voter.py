@@ -93,8 +93,8 @@ class _Asked:
 
     async def leads(self, task: str) -> bool:
         """Whether this voter leads those of the task."""
-        raft = self.node.voting(self._group(task).keys)
-        return raft is not None and raft.is_leader
+        group = self.node.voting(self._group(task).keys)
+        return group is not None and group.raft.is_leader
 
     async def linked(self) -> int:
         return sum(peer.state == "connected" for peer in self.node.known_peers())

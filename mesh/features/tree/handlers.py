@@ -33,6 +33,7 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, node_of
 from mesh.worknode.view import WorknodeSummary, kind_of
+from mesh.worknode.voters import named
 
 #: Field names with their values.
 _Assignments = tuple[tuple[str, str], ...]
@@ -88,7 +89,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
     if why := await why_exclusive(
         context, parent, kind=args["kind"], has_key=has_key, is_requested=args["exclusive"]
     ):
-        writes = exclusive(replica, composed, parent, why, has_key=has_key)
+        writes = exclusive(composed, named(replica.store, parent)[1], why, has_key=has_key)
     # The same parent and key name the same Worknode: it is found, and left as it is.
     if existed := replica.store.exists(composed.node):
         # Perhaps only since a moment ago, and not on disk yet.

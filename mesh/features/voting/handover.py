@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from capability.errors import FormError
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import MODE_CONSENSUS, NS_WORK
+from capability.ops import NS_WORK
 from capability.succession import SUCCESSIONS_MAX, Succession
 from mesh.core.errors import Conflict, Unavailable
 from mesh.core.inputs import PassOn
 from mesh.core.writes import AddToSet
+from mesh.features.voting.stuck import open_exclusive_tasks
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
-from mesh.worknode.names import above
+from mesh.operations.timeslice import Turns
 from mesh.worknode.record import SUCCESSIONS
 from mesh.worknode.voters import named
 
@@ -33,16 +33,11 @@ async def pass_on(context: Context, place: WorknodeId) -> int:
     Returns:
         How many stay with their voters: somebody holds them, or too few of those are here.
     """
-    node, turns, stay = context.node, Turns(context.node), 0
     silent: set[tuple[NodeKey, ...]] = set()
-    await caught_up(node, turns)
-    for task in node.tasks.open():
+    turns, stay = Turns(context.node), 0
+    for task in await open_exclusive_tasks(context.node, place):
         await turns.next()
-        created = node.replica.store.creation(task)
-        if created is None or created[1].mode != MODE_CONSENSUS:
-            continue
-        if place in above(node.replica.store, task):
-            stay += not await _pass_on(context, task, silent)
+        stay += not await _pass_on(context, task, silent)
     return stay
 
 

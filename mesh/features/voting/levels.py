@@ -13,7 +13,8 @@ from capability.values import Value
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.query.listing import door_of
-from mesh.features.voting.voters import can_decide, is_often
+from mesh.features.voting.stuck import can_decide
+from mesh.features.voting.voters import is_often
 from mesh.operations.args import LevelsListArgs, LevelsSetArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica

@@ -1,4 +1,4 @@
-"""Exclusive tasks: who decides about them, and how a session comes to hold one."""
+"""Exclusive tasks: managing their voters, creating them, and obtaining a permit to claim one."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.principals import nodes_of
 from mesh.features.memory.index import ENDED_MAX, recollection
 from mesh.features.voting.handover import pass_on, publish
+from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reachable, stuck_tasks
 from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
-from mesh.replica.replica import Replica
 from mesh.worknode.compose import Composed
 from mesh.worknode.levels import LevelName, levels_at
 from mesh.worknode.names import above, short_id
@@ -36,15 +36,18 @@ from mesh.worknode.voters import FIELD, named, named_at
 #: share of the last ones. Guesses: a link that broke once is no reason to wait for others.
 TWICE_MIN: Final = 3
 TWICE_SHARE: Final = 0.05
+#: Stuck tasks that `voters list` names; it counts all of them.
+STUCK_LISTED_MAX: Final = 100
 
 
 class VoterView(TypedDict):
-    """One voter, and whether it is reachable or the leader."""
+    """One voter, and whether it is reachable, the leader, or has lost its voting state."""
 
     node_id: str
     name: str
     heard: bool
     leads: bool
+    abstains: bool
 
 
 class VotersView(TypedDict):
@@ -54,6 +57,8 @@ class VotersView(TypedDict):
     voters: list[VoterView]
     term: int | None
     can_decide: bool
+    stuck: list[StuckTask]
+    stuck_count: int
 
 
 class StaleLevel(TypedDict):
@@ -74,34 +79,42 @@ class VotersChange(VotersView):
 
 
 async def add(context: Context, args: VotersAddArgs) -> VotersChange:
-    """Let a member vote, also on open tasks."""
+    """Add members to the voters in one change, and hand open tasks over to the new group."""
     replica = context.node.replica
     place = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    keys = named_at(replica.store, place)
-    key = _member(context, args["who"])
-    if key not in keys:
-        if len(keys) >= VOTERS_MAX:
+    keys, unable = set(named_at(replica.store, place)), abstaining(context.node)
+    new = {_member(context, who): who for who in (args["who"], *args["others"])}
+    for key, who in new.items():
+        if key in unable and key not in keys:
             raise Precondition(
-                f"{VOTERS_MAX} vote already", hint="more would only be slower; remove one first"
+                f"{who!r:.80} cannot vote: it lost its voting state in a restore or repair",
+                hint="give it a new key: mesh invite, then there: mesh doctor --repair --ticket",
             )
-        await _set(context, place, sorted((*keys, key)))
+    if len(wanted := keys | new.keys()) > VOTERS_MAX:
+        raise Precondition(
+            f"that would make {len(wanted)} voters, and the limit is {VOTERS_MAX}",
+            hint="remove one first: mesh voters remove NODE",
+        )
+    if wanted != keys:
+        await context.submit([voters_write(place, wanted)])
     return await _passed_on(context, place)
 
 
 async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
-    """Take a member off the voters, also of open tasks."""
+    """Remove members from the voters in one change, and hand open tasks over to the rest."""
     replica = context.node.replica
     place = resolve(replica, args["under"]) if args["under"] else replica.store.root
     keys = named_at(replica.store, place)
-    key = _member(context, args["who"], keys)
-    if key not in keys:
-        raise NotFound(f"{args['who']!r:.80} does not vote there", hint="mesh voters list")
-    await _set(context, place, [one for one in keys if one != key])
+    removed = {_member(context, who, keys): who for who in (args["who"], *args["others"])}
+    for key, who in removed.items():
+        if key not in keys:
+            raise NotFound(f"{who!r:.80} is not a voter there", hint="mesh voters list")
+    await context.submit([voters_write(place, set(keys) - removed.keys())])
     return await _passed_on(context, place)
 
 
 async def _passed_on(context: Context, place: WorknodeId) -> VotersChange:
-    """Who votes now, also about the open tasks that others have decided about."""
+    """Hand open tasks over to the current voters, and report what could not follow."""
     stay = await pass_on(context, place)
     store = context.node.replica.store
     keys = named(store, place)[1]
@@ -110,64 +123,57 @@ async def _passed_on(context: Context, place: WorknodeId) -> VotersChange:
         for name, level in levels_at(store, place)
         if level.keys and level.keys != keys
     ]
-    return {**_voters_view(context, place), "stay": stay, "fields": fields}
+    return {**await _voters_view(context, place), "stay": stay, "fields": fields}
 
 
-async def _set(context: Context, place: WorknodeId, keys: Sequence[NodeKey]) -> None:
-    value: Value = (TAG_LIST, *keys) if keys else None
-    write = SetRegister(place, NS_CONFIG, FIELD, value)
-    await context.submit([write])
+def voters_write(place: WorknodeId, keys: Collection[NodeKey]) -> Write:
+    """Return the write that makes *keys* the voters of a subtree."""
+    value: Value = (TAG_LIST, *sorted(keys)) if keys else None
+    return SetRegister(place, NS_CONFIG, FIELD, value)
 
 
 def _member(context: Context, words: str, among: Sequence[NodeKey] = ()) -> NodeKey:
     found = {target.node for target in nodes_of(context, words) if target.node is not None}
-    # Who has left may still be taken off by his key.
+    # A node that has left the mesh can still be removed by its key.
     found |= {key for key in among if key.hex().startswith(words.lower())}
     if not found:
         raise NotFound(f"no member {words!r:.80}", hint="mesh peers")
     if len(found) > 1:
-        raise Conflict(f"{words!r:.80} means {len(found)} members", hint="give the id instead")
+        raise Conflict(
+            f"{words!r:.80} is ambiguous: it matches {len(found)} members",
+            hint="give the id instead",
+        )
     return found.pop()
 
 
 async def voters(context: Context, args: VotersListArgs) -> VotersView:
-    """Who votes, who leads, and whether a majority is there."""
+    """List the voters, whether they can decide, and the tasks that are stuck."""
     replica = context.node.replica
     place = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    return _voters_view(context, place)
+    return await _voters_view(context, place)
 
 
-def _voters_view(context: Context, place: WorknodeId) -> VotersView:
-    place, keys = named(context.node.replica.store, place)
-    label, here = context.labels(), context.node.voting(keys)
-    linked = _linked(context)
+async def _voters_view(context: Context, subtree: WorknodeId) -> VotersView:
+    node, stuck = context.node, await stuck_tasks(context, subtree)
+    place, keys = named(node.replica.store, subtree)
+    label, group = context.labels(), node.voting(keys)
+    present, unable = reachable(node), abstaining(node)
     return {
         "under": id_text(place),
         "voters": [
             {
                 "node_id": key.hex(),
                 "name": label(key),
-                "heard": key in linked,
-                "leads": here is not None and here.leader == key,
+                "heard": key in present,
+                "leads": group is not None and group.raft.leader == key and key in present,
+                "abstains": key in unable,
             }
             for key in keys
         ],
-        "term": None if here is None else here.term,
+        "term": None if group is None else group.raft.term,
         "can_decide": can_decide(context, keys),
-    }
-
-
-def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
-    """Whether a majority of these voters can be asked now."""
-    return 2 * len(_linked(context).intersection(keys)) > len(keys)
-
-
-def _linked(context: Context) -> set[NodeKey]:
-    """Who can be asked now, this node among them; in a large mesh a link is opened for it."""
-    peers = context.node.known_peers()
-    return {
-        context.node.node_key,
-        *(one.node for one in peers if one.state in {"connected", "spare"}),
+        "stuck": stuck[:STUCK_LISTED_MAX],
+        "stuck_count": len(stuck),
     }
 
 
@@ -220,9 +226,9 @@ def is_often(twice: int, of: int) -> bool:
 
 
 def exclusive(
-    replica: Replica, composed: Composed, parent: WorknodeId, why: str, *, has_key: bool
+    composed: Composed, keys: tuple[NodeKey, ...], why: str, *, has_key: bool
 ) -> list[Write]:
-    """The writes of a create, of a task about whose holder the voters named above it decide."""
+    """Return the writes that create *composed* as an exclusive task with the voters *keys*."""
     if has_key:
         # Else anybody could have created it, and named other voters.
         raise UsageError("an exclusive task has no --key", hint="leave out one of the two")
@@ -230,7 +236,6 @@ def exclusive(
     assert isinstance(create, Create), "it comes first"
     if create.kind not in CLAIMABLE:
         raise UsageError(f"nobody claims a {create.kind}", hint="only tasks are exclusive")
-    _, keys = named(replica.store, parent)
     if not keys:
         raise Precondition(
             "nobody is named who could decide about it",
@@ -274,7 +279,7 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     if not seat.keys:
         raise Precondition(
             f"nobody can decide about {short_id(replica, claim.node)}: it names no voters",
-            hint="create it anew",
+            hint=f"replace it: mesh voters recover {short_id(replica, claim.node)}",
         )
     found = await context.node.request(
         lambda number: Decide(number, seat.keys, seat.lot, claim.node, caller.session, is_alone)

@@ -8,8 +8,11 @@ from mesh.operations.spec import Argument, Family, Operation
 
 _WHO: Final = Argument("who", required=True, place="NODE", help="Its name, or how its id begins.")
 _UNDER: Final = Argument("under", value="NODE", help="For what stands below it. Default: all.")
+_OTHERS: Final = Argument("others", "texts", default=(), place="NODE…", help="More nodes.")
 _ANSWER: Final = (
-    "`under, voters, term, can_decide`; `voters` is a list of `node_id, name, heard, leads`"
+    "`under, voters, term, can_decide, stuck, stuck_count`; `voters` is a list of `node_id, name, "
+    "heard, leads, abstains`; `stuck` lists the first exclusive tasks that wait for absent nodes: "
+    "`id, short, title, cause, waits_for`"
 )
 _STAY: Final = (
     f"{_ANSWER}; `stay`: how many open tasks their earlier voters go on to decide about, since "
@@ -25,22 +28,26 @@ FAMILY: Final = Family(
         Operation(
             "voters_add",
             "mesh.features.voting.voters:add",
-            (_WHO, _UNDER),
+            (_WHO, _OTHERS, _UNDER),
             effect="write",
-            help="Let a node vote on exclusive tasks.",
+            help="Add nodes to the voters of exclusive tasks.",
             text="Three are enough; with three one may be away, with five two. Open tasks that "
             "nobody holds follow, while most of their voters are here. Said again, it passes on "
             "those that could not.",
             answer=_STAY,
             needs="ADMIN",
-            errors=((3, "no such node"), (5, "as many vote already as may"), (6, "no right to")),
+            errors=(
+                (3, "no such node"),
+                (5, "too many voters, or the node cannot vote"),
+                (6, "no right to"),
+            ),
         ),
         Operation(
             "voters_remove",
             "mesh.features.voting.voters:remove",
-            (_WHO, _UNDER),
+            (_WHO, _OTHERS, _UNDER),
             effect="write",
-            help="Take a node off the voters of exclusive tasks.",
+            help="Remove nodes from the voters of exclusive tasks.",
             text="Open tasks follow, as with `add`. Add the one that takes its place first.",
             answer=_STAY,
             needs="ADMIN",
@@ -51,8 +58,23 @@ FAMILY: Final = Family(
             "mesh.features.voting.voters:voters",
             (_UNDER,),
             effect="read",
-            help="Who votes, who leads, and whether anything can be decided now.",
+            help="List the voters, whether they can decide, and stuck exclusive tasks.",
             answer=_ANSWER,
+        ),
+        Operation(
+            "voters_recover",
+            "mesh.features.voting.recovery:recover",
+            (Argument("node", required=True, place="TASK", is_several=True, help="A stuck task."),),
+            effect="write",
+            help="Recover an exclusive task whose holder or voters are permanently gone.",
+            text="The task may then run twice. An absent holder's claim is released. If the voters "
+            "have no majority, or gave a permit to a node that vanished before claiming, the task "
+            "is cancelled and a successor inherits its fields, subtasks and dependants. If the "
+            "subtree's voters have no majority, the absent ones are removed.",
+            answer="`task, action, successor, removed_voters, warning`; `action` is `released` or "
+            "`replaced`",
+            needs="ADMIN",
+            errors=((5, "the task is not exclusive, or not stuck"), (6, "ADMIN is missing")),
         ),
         Operation(
             "levels_set",

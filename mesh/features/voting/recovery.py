@@ -1,0 +1,191 @@
+"""
+Recovery of an exclusive task whose holder or voters are permanently gone.
+
+If the voters still have a majority, releasing the absent holder's claim is enough. Otherwise no
+valid permit for the task can be signed again, so it is cancelled and replaced by a successor with
+other voters. Both give up the guarantee that the task runs once, and therefore need ADMIN.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from typing import Final, Literal, TypedDict
+
+from capability.ids import NONCE_BYTES, NodeKey, WorknodeId
+from capability.ops import NS_CONFIG, NS_PLAIN, NS_PLAN
+from crdt.cells import REGISTER, SET
+from mesh.core.errors import Conflict, Precondition
+from mesh.core.writes import AddToSet, ClaimTask, Move, ReleaseTask, SetRegister, Write
+from mesh.features.access.references import WorknodeRef, worknode_ref
+from mesh.features.query.listing import door_of
+from mesh.features.voting.handover import pass_on
+from mesh.features.voting.stuck import able_to_vote, has_majority, holder_of, reachable
+from mesh.features.voting.voters import claim_writes, exclusive, voters_write
+from mesh.operations.args import VotersRecoverArgs
+from mesh.operations.context import Context
+from mesh.worknode.compose import create_writes
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import instant_value, node_value
+from mesh.worknode.view import kind_of
+from mesh.worknode.voters import named
+
+#: When the task was last recovered. It is in the namespace that requires ADMIN, so one batch both
+#: checks the permission and leaves a record for the audit.
+_RECOVERED: Final = "_recovered"
+#: Fields that describe the original task's own attempts or origin.
+_NOT_INHERITED: Final = frozenset(
+    {"title", "delivered", "_result", "_question", "close_reason", "closed_at", "source_id"}
+)
+_WARNING: Final = "the task may run twice: an absent node may have started or finished it"
+
+
+class Recovery(TypedDict):
+    """The outcome of a recovery. `removed_voters` were taken off the subtree's voters."""
+
+    task: WorknodeRef
+    action: Literal["released", "replaced"]
+    successor: WorknodeRef | None
+    removed_voters: list[str]
+    warning: str
+
+
+async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
+    """Make a stuck exclusive task claimable again, or replace it."""
+    node = context.node
+    await node.settled()
+    task = resolve(node.replica, args["node"])
+    keys = _voters_of(context, task)
+    result: Recovery = {
+        "task": worknode_ref(node.replica, task),
+        "action": "released",
+        "successor": None,
+        "removed_voters": [],
+        "warning": _WARNING,
+    }
+    mark = SetRegister(task, NS_CONFIG, _RECOVERED, instant_value(node.now().wall_ms))
+    if has_majority(keys, able_to_vote(node)):
+        if node.replica.store.course(task).holder is not None:
+            await context.submit([mark, ReleaseTask(task, by_right=True)])
+            return result
+        if holder_of(node, task) is None:
+            await _refuse_claimable(context, task)
+    successor, removed = await _replace(context, task, mark)
+    label = context.labels()
+    result["action"], result["successor"] = "replaced", worknode_ref(node.replica, successor)
+    result["removed_voters"] = [label(key) or key.hex()[:8] for key in removed]
+    return result
+
+
+def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
+    """Return the task's voters, or raise Precondition if it is not a case for recovery."""
+    node, replica = context.node, context.node.replica
+    record, short = replica.store.worknodes.get(task), short_id(replica, task)
+    if not context.is_running:
+        raise Precondition(
+            "the node is not running, so it cannot tell which nodes are gone", hint="mesh up"
+        )
+    if record is None or not record.is_exclusive:
+        raise Precondition(
+            f"{short} is not an exclusive task", hint=f"to free it: mesh release --force {short}"
+        )
+    if (course := replica.store.course(task)).is_ended:
+        raise Precondition(f"{short} is already {course.status}", hint=f"mesh show {short}")
+    if (holder := holder_of(node, task)) in reachable(node):
+        assert holder is not None, "None is not a node"
+        raise Precondition(
+            f"{short} is held by {context.labels()(holder)}, which is reachable",
+            hint=f"to take it away regardless: mesh release --force {short}",
+        )
+    return record.seats[-1].keys
+
+
+async def _refuse_claimable(context: Context, task: WorknodeId) -> None:
+    """Ask the voters for the task. A refusal reveals a permit whose claim was never published."""
+    node = context.node
+    try:
+        writes = await claim_writes(context, ClaimTask(task, 0))
+    except Conflict:
+        return
+    # Voters consider a permit returned only when the log shows its claim and the release.
+    await node.submit(writes, session=context.session)
+    await node.submit([ReleaseTask(task)], session=context.session)
+    short = short_id(node.replica, task)
+    raise Precondition(
+        f"{short} is not stuck: nobody holds it and its voters can decide",
+        hint=f"mesh claim {short}",
+    )
+
+
+async def _replace(
+    context: Context, task: WorknodeId, mark: Write
+) -> tuple[WorknodeId, list[NodeKey]]:
+    """Cancel *task* and create its successor. Return that, and the voters that were removed."""
+    node, replica = context.node, context.node.replica
+    store = replica.store
+    parent = store.parent(task) or store.root
+    place, keys = named(store, parent)
+    able, kept = able_to_vote(node), keys
+    writes = [mark]
+    if not has_majority(keys, able):
+        kept = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
+        if not kept:
+            raise Precondition(
+                "none of the voters can vote, and neither can this node",
+                hint="add a voter that is running: mesh voters add NODE",
+            )
+        writes.append(voters_write(place, kept))
+    composed = create_writes(
+        door_of(context),
+        author=replica.author,
+        parent=parent,
+        kind=kind_of(store, task),
+        title=title_of(replica, task),
+        nonce=os.urandom(NONCE_BYTES),
+    )
+    successor = composed.node
+    writes += exclusive(composed, kept, f"successor of {short_id(replica, task)}", has_key=False)
+    writes += _copy_fields(context, task, successor)
+    writes += _transfer_links(context, task, successor)
+    writes += [
+        AddToSet(successor, NS_PLAIN, "discovered_from", node_value(task)),
+        AddToSet(task, NS_PLAIN, "related", node_value(successor)),
+        SetRegister(task, NS_PLAIN, "close_reason", "replaced by a successor after a recovery"),
+        SetRegister(task, *STATUS, "cancelled"),
+    ]
+    await context.submit(writes)
+    if kept != keys:
+        await pass_on(context, place)
+    return successor, [key for key in keys if key not in kept]
+
+
+def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
+    """Give the successor the task's fields and gates."""
+    fields = look(context.node.replica, task)
+    for ns, name, cell_type in fields.cell_keys():
+        if ns not in {NS_PLAIN, NS_PLAN} or name in _NOT_INHERITED:
+            continue
+        if cell_type == REGISTER:
+            yield SetRegister(successor, ns, name, fields.register(ns, name))
+        elif cell_type == SET:
+            yield from (AddToSet(successor, ns, name, v) for v in fields.members(ns, name, SET))
+
+
+def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
+    """Give the successor the task's subtasks, plans and dependants."""
+    replica, backlog = context.node.replica, context.node.tasks
+    for child in replica.store.siblings(task):
+        if kind_of(replica.store, child) in CLAIMABLE | {"plan"}:
+            yield Move(child, successor)
+    for dependant in backlog.needed_by(task):
+        row = backlog.row(dependant)
+        if row is None:
+            continue
+        if task in row.needs:
+            yield AddToSet(dependant, NS_PLAIN, "depends_on", node_value(successor))
+        if task in row.waived:
+            yield AddToSet(dependant, NS_PLAIN, "waived", node_value(successor))

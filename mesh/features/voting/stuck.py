@@ -1,0 +1,108 @@
+"""Exclusive tasks that nobody can claim, because their voters or their holder are unreachable."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Literal, TypeAlias
+
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import MODE_CONSENSUS
+from mesh.consensus.voting import EXT_ABSTAINS, abstains
+from mesh.features.access.references import WorknodeRef, worknode_ref
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns, caught_up
+from mesh.worknode.names import above
+
+Cause: TypeAlias = Literal["no_majority", "holder_away"]
+
+
+class StuckTask(WorknodeRef):
+    """An open exclusive task, and the unreachable or abstaining nodes that it waits for."""
+
+    cause: Cause
+    waits_for: list[str]
+
+
+def reachable(node: Node) -> set[NodeKey]:
+    """Return this node, its connected peers, and those that it would dial on demand."""
+    peers = (one for one in node.known_peers() if one.state in {"connected", "spare"})
+    return {node.node_key, *(one.node for one in peers)}
+
+
+def abstaining(node: Node) -> set[NodeKey]:
+    """Return the nodes known to have lost their voting state: this one, and connected peers."""
+    found = {key for key, hello in node.hellos().items() if (EXT_ABSTAINS, True) in hello.ext}
+    if abstains(node.replica.held.reader.meta, node.node_key):
+        found.add(node.node_key)
+    return found
+
+
+def able_to_vote(node: Node) -> set[NodeKey]:
+    """Return the nodes that would answer a request for a vote now."""
+    return reachable(node) - abstaining(node)
+
+
+def has_majority(keys: Collection[NodeKey], able: set[NodeKey]) -> bool:
+    """Whether more than half of the voters *keys* are *able* to vote."""
+    return 2 * len(able.intersection(keys)) > len(keys)
+
+
+def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
+    """Whether a majority of these voters can be asked now."""
+    return has_majority(keys, able_to_vote(context.node))
+
+
+async def open_exclusive_tasks(node: Node, place: WorknodeId) -> list[WorknodeId]:
+    """Return the open exclusive tasks below *place*. Cost: O(open tasks), in time slices."""
+    turns, found = Turns(node), []
+    await caught_up(node, turns)
+    for task in node.tasks.open():
+        await turns.next()
+        store = node.replica.store
+        created = store.creation(task)
+        if created is not None and created[1].mode == MODE_CONSENSUS:
+            found += [task] if place in above(store, task) else []
+    return found
+
+
+def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
+    """
+    Return the node that holds an exclusive task.
+
+    A node can die between receiving its permit and publishing its claim. Only the voters know of
+    that permit, so it is found only on a voter whose group is active.
+    """
+    replica = node.replica
+    if (claim := replica.store.course(task).holder) is not None:
+        return replica.author_of(claim.at)
+    record = replica.store.worknodes.get(task)
+    assert record is not None, "the task exists"
+    seat = record.seats[-1]
+    group = node.voting(seat.keys)
+    permit = None if group is None else group.state.holdings.held.get(seat.lot)
+    return None if group is None or permit is None or group.log.is_over(permit) else permit.holder
+
+
+async def stuck_tasks(context: Context, place: WorknodeId) -> list[StuckTask]:
+    """Return the exclusive tasks below *place* that wait for absent nodes, most urgent first."""
+    node, label = context.node, context.labels()
+    tasks = await open_exclusive_tasks(node, place)
+    present, able, turns = reachable(node), able_to_vote(node), Turns(node)
+    found: list[StuckTask] = []
+    for task in tasks:
+        await turns.next()
+        record = node.replica.store.worknodes.get(task)
+        if record is None:
+            continue
+        keys, holder = record.seats[-1].keys, holder_of(node, task)
+        cause: Cause
+        if holder is not None and holder not in present:
+            cause, absent = "holder_away", [holder]
+        elif holder is None and not has_majority(keys, able):
+            cause, absent = "no_majority", [key for key in keys if key not in able]
+        else:
+            continue
+        names = [label(key) or key.hex()[:8] for key in absent]
+        found.append({**worknode_ref(node.replica, task), "cause": cause, "waits_for": names})
+    return found
