@@ -41,6 +41,16 @@ class AssignArgs(TypedDict):
     remove: bool
 
 
+class AttachArgs(TypedDict):
+    node: str
+    files: tuple[str, ...]
+    name: str | None
+    role: str
+    media_type: str | None
+    meta: tuple[tuple[str, Any], ...]
+    pin: bool
+
+
 class AuditArgs(TypedDict):
     what: str | None
     limit: int
@@ -181,6 +191,35 @@ class ExportArgs(TypedDict):
 class FailArgs(TypedDict):
     node: str
     reason: str | None
+
+
+class FileDeleteArgs(TypedDict):
+    file: str
+
+
+class FileGetArgs(TypedDict):
+    file: str
+    to: str
+    force: bool
+    wait: float
+
+
+class FileKeepArgs(TypedDict):
+    node: str
+    period: str | None
+
+
+class FileListArgs(TypedDict):
+    node: str
+    role: str | None
+
+
+class FilePinArgs(TypedDict):
+    file: str
+
+
+class FileUnpinArgs(TypedDict):
+    file: str
 
 
 class ForgetArgs(TypedDict):

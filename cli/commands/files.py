@@ -1,0 +1,40 @@
+"""Commands that take local paths and may run for long: `mesh attach` and `mesh file get`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+from cli.app import App, printable
+from cli.output import files as output
+from cli.output.processes import size
+from mesh.operations.spec import Operation
+
+#: The node gives up when a transfer stalls, so the command needs no tight limit of its own.
+TRANSFER_S_MAX: Final = 2 * 86_400.0
+
+
+def attach(app: App, operation: Operation, given: dict[str, Any]) -> int:
+    given["files"] = [_absolute(path) for path in given["files"]]
+    data = _call(app, operation.name, given, is_write=True)
+    app.done(data, output.attach(data))
+    return 0
+
+
+def get(app: App, operation: Operation, given: dict[str, Any]) -> int:
+    data = _call(app, operation.name, {**given, "to": _absolute(given["to"])})
+    app.done(data, output.file_get(data))
+    return 0
+
+
+def _absolute(path: str) -> str:
+    # The node does not run in the caller's folder.
+    return str(Path(path).absolute())
+
+
+def _call(app: App, name: str, given: dict[str, Any], *, is_write: bool = False) -> Any:
+    def show(report: dict[str, Any]) -> None:
+        done = f"{size(report['bytes'])} of {size(report['size'])}"
+        app.progress(printable(f"{report['name']}: {done}"))
+
+    return app.call(name, given, is_write=is_write, timeout_s=TRANSFER_S_MAX, told=show)

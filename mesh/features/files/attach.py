@@ -1,0 +1,218 @@
+"""Attaching files: the bytes are stored durably first, then the record is signed."""
+
+from __future__ import annotations
+
+import mimetypes
+import os
+import re
+import stat
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import trio
+
+from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
+from capability.limits import MEDIA_BYTES_MAX
+from capability.ops import NS_COMMENT, NS_PLAIN
+from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
+from crdt.classes import field, frozen
+from mesh.core.errors import LocalError, NotFound, Precondition, UsageError
+from mesh.core.file_names import NAME_BYTES_MAX
+from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.features.files.retention import is_live
+from mesh.features.files.storage import FileStorage, format_size
+from mesh.features.files.views import FileView, file_view
+from mesh.operations.args import AttachArgs
+from mesh.operations.context import Context
+from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
+from mesh.worknode import files
+from mesh.worknode.files import FILE_BYTES_MAX, ROLE_DEFAULT, FileRecord, file_record, files_of
+from mesh.worknode.resolve import resolve
+
+#: All keys and values of a file's metadata together.
+META_BYTES_MAX: Final = 8 * 1024
+MEDIA_TYPE_DEFAULT: Final = "application/octet-stream"
+_MEDIA_TYPE: Final = re.compile(r"[a-z0-9][a-z0-9.+_-]*/[a-z0-9][a-z0-9.+_-]*")
+_ROLE: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
+_SUFFIXES: Final = {
+    ".diff": "text/x-diff",
+    ".log": "text/plain",
+    ".md": "text/markdown",
+    ".patch": "text/x-diff",
+    ".webp": "image/webp",
+}
+
+
+@frozen
+class NewFile:
+    """What the caller says about a file. Raises UsageError if a value is invalid."""
+
+    owner: WorknodeId
+    name: str
+    role: str = ROLE_DEFAULT
+    media_type: str | None = None
+    meta: Mapping[str, str] = field(factory=dict)
+    is_pinned: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        name = self.name
+        if not name.isprintable() or "/" in name or not 0 < len(name.encode()) <= NAME_BYTES_MAX:
+            raise UsageError(
+                f"{name!r:.80} is not a valid file name",
+                hint=f"use --name with at most {NAME_BYTES_MAX} bytes of text and no slash",
+            )
+        if not _ROLE.fullmatch(self.role):
+            raise UsageError(f"{self.role!r:.80} is not a valid role", hint="use a lowercase word")
+        media = self.media_type
+        if media is not None and (len(media) > MEDIA_BYTES_MAX or not _MEDIA_TYPE.fullmatch(media)):
+            raise UsageError(f"{media!r:.80} is not a valid media type", hint="example: image/png")
+        if not all(isinstance(value, str) for value in self.meta.values()):
+            raise UsageError("a metadata value is not a string", hint="example: --meta tip=4f2a9c")
+        if (
+            len("".join([*self.meta, *self.meta.values()]).encode(errors="replace"))
+            > META_BYTES_MAX
+        ):
+            raise UsageError(f"the metadata is longer than {META_BYTES_MAX} bytes")
+
+
+async def attach(context: Context, args: AttachArgs) -> list[FileView]:
+    """Attach local files. All paths are checked before the first file is stored."""
+    owner, paths = resolve(context.node.replica, args["node"]), [Path(p) for p in args["files"]]
+    if not paths or (args["name"] and len(paths) > 1):
+        raise UsageError(
+            f"{len(paths)} files were given", hint="give at least one, and only one with --name"
+        )
+    details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
+    sizes = [await trio.to_thread.run_sync(_size_of, path) for path in paths]
+    new_files = [NewFile(owner, args["name"] or path.name, *details) for path in paths]
+    records = []
+    for path, size, new in zip(paths, sizes, new_files, strict=True):
+        records.append(await attach_path(context, new, path, size))
+    return [file_view(context, record) for record in records]
+
+
+async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> FileRecord:
+    """Attach the first *size* bytes of a local file."""
+    storage = FileStorage.of(context.node)
+    async with writing(storage, new.name, size) as writer:
+        with await trio.to_thread.run_sync(_open, path) as source:
+            while await storage.run(_copy_some, source, writer, size):
+                await context.emit({"name": new.name, "bytes": writer.size, "size": size})
+        return await publish(context, new, writer)
+
+
+@asynccontextmanager
+async def writing(storage: FileStorage, name: str, size: int) -> AsyncIterator[BlobWriter]:
+    """Open a writer for a blob of *size* bytes, within the size limit and the quota."""
+    _check_size(name, size)
+    await storage.make_room(size)
+    writer = await storage.run(BlobWriter, storage.blobs)
+    try:
+        yield writer
+    finally:
+        writer.close()
+
+
+async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRecord:
+    """Store what was written and sign its record. Repeating an attachment returns the first."""
+    node, storage = context.node, FileStorage.of(context.node)
+    async with storage.lock:
+        same = _find_same(context, new, writer.digest)
+        was_stored = storage.blobs.has(writer.digest)
+        await storage.run(writer.commit)
+        nonce = os.urandom(NONCE_BYTES)
+        file_id = worknode_id(new.owner, CLASS_OWN, own_key(node.node_key, nonce))
+        writes: list[Write] = []
+        if same is None:
+            writes.append(Create(new.owner, files.KIND, nonce=nonce))
+            fields = _fields(new, writer).items()
+            writes += [SetRegister(file_id, NS_PLAIN, name, value) for name, value in fields]
+        else:
+            file_id = same.id
+        if new.is_pinned and not (same and same.is_pinned):
+            writes.append(SetRegister(file_id, NS_PLAIN, files.PINNED, True))
+        if same is None or node.node_key not in same.holders:
+            writes.append(AddToSet(file_id, NS_COMMENT, files.COPIES, node.node_key))
+        try:
+            if writes:
+                await context.submit(writes)
+        except LocalError:
+            if not was_stored:
+                await storage.run(storage.blobs.remove, writer.digest)
+            raise
+    record = file_record(node.replica.store, file_id)
+    assert record is not None
+    return record
+
+
+def _find_same(context: Context, new: NewFile, digest: bytes) -> FileRecord | None:
+    wanted = (digest, new.name, new.role, new.meta)
+    for record in files_of(context.node.replica.store, new.owner):
+        same = (record.digest, record.name, record.role, record.meta) == wanted
+        if same and is_live(context.node, record):
+            return record
+    return None
+
+
+def _fields(new: NewFile, writer: BlobWriter) -> dict[str, Value]:
+    media_type = new.media_type or _guess_media_type(new.name)
+    fields: dict[str, Value] = {
+        "title": new.name,
+        files.CONTENT: (TAG_ATTACHMENT, writer.digest, writer.size, media_type),
+        # Agents read this in `mesh artifacts`, also on nodes without file support.
+        "body": f"{new.name} ({format_size(writer.size)}): save it with `mesh artifacts --save`",
+    }
+    if new.role != ROLE_DEFAULT:
+        fields[files.ROLE] = new.role
+    if new.meta:
+        pairs = sorted(new.meta.items(), key=lambda pair: pair[0].encode())
+        fields[files.META] = (TAG_PAIRS, *pairs)
+    return fields
+
+
+def _guess_media_type(name: str) -> str:
+    suffix = Path(name).suffix.lower()
+    return _SUFFIXES.get(suffix) or mimetypes.types_map.get(suffix, MEDIA_TYPE_DEFAULT)
+
+
+def _check_size(name: str, size: int) -> None:
+    if size > FILE_BYTES_MAX:
+        raise UsageError(
+            f"{name!r:.200} has {size} bytes, and the limit is {format_size(FILE_BYTES_MAX)}",
+            hint="compress or split it",
+        )
+
+
+def _size_of(path: Path) -> int:
+    with _open(path) as file:
+        size = os.fstat(file.fileno()).st_size
+    _check_size(path.name, size)
+    return size
+
+
+def _open(path: Path) -> BinaryIO:
+    """Open a regular file. Never blocks on a pipe or a device."""
+    if not path.is_absolute() or "\0" in str(path):
+        raise UsageError(f"{str(path)!r:.200} is not an absolute path", hint="begin it with /")
+    try:
+        if stat.S_ISREG(path.stat().st_mode):
+            return path.open("rb")
+    except FileNotFoundError:
+        raise NotFound(f"{path} does not exist", hint="check the path") from None
+    except OSError as error:
+        raise Precondition(
+            f"cannot read {path}: {error.strerror}", hint="the node's user must be able to read it"
+        ) from error
+    raise UsageError(f"{path} is not a regular file", hint="pack a folder first, e.g. with tar")
+
+
+def _copy_some(source: BinaryIO, writer: BlobWriter, size: int) -> bool:
+    """Copy a few megabytes, and return whether there is more."""
+    for _ in range(16):
+        data = source.read(min(BLOCK_BYTES, size - writer.size))
+        if not data:
+            return False
+        writer.write(data)
+    return True

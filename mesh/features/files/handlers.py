@@ -1,0 +1,145 @@
+"""Operations on attached files: list, save, pin, delete and set the retention period."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from pathlib import Path
+from typing import TypedDict
+
+import trio
+
+from capability.ops import NS_PLAIN
+from capability.values import Value
+from mesh.core.errors import Conflict, Precondition, UsageError
+from mesh.core.file_names import safe_file_name
+from mesh.core.writes import SetRegister
+from mesh.features.files.fetch import ensure_local
+from mesh.features.files.retention import FAILED_FACTOR, KEEP, KEEP_S_MIN, is_live, keep_s
+from mesh.features.files.storage import FileStorage
+from mesh.features.files.views import FileView, file_view, find_files
+from mesh.operations.args import (
+    FileDeleteArgs,
+    FileGetArgs,
+    FileKeepArgs,
+    FileListArgs,
+    FilePinArgs,
+    FileUnpinArgs,
+)
+from mesh.operations.context import Context
+from mesh.storage.blobs import BlobStore, has_content
+from mesh.worknode.files import DELETED, PINNED, FileRecord, files_of
+from mesh.worknode.names import path_of
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text, parse_duration
+
+
+class SavedFile(FileView):
+    """A file, and the local path that it was saved to."""
+
+    path: str
+
+
+class Retention(TypedDict):
+    """How long the files in a subtree are kept after their task has ended."""
+
+    id: str
+    path: str
+    keep_s: int
+    keep_failed_s: int
+
+
+async def list_(context: Context, args: FileListArgs) -> list[FileView]:
+    replica = context.node.replica
+    records = files_of(replica.store, resolve(replica, args["node"]))
+    return [file_view(context, each) for each in records if args["role"] in {None, each.role}]
+
+
+async def get(context: Context, args: FileGetArgs) -> SavedFile:
+    target = Path(args["to"])
+    if not target.is_absolute() or "\0" in args["to"]:
+        raise UsageError(f"{args['to']!r:.200} is not an absolute path", hint="begin it with /")
+    record = (await find_files(context, args["file"]))[0]
+    await ensure_local(context, record, args["wait"])
+    blobs = FileStorage.of(context.node).blobs
+    save = partial(_save, blobs, record, target, may_replace=args["force"])
+    path = await trio.to_thread.run_sync(save)
+    return {**file_view(context, record), "path": str(path)}
+
+
+def _save(blobs: BlobStore, record: FileRecord, target: Path, *, may_replace: bool) -> Path:
+    try:
+        if target.is_dir():
+            target /= safe_file_name(record.name)
+        if os.path.lexists(target) and not may_replace:
+            if has_content(target, record.digest):
+                return target
+            raise Conflict(
+                f"{target} exists and has different content",
+                hint="move it away, or replace it with --force",
+            )
+        blobs.export(record.digest, target)
+    except OSError as error:
+        raise Precondition(
+            f"cannot write {target}: {error.strerror}",
+            hint="choose an existing folder that the node's user can write to",
+        ) from error
+    return target
+
+
+async def pin(context: Context, args: FilePinArgs) -> list[FileView]:
+    records = await find_files(context, args["file"])
+    if not is_live(context.node, records[0]):
+        raise Precondition(
+            f"cannot pin {records[0].name!r:.200}: it has expired or was deleted",
+            hint="attach it again with --pin",
+        )
+    return await _update(context, args["file"], {PINNED: True})
+
+
+async def unpin(context: Context, args: FileUnpinArgs) -> list[FileView]:
+    return await _update(context, args["file"], {PINNED: None})
+
+
+async def delete(context: Context, args: FileDeleteArgs) -> list[FileView]:
+    node, storage = context.node, FileStorage.of(context.node)
+    async with storage.lock:
+        fields: dict[str, Value] = {DELETED: True, "body": "This file was deleted."}
+        deleted = await _update(context, args["file"], fields)
+        digest = bytes.fromhex(deleted[0]["sha256"])
+        if any(is_live(node, each) for each in (await storage.index()).with_digest(digest)):
+            context.warn(
+                "the same content is attached elsewhere and stays stored; "
+                f"to delete it everywhere, run `mesh file delete {digest.hex()}`"
+            )
+        else:
+            await storage.run(storage.blobs.remove, digest)
+    return deleted
+
+
+async def _update(context: Context, reference: str, fields: dict[str, Value]) -> list[FileView]:
+    records = await find_files(context, reference)
+    await context.submit(
+        [SetRegister(each.id, NS_PLAIN, *field) for each in records for field in fields.items()]
+    )
+    return [file_view(context, each) for each in await find_files(context, reference)]
+
+
+async def keep(context: Context, args: FileKeepArgs) -> Retention:
+    node = context.node
+    place = resolve(node.replica, args["node"])
+    if args["period"] is not None:
+        seconds = None if args["period"] == "inherit" else parse_duration(args["period"])
+        if seconds is not None and seconds < KEEP_S_MIN:
+            raise UsageError(
+                f"{args['period']!r:.80} is shorter than the minimum of 1d",
+                hint="to remove a file at once, use `mesh file delete`",
+            )
+        await context.submit([SetRegister(place, NS_PLAIN, KEEP, seconds)])
+    period_s = keep_s(node, place)
+    return {
+        "id": id_text(place),
+        "path": path_of(node.replica, place),
+        "keep_s": period_s,
+        "keep_failed_s": period_s * FAILED_FACTOR,
+    }

@@ -1,0 +1,79 @@
+"""
+File retention. Expiry is derived on read, so each node drops bytes without writing anything.
+
+A file expires some time after its task has ended. It does not expire while it is pinned, or while
+its task or a task that depends on it is open.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.hlc import milliseconds
+from mesh.node.node import Node
+from mesh.worknode.files import FileRecord
+from mesh.worknode.names import above, is_archived
+from mesh.worknode.reading import register
+
+#: The register, on any Worknode, that sets the retention period of its subtree in seconds.
+KEEP: Final = "_files_keep"
+DAY_S: Final = 86_400
+KEEP_S_DEFAULT: Final = 30 * DAY_S
+#: The shortest period: it leaves time to reopen a task, and tolerates a wrong clock.
+KEEP_S_MIN: Final = DAY_S
+#: Files of failed tasks are kept this many times as long.
+FAILED_FACTOR: Final = 3
+_FAILED: Final = frozenset({"failed", "expired"})
+
+
+def keep_s(node: Node, worknode_id: WorknodeId) -> int:
+    """Return the retention period that applies to a Worknode: the nearest setting above it."""
+    store = node.replica.store
+    place: WorknodeId | None = worknode_id
+    seen = set()
+    while place is not None and place not in seen:
+        seen.add(place)
+        value = register(node.replica, place, NS_PLAIN, KEEP)
+        if type(value) is int:
+            return max(value, KEEP_S_MIN)
+        # An archived Worknode keeps the setting of the place where it was created.
+        parent = store.parent(place)
+        place = store.births[place].parent if parent == TRASH else parent
+    return KEEP_S_DEFAULT
+
+
+def expires_ms(node: Node, record: FileRecord) -> int | None:
+    """Return when a file expires, or None if it is kept for now."""
+    store, backlog = node.replica.store, node.tasks
+    if record.is_pinned:
+        return None
+    backlog.refresh()
+    row = backlog.row(record.owner)
+    has_failed = row is not None and row.is_task and row.status in _FAILED
+    if not is_archived(store, record.id):
+        if row is None or not row.is_task or (row.is_open and not has_failed):
+            return None
+        if any(_is_waiting(node, other) for other in backlog.needed_by(record.owner)):
+            return None
+    # The period starts with the last change to the task, or when something above it was archived.
+    archived = [at for at in (record.id, *above(store, record.id)) if store.parent(at) == TRASH]
+    changed = filter(None, map(store.worknodes.get, (record.owner, *archived)))
+    ended_ms = max([record.created_ms, *(milliseconds(each.updated[0]) for each in changed)])
+    return ended_ms + 1000 * keep_s(node, record.owner) * (FAILED_FACTOR if has_failed else 1)
+
+
+def is_live(node: Node, record: FileRecord) -> bool:
+    """Whether the file's bytes should still exist."""
+    if record.is_deleted:
+        return False
+    if record.created_ms + 1000 * KEEP_S_MIN > node.now().wall_ms:
+        return True
+    expires = expires_ms(node, record)
+    return expires is None or expires > node.now().wall_ms
+
+
+def _is_waiting(node: Node, task: WorknodeId) -> bool:
+    row = node.tasks.row(task)
+    return row is not None and row.is_open and not is_archived(node.replica.store, task)

@@ -1,0 +1,123 @@
+"""The files of one node: their index, the quota, and access to the blob store from trio."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, TypeVar, TypeVarTuple
+
+import trio
+
+from crdt.classes import define, field
+from mesh.core.errors import Precondition
+from mesh.features.files.retention import is_live
+from mesh.node.node import Node
+from mesh.operations.timeslice import Turns
+from mesh.storage.blobs import BlobStore
+from mesh.storage.schema import storage_error
+from mesh.worknode.files import FileIndex
+
+#: Files may not take the last of the disk: the log needs it.
+DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
+#: Worknodes that are indexed between two checks of the time slice.
+_INDEXED_AT_ONCE: Final = 64
+
+_Result = TypeVar("_Result")
+_Arguments = TypeVarTuple("_Arguments")
+
+
+def format_size(count: int) -> str:
+    """Format a number of bytes for a message."""
+    for unit, power in (("GiB", 30), ("MiB", 20), ("KiB", 10)):
+        if count >= 1 << power:
+            return f"{count / (1 << power):.1f} {unit}"
+    return f"{count} B"
+
+
+@define(eq=False)
+class FileStorage:
+    """
+    A per-node service.
+
+    Attributes:
+        quota: Returns the limit on stored bytes. Only the node's own process has settings, so
+            there is no quota for an embedded or a stopped node.
+        lock: Held to add or remove a blob together with the check or write of its record.
+    """
+
+    node: Node
+    blobs: BlobStore
+    quota: Callable[[], int | None] = lambda: None
+    lock: trio.Lock = field(factory=trio.Lock)
+    _index: FileIndex | None = None
+
+    @classmethod
+    def of(cls, node: Node) -> FileStorage:
+        return node.services.get(cls, lambda: cls(node, BlobStore.of(node.home.path)))
+
+    async def index(self, *, is_patient: bool = False) -> FileIndex:
+        """Return the complete index. The first call reads every open Worknode, in time slices."""
+        turns = Turns(self.node, is_patient)
+        while True:
+            await self.node.settled()
+            store = self.node.replica.store
+            if self._index is None or self._index.store is not store:
+                self._index = FileIndex(store)
+            if self._index.refresh(_INDEXED_AT_ONCE):
+                return self._index
+            await turns.next()
+
+    async def run(self, work: Callable[[*_Arguments], _Result], *args: *_Arguments) -> _Result:
+        """Run blocking work on the blob store in a thread. Raises StorageError."""
+        try:
+            return await trio.to_thread.run_sync(work, *args)
+        except OSError as error:
+            raise storage_error(self.blobs.folder, "access a stored file", error) from error
+
+    async def make_room(self, size: int) -> None:
+        """
+        Ensure that *size* more bytes fit, evicting cached files, least recently used first.
+
+        Raises:
+            Precondition: The confirmed copies alone leave no room.
+        """
+        quota, free = self.quota(), await self.run(self.blobs.free_bytes)
+        if quota is None and size + DISK_RESERVE_BYTES <= free:
+            return
+        stored = await self.run(self.blobs.scan)
+        used = sum(info.size for info in stored.values())
+        over_quota = 0 if quota is None else used + size - quota
+        excess = max(over_quota, size + DISK_RESERVE_BYTES - free)
+        if excess <= 0:
+            return
+        async with self.lock:
+            index = await self.index()
+            cached = [digest for digest in stored if self._is_cached(index, digest)]
+            if sum(stored[digest].size for digest in cached) < excess:
+                raise _no_room(size, used, quota if excess == over_quota else None, free)
+            for digest in sorted(cached, key=lambda each: stored[each].verified_ms):
+                if excess > 0:
+                    await self.run(self.blobs.remove, digest)
+                    excess -= stored[digest].size
+
+    def _is_cached(self, index: FileIndex, digest: bytes) -> bool:
+        """Whether this node can drop a blob because only others are responsible for it."""
+        records = index.with_digest(digest)
+        return bool(records) and all(
+            record.holders and self.node.node_key not in record.holders
+            for record in records
+            if is_live(self.node, record)
+        )
+
+
+def _no_room(size: int, used: int, quota: int | None, free: int) -> Precondition:
+    if quota is None:
+        return Precondition(
+            f"cannot store {format_size(size)}: the disk has {format_size(free)} free, and "
+            f"{format_size(DISK_RESERVE_BYTES)} are reserved for the log",
+            hint="free some disk space, or delete files with `mesh file delete`",
+        )
+    return Precondition(
+        f"cannot store {format_size(size)}: this node has used {format_size(used)} "
+        f"of its {format_size(quota)} file quota",
+        hint="delete files with `mesh file delete`, or run `mesh config set files_quota_mb N`",
+    )

@@ -1,0 +1,97 @@
+"""File references, and the JSON document of a file."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal, TypedDict
+
+from capability.ids import NodeKey
+from mesh.core.errors import NotFound
+from mesh.engine.hello import is_member
+from mesh.features.files.retention import expires_ms, is_live
+from mesh.features.files.storage import FileStorage
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.worknode.files import FileRecord, file_record
+from mesh.worknode.names import short_id
+from mesh.worknode.node_profile import has_left
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text, iso
+
+_HASH: Final = re.compile(r"[0-9a-f]{64}")
+
+
+class FileView(TypedDict):
+    """An attached file. `copies` names the members that have confirmed one."""
+
+    id: str
+    short: str
+    task: str
+    name: str
+    sha256: str
+    size: int
+    media_type: str
+    role: str
+    meta: dict[str, str]
+    state: Literal["available", "expired", "deleted"]
+    pinned: bool
+    expires_at: str | None
+    copies: list[str]
+    local: bool
+    by: str
+    at: str
+
+
+def file_view(context: Context, record: FileRecord) -> FileView:
+    node, views = context.node, context.views()
+    live, expires = is_live(node, record), expires_ms(node, record)
+    return {
+        "id": id_text(record.id),
+        "short": short_id(node.replica, record.id),
+        "task": id_text(record.owner),
+        "name": record.name,
+        "sha256": record.digest.hex(),
+        "size": record.size,
+        "media_type": record.media_type,
+        "role": record.role,
+        "meta": dict(record.meta),
+        "state": "available" if live else "deleted" if record.is_deleted else "expired",
+        "pinned": record.is_pinned,
+        "expires_at": None if expires is None or record.is_deleted else iso(expires),
+        "copies": sorted(map(views.who, holders(node, record))) if live else [],
+        "local": live and FileStorage.of(node).blobs.has(record.digest),
+        "by": views.who(record.author),
+        "at": iso(record.created_ms),
+    }
+
+
+def holders(node: Node, record: FileRecord) -> list[NodeKey]:
+    """Return the current members that have confirmed a copy."""
+    return sorted(key for key in record.holders if is_present(node, key))
+
+
+def is_present(node: Node, key: NodeKey) -> bool:
+    """Whether *key* is a member that has not left. It may be offline."""
+    return is_member(node.replica, key, node.now()) and not has_left(node.replica.store, key)
+
+
+async def find_files(context: Context, reference: str) -> list[FileRecord]:
+    """
+    Return the file with this id or path, or all files with this SHA-256 hash, live ones first.
+
+    Raises:
+        NotFound: There is no such file.
+    """
+    node = context.node
+    if _HASH.fullmatch(reference):
+        index = await FileStorage.of(node).index()
+        records = index.with_digest(bytes.fromhex(reference))
+    else:
+        record = file_record(node.replica.store, resolve(node.replica, reference))
+        records = [] if record is None else [record]
+    if not records:
+        raise NotFound(
+            f"{reference!r:.80} is not an attached file",
+            hint="`mesh file list TASK` lists the files of a task",
+        )
+    return sorted(records, key=lambda record: not is_live(node, record))

@@ -1,0 +1,147 @@
+"""Operations on files, whose contents are stored outside the log."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Family, Operation
+
+_PATH_BYTES_MAX: Final = 4_096
+_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_FILE: Final = Argument("file", required=True, place="FILE", help="A file's id or SHA-256 hash.")
+_VIEW: Final = (
+    "`id, short, task, name, sha256, size, media_type, role, meta, state, pinned, expires_at, "
+    "copies, local, by, at`"
+)
+_NO_TASK: Final = (3, "no such task")
+_NO_FILE: Final = (3, "no such file")
+_DENIED: Final = (6, "permission denied")
+
+_ATTACH: Final = Operation(
+    "attach",
+    "mesh.features.files.attach:attach",
+    (
+        _TASK,
+        Argument(
+            "files",
+            "texts",
+            required=True,
+            place="FILE",
+            bytes_max=_PATH_BYTES_MAX,
+            help="Paths on the node's machine.",
+        ),
+        Argument("name", help="Store a single file under this name."),
+        Argument("role", default="file", value="WORD", help="What the file is for."),
+        Argument("media_type", value="TYPE", help="Override the type guessed from the name."),
+        Argument("meta", "pairs", default=(), value="KEY=VALUE", help="Store text with the file."),
+        Argument("pin", "flag", default=False, help="Never let the file expire."),
+    ),
+    effect="write",
+    help="Attach files to a task.",
+    text="The contents are stored outside the log. Every member can read them.",
+    answer=f"a list of files: {_VIEW}",
+    needs="CREATE",
+    errors=(
+        (2, "a file is larger than 1 GiB"),
+        (3, "no such task or path"),
+        (5, "the quota or the disk is full"),
+        _DENIED,
+    ),
+)
+
+_GET: Final = Operation(
+    "file_get",
+    "mesh.features.files.handlers:get",
+    (
+        _FILE,
+        Argument(
+            "to",
+            required=True,
+            place="PATH",
+            bytes_max=_PATH_BYTES_MAX,
+            help="A new file or an existing folder on the node's machine.",
+        ),
+        Argument("force", "flag", default=False, help="Replace an existing file."),
+        Argument(
+            "wait",
+            "number",
+            default=0,
+            least=0,
+            most=86_400,
+            value="SECONDS",
+            help="Keep trying this long while no copy is reachable.",
+        ),
+    ),
+    help="Save an attached file, after checking its hash.",
+    answer="the file, and the `path` that it was saved to",
+    errors=(
+        (3, "no such file, or it has expired or was deleted"),
+        (4, "the path exists"),
+        (7, "no copy is reachable"),
+    ),
+)
+
+FAMILY: Final = Family(
+    "files",
+    "Files",
+    (
+        _ATTACH,
+        Operation(
+            "file_list",
+            "mesh.features.files.handlers:list_",
+            (_TASK, Argument("role", value="WORD", help="List only files with this role.")),
+            effect="read",
+            help="List the files of a task and who has copies, oldest first.",
+            answer="a list of files, as for `attach`",
+            errors=(_NO_TASK,),
+        ),
+        _GET,
+        Operation(
+            "file_pin",
+            "mesh.features.files.handlers:pin",
+            (_FILE,),
+            effect="write",
+            help="Keep a file from expiring.",
+            answer="a list of the changed files",
+            needs="WRITE",
+            errors=(_NO_FILE, (5, "it has expired or was deleted"), _DENIED),
+        ),
+        Operation(
+            "file_unpin",
+            "mesh.features.files.handlers:unpin",
+            (_FILE,),
+            effect="write",
+            help="Let a pinned file expire again.",
+            answer="a list of the changed files",
+            needs="WRITE",
+            errors=(_NO_FILE, _DENIED),
+        ),
+        Operation(
+            "file_delete",
+            "mesh.features.files.handlers:delete",
+            (_FILE,),
+            effect="write",
+            help="Delete a file's contents.",
+            text="Its name, size and hash stay in the log. A hash deletes every attachment with "
+            "that content.",
+            answer="a list of the deleted files",
+            needs="WRITE",
+            errors=(_NO_FILE, _DENIED),
+        ),
+        Operation(
+            "file_keep",
+            "mesh.features.files.handlers:keep",
+            (
+                Argument("node", required=True, place="ITEM", help="The top of the subtree."),
+                Argument("period", place="PERIOD", help="Such as 90d, or `inherit`."),
+            ),
+            effect="write",
+            help="Show or set how long files are kept after their task has ended.",
+            text="The default is 30 days. Files of failed tasks are kept three times as long.",
+            answer="`id, path, keep_s, keep_failed_s`",
+            needs="WRITE",
+            errors=((3, "no such item"), _DENIED),
+        ),
+    ),
+    groups=(("file", "List, save, pin and delete attached files."),),
+)

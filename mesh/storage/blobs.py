@@ -1,0 +1,199 @@
+"""
+The blob store: file contents in the home, each named by its SHA-256 hash.
+
+    blobs/HASH            complete, verified and synced; the mtime is that of the last verification
+    blobs/partial/HASH    the beginning of a download, kept so that it can be resumed
+    blobs/partial/*.new   a local file or an upload that is being copied in
+
+All methods block, so call them in a thread. They raise `OSError` if the disk fails.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from typing import BinaryIO, Final, NamedTuple
+
+from crdt.classes import frozen
+from mesh.storage.keyfile import sync_folder
+
+FOLDER: Final = "blobs"
+#: Bytes that are read or written at once.
+BLOCK_BYTES: Final = 256 * 1024
+#: Large files are synced in steps of this size. One big sync would stall the database's commits.
+SYNC_BYTES: Final = 4 * 1024 * 1024
+_NAME: Final = re.compile(r"[0-9a-f]{64}")
+
+
+class BlobInfo(NamedTuple):
+    """The size of a stored blob, and when it was last verified."""
+
+    size: int
+    verified_ms: int
+
+
+class BlobWriter:
+    """A new blob whose hash is not known yet. Always call `close`, also after `commit`."""
+
+    def __init__(self, store: BlobStore) -> None:
+        handle, name = tempfile.mkstemp(suffix=".new", dir=store.partial_folder())
+        self._store = store
+        self._file = os.fdopen(handle, "wb")
+        self._path = Path(name)
+        self._hash = hashlib.sha256()
+        self.size = 0
+
+    @property
+    def digest(self) -> bytes:
+        """The hash of what has been written so far."""
+        return self._hash.digest()
+
+    def write(self, data: bytes) -> None:
+        self._hash.update(data)
+        _append(self._file, self.size, data)
+        self.size += len(data)
+
+    def commit(self) -> None:
+        """Store the blob durably under its hash."""
+        self._file.flush()
+        os.fsync(self._file.fileno())
+        self._store.install(self._path, self.digest)
+
+    def close(self) -> None:
+        """Discard whatever was not committed."""
+        with suppress(OSError):
+            self._file.close()
+        self._path.unlink(missing_ok=True)
+
+
+@frozen
+class BlobStore:
+    """The blobs of one home. The folder is created by the first write."""
+
+    folder: Path
+
+    @classmethod
+    def of(cls, home: Path) -> BlobStore:
+        return cls(home / FOLDER)
+
+    def path(self, digest: bytes) -> Path:
+        return self.folder / digest.hex()
+
+    def has(self, digest: bytes) -> bool:
+        """Whether the blob is stored. This does not verify it."""
+        return self.path(digest).is_file()
+
+    def scan(self) -> dict[bytes, BlobInfo]:
+        """Return all complete blobs by hash. Cost: O(blobs)."""
+        blobs = {}
+        with suppress(FileNotFoundError), os.scandir(self.folder) as entries:
+            for entry in entries:
+                with suppress(FileNotFoundError):
+                    if _NAME.fullmatch(entry.name):
+                        status = entry.stat()
+                        info = BlobInfo(status.st_size, int(status.st_mtime * 1000))
+                        blobs[bytes.fromhex(entry.name)] = info
+        return blobs
+
+    def free_bytes(self) -> int:
+        """Return the free space on the home's disk."""
+        return shutil.disk_usage(self.folder.parent).free
+
+    def verify(self, digest: bytes) -> bool:
+        """Whether the blob is stored and matches its hash. A corrupted blob is removed."""
+        try:
+            if _hash_of(self.path(digest)) == digest:
+                os.utime(self.path(digest))
+                return True
+        except FileNotFoundError:
+            return False
+        self.remove(digest)
+        return False
+
+    def export(self, digest: bytes, target: Path) -> None:
+        """Copy a blob to *target*, which appears complete or not at all."""
+        temporary = target.with_name(f".{os.urandom(8).hex()}.part")
+        try:
+            shutil.copyfile(self.path(digest), temporary)
+            temporary.replace(target)
+        finally:
+            temporary.unlink(missing_ok=True)
+
+    def remove(self, digest: bytes) -> None:
+        """Delete a blob and any partial download of it."""
+        self.path(digest).unlink(missing_ok=True)
+        self._partial(digest).unlink(missing_ok=True)
+
+    def install(self, source: Path, digest: bytes) -> None:
+        """Move a synced and verified file into the store."""
+        source.replace(self.path(digest))
+        sync_folder(self.folder)
+
+    # -- downloads ------------------------------------------------------------------------------
+
+    def partial_folder(self) -> Path:
+        """Return the folder for incomplete blobs, creating it if necessary."""
+        folder = self.folder / "partial"
+        if not folder.is_dir():
+            self.folder.mkdir(mode=0o700, exist_ok=True)
+            folder.mkdir(mode=0o700, exist_ok=True)
+            sync_folder(self.folder.parent)
+        return folder
+
+    def _partial(self, digest: bytes) -> Path:
+        return self.folder / "partial" / digest.hex()
+
+    def partial_size(self, digest: bytes) -> int:
+        """Return how much of a blob has been downloaded."""
+        try:
+            return self._partial(digest).stat().st_size
+        except FileNotFoundError:
+            return 0
+
+    def extend(self, digest: bytes, offset: int, data: bytes) -> int:
+        """Append *data* to a download if that ends at *offset*, and return the download's size."""
+        self.partial_folder()
+        with self._partial(digest).open("ab") as file:
+            if file.tell() == offset:
+                _append(file, offset, data)
+            return file.tell()
+
+    def finish(self, digest: bytes) -> bool:
+        """Store a download if it matches its hash, and discard it otherwise."""
+        partial = self._partial(digest)
+        if _hash_of(partial) != digest:
+            partial.unlink()
+            return False
+        with partial.open("ab") as file:
+            os.fsync(file.fileno())
+        self.install(partial, digest)
+        return True
+
+    def discard_partial(self, before_ms: int) -> None:
+        """Delete incomplete blobs that were last written before this time."""
+        for path in self.folder.glob("partial/*"):
+            with suppress(FileNotFoundError):
+                if path.stat().st_mtime * 1000 < before_ms:
+                    path.unlink()
+
+
+def has_content(path: Path, digest: bytes) -> bool:
+    """Whether *path* is a regular file with this hash."""
+    return path.is_file() and _hash_of(path) == digest
+
+
+def _hash_of(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").digest()
+
+
+def _append(file: BinaryIO, offset: int, data: bytes) -> None:
+    file.write(data)
+    if (offset + len(data)) // SYNC_BYTES > offset // SYNC_BYTES:
+        file.flush()
+        os.fsync(file.fileno())

@@ -1,0 +1,151 @@
+"""
+File records: what the log knows about a file whose bytes are stored outside it.
+
+A file is an `artefact` Worknode below its task. Its `content` field is an attachment value: the
+SHA-256 hash, the size and the media type. Everything else is in hidden fields, which nodes without
+file support replicate and ignore. Whether the bytes are present never affects the replicated state.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from typing import Final
+
+from capability.ids import TRASH, NodeKey, WorknodeId
+from capability.ops import NS_COMMENT, NS_PLAIN
+from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
+from crdt.cells import SET, Cell, DotCell, dot_entry
+from crdt.classes import define, field, frozen
+from crdt.hlc import milliseconds
+from mesh.worknode.reading import Sight
+from mesh.worknode.store import Store
+
+KIND: Final = "artefact"
+#: Registers in the plain namespace.
+CONTENT: Final = "content"
+ROLE: Final = "_role"
+META: Final = "_meta"
+PINNED: Final = "_pinned"
+DELETED: Final = "_deleted"
+#: The set of nodes that have confirmed a copy. It is in the comment namespace, so that a member
+#: can keep copies without the permission to edit.
+COPIES: Final = "_copies"
+
+ROLE_DEFAULT: Final = "file"
+#: The size of one file. The hash is flat, so a corrupted download is repeated in full.
+FILE_BYTES_MAX: Final = 1024 * 1024 * 1024
+
+
+@frozen
+class FileRecord:
+    """
+    One attached file.
+
+    Attributes:
+        owner: The Worknode that it is attached to, usually a task.
+        role: What it is for: `file`, `log`, `bundle`, or any other word.
+        meta: Text values for the program that attached it, such as a bundle's base and tip.
+        holders: The nodes that have confirmed a copy. They may have left or been revoked since.
+    """
+
+    id: WorknodeId
+    owner: WorknodeId
+    name: str
+    digest: bytes
+    size: int
+    media_type: str
+    role: str
+    meta: Mapping[str, str]
+    is_pinned: bool
+    is_deleted: bool
+    holders: frozenset[NodeKey]
+    author: NodeKey
+    created_ms: int
+
+
+def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
+    """Return the file that *node* describes, or None if it is not a file."""
+    creation = store.creation(node)
+    if creation is None or creation[1].kind != KIND:
+        return None
+    cells = store.worknodes[node].cells
+    sight = Sight(cells, ())
+    match sight.register(NS_PLAIN, CONTENT):
+        case (int(tag), bytes(digest), int(size), str(media_type)) if tag == TAG_ATTACHMENT:
+            pass
+        case _:
+            return None
+    parent = store.parent(node)
+    return FileRecord(
+        id=node,
+        owner=store.births[node].parent if parent is None or parent == TRASH else parent,
+        name=_text(sight.register(NS_PLAIN, "title")),
+        digest=digest,
+        size=size,
+        media_type=media_type,
+        role=_text(sight.register(NS_PLAIN, ROLE)) or ROLE_DEFAULT,
+        meta=_meta(sight.register(NS_PLAIN, META)),
+        is_pinned=sight.register(NS_PLAIN, PINNED) is True,
+        is_deleted=sight.register(NS_PLAIN, DELETED) is True,
+        holders=_holders(store, cells.get((NS_COMMENT, COPIES, SET))),
+        author=store.order(dot_entry(creation[0]))[0],
+        created_ms=milliseconds(creation[1].hlc),
+    )
+
+
+def files_of(store: Store, owner: WorknodeId) -> list[FileRecord]:
+    """Return the files attached to *owner*, oldest first, including deleted ones."""
+    records = (file_record(store, child) for child in store.siblings(owner))
+    return [record for record in records if record is not None]
+
+
+def _text(value: Value) -> str:
+    return value if isinstance(value, str) else ""
+
+
+def _meta(value: Value) -> dict[str, str]:
+    if not isinstance(value, tuple) or value[0] != TAG_PAIRS:
+        return {}
+    return {_text(pair[0]): _text(pair[1]) for pair in value[1:] if isinstance(pair, tuple)}
+
+
+def _holders(store: Store, cell: Cell | None) -> frozenset[NodeKey]:
+    if not isinstance(cell, DotCell):
+        return frozenset()
+    # A node can confirm only its own copy.
+    added = ((store.order(dot_entry(dot))[0], value) for dot, (_, value) in cell.dots.items())
+    return frozenset(author for author, value in added if value == author)
+
+
+@define
+class FileIndex:
+    """All file records of one store, kept up to date incrementally."""
+
+    store: Store
+    records: dict[WorknodeId, FileRecord] = field(factory=dict, repr=False)
+    #: Hashes whose records have changed. The reader empties the set.
+    changed: set[bytes] = field(factory=set, repr=False)
+    _by_digest: dict[bytes, set[WorknodeId]] = field(factory=dict, repr=False)
+    _stale: set[WorknodeId] = field(init=False, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._stale = self.store.follow()
+        self._stale.update(self.store.unfinished())
+
+    def refresh(self, most: int = sys.maxsize) -> bool:
+        """Read at most *most* changed Worknodes, and return whether the index is complete."""
+        for _ in range(min(most, len(self._stale))):
+            node = self._stale.pop()
+            if (old := self.records.pop(node, None)) is not None:
+                self._by_digest[old.digest].discard(node)
+                self.changed.add(old.digest)
+            if (new := file_record(self.store, node)) is not None:
+                self.records[node] = new
+                self._by_digest.setdefault(new.digest, set()).add(node)
+                self.changed.add(new.digest)
+        return not self._stale
+
+    def with_digest(self, digest: bytes) -> list[FileRecord]:
+        """Return the records that have this content, as of the last `refresh`."""
+        return [self.records[node] for node in sorted(self._by_digest.get(digest, ()))]
