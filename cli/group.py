@@ -1,10 +1,10 @@
-"""All commands together, for click: each is loaded or made when it is run."""
+"""The top-level click group. Commands are imported or built only when they run."""
 
 from __future__ import annotations
 
 import importlib
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -19,25 +19,25 @@ from mesh.operations.specs import FAMILIES, GROUPS, OPERATIONS
 from mesh.operations.version import VERSION
 from mesh.storage.errors import HomeMissing
 
-#: Commands that have much life of their own: where each is, and its line in the help. The others
-#: are rows of the table of operations.
+#: Hand-written commands by help section: import path and summary. All others are built from
+#: operation specs.
 BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Mesh and nodes": {
-        "init": ("cli.commands.init:init", "Make a new mesh; this node is its root."),
+        "init": ("cli.commands.init:init", "Create a mesh with this machine as its founder."),
         "invite": ("cli.commands.invite_sync:invite", OPERATIONS["invite"].help),
-        "join": ("cli.commands.join:join", "Enter a mesh with a ticket, and copy it whole."),
+        "join": ("cli.commands.join:join", "Join an existing mesh and copy its data."),
         "up": ("cli.commands.up_down:up", "Start the node in the background."),
         "down": ("cli.commands.up_down:down", OPERATIONS["down"].help),
         "status": ("cli.commands.status:status", OPERATIONS["status"].help),
         "sync": ("cli.commands.invite_sync:sync", OPERATIONS["sync"].help),
         "leave": ("cli.commands.access:leave", OPERATIONS["leave"].help),
-        "config": ("cli.commands.config:config", "How the node starts."),
-        "service": ("cli.commands.service:service", "Start the node with the machine."),
+        "config": ("cli.commands.config:config", "Show or change the node's settings."),
+        "service": ("cli.commands.service:service", "Run the node as a system service."),
         "upgrade": ("cli.commands.upgrade:upgrade", OPERATIONS["upgrade"].help),
         "backup": ("cli.commands.backup:backup", OPERATIONS["backup"].help),
-        "restore": ("cli.commands.backup:restore", "Make a home of a back-up."),
-        "encryption": ("cli.commands.encryption:group", "Encrypt the home on its disk."),
-        "doctor": ("cli.commands.doctor:doctor", "Look for what is wrong, and say the remedy."),
+        "restore": ("cli.commands.backup:restore", "Restore a home from a backup."),
+        "encryption": ("cli.commands.encryption:group", "Encrypt, lock or unlock the home."),
+        "doctor": ("cli.commands.doctor:doctor", "Diagnose problems and repair the home."),
     },
     "Rights": {
         "approve": ("cli.commands.approve:approve", OPERATIONS["approve"].help),
@@ -54,12 +54,15 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),
     },
     "Agents and memory": {
-        "setup": ("cli.commands.setup:setup", "Tell a coding agent of the mesh, by its hooks."),
+        "setup": (
+            "cli.commands.setup:setup",
+            "Connect a coding agent to the mesh through its hooks.",
+        ),
         "install-hooks": (
             "cli.commands.git:install_hooks",
-            "Have git tell the mesh of failing checks and of commits.",
+            "Install git hooks that record commits and failed checks.",
         ),
-        "git-hook": ("cli.commands.git:git_hook", "What git calls; `install-hooks` sees to it."),
+        "git-hook": ("cli.commands.git:git_hook", "Run a git hook (called by git)."),
     },
     "Processes": {
         "spawn": ("cli.commands.processes:spawn", OPERATIONS["spawn"].help),
@@ -73,23 +76,23 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Imports": {
         "import": (
             "cli.commands.imports:import_",
-            "Bring in another tracker's export, or a list.",
+            "Import tasks from another tracker or a list.",
         ),
-        "migrate": ("cli.commands.imports:migrate", "Move a file of tasks into this mesh."),
+        "migrate": ("cli.commands.imports:migrate", "Move a SQLite task file into this mesh."),
         "bridge": ("cli.commands.bridge:bridge", "Share tasks with agents of another tool."),
     },
     "Programs and pages": {"ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help)},
     "Simulation": {
-        "sim": ("cli.commands.sim:sim", "What happens under faults, in virtual time."),
+        "sim": ("cli.commands.sim:sim", "Simulate a mesh under faults, in virtual time."),
     },
     "Help": {
-        "help": ("cli.commands.help:help_", "Help on a command or a topic (exit-codes)."),
+        "help": ("cli.commands.help:help_", "Show help for a command, or list all commands."),
     },
 }
 
 
 def _sections() -> dict[str, dict[str, str]]:
-    """Every command with its line in the help. Nothing else is imported to print it."""
+    """Return every command's summary by section, without importing the commands."""
     titles = dict.fromkeys([*(family.title for family in FAMILIES), *BY_HAND])
     found = {t: {name: line for name, (_, line) in BY_HAND.get(t, {}).items()} for t in titles}
     for family in FAMILIES:
@@ -104,12 +107,24 @@ def _sections() -> dict[str, dict[str, str]]:
 COMMANDS: Final[Mapping[str, Mapping[str, str]]] = _sections()
 
 
-#: With these people work; the others are found when they are needed.
-_EVERY_DAY: Final = ("ready", "claim", "done", "release", "create", "list", "show", "comment", "ui")
+#: The commands that `mesh --help` shows. It must fit on one screen; `mesh help --all` has the rest.
+_COMMON: Final = {
+    "Set up": ("init", "up", "invite", "join", "status"),
+    "Work on tasks": ("create", "import", "list", "show", "ready", "claim", "done"),
+    "Run agents": ("work", "setup", "report", "ui"),
+}
+
+
+def write_commands(formatter: click.HelpFormatter, sections: Mapping[str, Iterable[str]]) -> None:
+    """Write each section's commands with their summaries."""
+    summaries = {name: line for section in COMMANDS.values() for name, line in section.items()}
+    for title, names in sections.items():
+        with formatter.section(title):
+            formatter.write_dl([(name, summaries[name]) for name in names])
 
 
 class _Commands(click.Group):
-    """Makes a command when it is run, or loads it."""
+    """A group that loads its commands lazily."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
         return [name for section in COMMANDS.values() for name in section]
@@ -147,23 +162,19 @@ class _Commands(click.Group):
         ctx: click.Context,  # noqa: ARG002 - as above
         formatter: click.HelpFormatter,
     ) -> None:
-        lines = {name: line for section in COMMANDS.values() for name, line in section.items()}
-        every_day = {name: lines[name] for name in _EVERY_DAY}
-        for title, section in {"Every day": every_day, **COMMANDS}.items():
-            with formatter.section(title):
-                formatter.write_dl(list(section.items()))
+        write_commands(formatter, _COMMON)
 
 
 @click.group(
     cls=_Commands,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog="Exit codes: `mesh help exit-codes`. Each command: `mesh COMMAND --help`.",
+    epilog="Run `mesh help --all` to list every command, `mesh COMMAND --help` for one.",
 )
 @click.version_option(VERSION, prog_name="mesh", message="%(prog)s %(version)s")
 @global_options
 @pass_app
 def mesh(_: App) -> None:
-    """One tree of work, shared by agents and people on many machines, with no server."""
+    """Share tasks among agents and people on many machines, without a server."""
 
 
 def run(app: App, arguments: Sequence[str]) -> int:
@@ -171,7 +182,7 @@ def run(app: App, arguments: Sequence[str]) -> int:
     Run one command and return its exit code.
 
     Raises:
-        MeshError: What was wrong, also with the arguments.
+        MeshError: The command failed or its arguments are invalid.
     """
     try:
         result = mesh.main(list(arguments), prog_name="mesh", standalone_mode=False, obj=app)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 _MESSAGE_CHARACTERS: Final = 100
 _COMMANDS: Final = """\
 `mesh done ID` finishes a task, `mesh release ID` gives it back, `mesh claim ID` takes one,
-`mesh create TITLE` makes one. All commands: mesh --help"""
+`mesh create TITLE` makes one. All commands: mesh help --all"""
 
 
 def show(app: App) -> int:

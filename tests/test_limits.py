@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 PAGE = Path(__file__).parent.parent / "docs/reference/limits.md"
-ROW = re.compile(r"^\| `([a-z_.]+\.[A-Z0-9_]+)` \| ([^|]*) \|", re.MULTILINE)
+ROW = re.compile(r"^\|[^|]+\| ([^|]+) \|[^|]+\| `([a-z_.]+\.[A-Z][A-Z0-9_]+)` \|$", re.MULTILINE)
 
 
 def shown(name: str, value: float) -> str:
@@ -19,7 +19,7 @@ def shown(name: str, value: float) -> str:
                 return f"{value // size:g} {unit}"
         return f"{value:,} bytes"
     if "MS" in words:
-        is_whole = value % 1000 == 0 and value < 1_000_000
+        is_whole = value % 1000 == 0
         return f"{value // 1000:,} s" if is_whole else f"{value:,} ms"
     if "S" in words:
         return f"{value:,g} s"
@@ -27,6 +27,9 @@ def shown(name: str, value: float) -> str:
 
 
 def test_documented_limits_match_the_source():
-    documented = dict(ROW.findall(PAGE.read_text()))
-    assert documented
+    page = PAGE.read_text()
+    documented = {name: value for value, name in ROW.findall(page)}
+    constants = re.findall(r"`([a-z_.]+\.[A-Z][A-Z0-9_]+)`", page)
+    assert constants
+    assert sorted(documented) == sorted(constants), "a row is: limit, value, effect, constant"
     assert documented == {name: shown(name, pkgutil.resolve_name(name)) for name in documented}

@@ -1,4 +1,4 @@
-"""`mesh help`: a command, or a topic."""
+"""`mesh help`: show a command's help, the exit codes, or the list of all commands."""
 
 from __future__ import annotations
 
@@ -6,15 +6,25 @@ import click
 
 from cli import exit_codes
 from cli.app import App
+from cli.group import COMMANDS, write_commands
 from cli.parsing.options import command
-from mesh.core.errors import NotFound
+from mesh.core.errors import NotFound, UsageError
 
 
 @command("help")
 @click.argument("topic", required=False)
+@click.option("--all", "show_all", is_flag=True, help="List every command.")
 @click.pass_context
-def help_(context: click.Context, app: App, topic: str | None) -> None:
-    """Help on a command, or on the topic `exit-codes`."""
+def help_(context: click.Context, app: App, topic: str | None, *, show_all: bool) -> None:
+    """Show help for a command, or for the topic `exit-codes`."""
+    if show_all:
+        if topic is not None:
+            raise UsageError(f"--all takes no topic, got {topic!r:.60}", hint="omit one of them")
+        formatter = context.make_formatter()
+        write_commands(formatter, COMMANDS)
+        listing = formatter.getvalue().strip()
+        app.done({"help": listing}, listing)
+        return
     if topic == "exit-codes":
         data = {str(code): meaning for code, meaning in exit_codes.MEANINGS.items()}
         app.done(data, "\n".join(f"{code}  {text}" for code, text in data.items()))
@@ -27,6 +37,6 @@ def help_(context: click.Context, app: App, topic: str | None) -> None:
         return
     found = parent.command.get_command(parent, topic)
     if found is None:
-        raise NotFound(f"no command and no topic {topic!r}", hint="`mesh --help` lists them")
+        raise NotFound(f"no command or topic {topic!r}", hint="`mesh help --all` lists them")
     text = found.get_help(click.Context(found, info_name=topic, parent=parent))
     app.done({"help": text}, text)

@@ -44,7 +44,7 @@ def no_command(name: str, known: Sequence[str]) -> UsageError:
     """What is said of a command that there is not, with the one that was likely meant."""
     near = [_CALLED[name]] if name in _CALLED else get_close_matches(name, known, n=1, cutoff=0.5)
     hint = f"did you mean `mesh {near[0]}`? " if near else ""
-    return UsageError(f"no command {name!r:.60}", hint=f"{hint}`mesh --help` lists them")
+    return UsageError(f"no command {name!r:.60}", hint=f"{hint}`mesh help --all` lists them")
 
 
 def explained(error: click.ClickException) -> UsageError:

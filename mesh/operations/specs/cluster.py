@@ -34,7 +34,7 @@ _INVITE: Final = Operation(
     ),
     effect="write",
     is_by_hand=True,
-    help="Print a ticket that lets another node in.",
+    help="Print a ticket with which another machine can join.",
     text="Or several, one on each line. Whoever holds the ticket may use it, so hand it over as "
     "you would a password. It names the mesh, this node and where it listens.",
     answer="`ticket, tickets, expires_at, role`",
@@ -51,7 +51,7 @@ FAMILY: Final = Family(
             "status",
             "mesh.features.cluster.handlers:status",
             is_by_hand=True,
-            help="What this node holds, and whom it is in touch with.",
+            help="Show the state of this node and its peers.",
             text="Only what is measured is shown.",
             answer="see below",
             may="read",

@@ -56,7 +56,7 @@ _READY: Final = Operation(
     ),
     effect="read",
     acts=True,
-    help="What can be started now, the most urgent first.",
+    help="List the tasks that can start now, most urgent first.",
     text="Pending tasks of which nothing that they wait for, and no task below them, is open. A "
     "step of priority weighs as much as a day of waiting, what is due within a day is as urgent "
     "as a critical task, and what others wait for is as urgent as they are. Those of this node's "
@@ -74,7 +74,7 @@ _CLAIM: Final = Operation(
     (_NODES, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
     effect="write",
     acts=True,
-    help="Take a task, so that nobody else does it.",
+    help="Claim a task, so that others are not offered it.",
     text="It is yours until you finish it or give it back; an agent's or a script's ends with its "
     "process, too. To claim what one holds already changes nothing.",
     answer=_CLAIMED,

@@ -18,7 +18,7 @@ FAMILY: Final = Family(
         Operation(
             "ui",
             "mesh.api.http.token_handlers:ui",
-            help="Open the live page in a browser.",
+            help="Open the web UI in a browser.",
             text="It shows the board, the tree, agents and machines as they change, and stays "
             "where it is when the node is started again: `mesh up --http none` closes it. The "
             "address lets in one browser, once, within ten minutes.",

@@ -1,0 +1,38 @@
+"""The short and the complete list of commands."""
+
+import re
+
+import pytest
+
+from cli.app import App
+from cli.group import COMMANDS, run
+from mesh.core.errors import UsageError
+
+SCREEN_LINES = 42
+
+
+def listed(text: str) -> list[str]:
+    return re.findall(r"^  ([a-z][a-z-]*)  +[A-Z]", text, re.MULTILINE)
+
+
+def test_the_top_level_help_fits_on_a_screen(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    assert run(App(), ["--help"]) == 0
+    text = capsys.readouterr().out
+    assert len(text.splitlines()) <= SCREEN_LINES
+    assert {"init", "create", "work"} <= set(listed(text))
+    assert "mesh help --all" in text
+
+
+def test_help_all_lists_every_command_once(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(App(), ["help", "--all"]) == 0
+    assert listed(capsys.readouterr().out) == [
+        name for names in COMMANDS.values() for name in names
+    ]
+
+
+def test_help_all_refuses_a_topic() -> None:
+    with pytest.raises(UsageError):
+        run(App(), ["help", "--all", "create"])
