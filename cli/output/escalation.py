@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import done, known, one_line, short
-from cli.output.worknodes import span
+from cli.output.render import done, known, one_line, short, span
 
 
 def escalate(data: dict[str, Any]) -> str:

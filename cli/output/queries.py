@@ -5,8 +5,9 @@ from __future__ import annotations
 import shlex
 from typing import Any, Final
 
-from cli.output.render import known, one_line, table
-from cli.output.worknodes import list_, span
+from cli.output.budgets import usage_line
+from cli.output.render import known, one_line, span, table
+from cli.output.worknodes import list_
 
 #: Characters of the longest bar.
 _BAR: Final = 30
@@ -28,6 +29,8 @@ def report(data: dict[str, Any]) -> str:
     for one in data["by"]:
         who = f"{one_line(one['who'])}{' (agent)' if one['is_agent'] else ''}"
         lines.append(f"  {one['finished']:>6}  {who:<30} {span(one['took_s'])}")
+    if data.get("usage", {}).get("runs"):
+        lines += ["", f"usage{when}: {usage_line(data['usage'])}"]
     if data["estimate_s"]:
         lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
     lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]

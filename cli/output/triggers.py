@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import known, one_line, short, table
-from cli.output.worknodes import span
+from cli.output.render import known, one_line, short, span, table
 
 
 def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:

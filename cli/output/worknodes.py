@@ -7,7 +7,8 @@ from collections import Counter
 from itertools import groupby
 from typing import Any, Final
 
-from cli.output.render import cut, done, fits, known, one_line, short, table
+from cli.output.budgets import history_lines
+from cli.output.render import cut, done, fits, known, one_line, short, span, table
 from mesh.core.limits import SKEW_MS_MAX
 
 _EVENT_CHARACTERS: Final = 30
@@ -18,7 +19,6 @@ _SECONDS_CHARACTERS: Final = 19
 SPANS: Final = frozenset({"actual", "estimate", "expires_after", "max_duration", "span"})
 #: Fields that are days and times, which people mean by the clock beside them.
 _MOMENTS: Final = frozenset({"due", "not_before"})
-_UNITS: Final = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 
 
 def create(data: dict[str, Any]) -> str:
@@ -64,7 +64,7 @@ def show(found: dict[str, Any]) -> str:
         f"  updated   {known(updated['at'])} by {known(updated['by'])}",
         f"  children  {found['children']}",
     ]
-    lines += _course(found)
+    lines += _course(found) + history_lines(found)
     for name, value in found["fields"].items():
         if name not in {"title", "status", "priority"}:
             lines += _field(one_line(name), _as_people_say(name, value))
@@ -111,15 +111,6 @@ def _result(name: str, result: dict[str, Any]) -> list[str]:
     if result["document"]:
         return [f"  {name:<9} mesh show {result['document'][:_ID_CHARACTERS]}"]
     return _field(name, result["text"]) if result["text"] else []
-
-
-def span(seconds: int) -> str:
-    """Seconds as people type them: `1h 30m`."""
-    parts = []
-    for unit, size in _UNITS:
-        count, seconds = divmod(seconds, size)
-        parts += [f"{count}{unit}"] if count else []
-    return " ".join(parts) or "0s"
 
 
 def _as_people_say(name: str, value: Any) -> Any:

@@ -20,6 +20,11 @@ class AgentsArgs(TypedDict):
     pass
 
 
+class AnswerArgs(TypedDict):
+    node: str
+    text: str
+
+
 class ApproveArgs(TypedDict):
     who: str | None
     code: str | None
@@ -33,6 +38,11 @@ class ArchiveArgs(TypedDict):
 
 class ArtifactsArgs(TypedDict):
     node: str
+
+
+class AskArgs(TypedDict):
+    node: str
+    text: str
 
 
 class AssignArgs(TypedDict):
@@ -71,6 +81,26 @@ class BoardArgs(TypedDict):
     under: str | None
     state: Literal["stuck", "waiting", "ready", "claimed", "ended"] | None
     limit: int
+
+
+class BriefArgs(TypedDict):
+    node: str
+
+
+class BudgetRemoveArgs(TypedDict):
+    node: str
+
+
+class BudgetSetArgs(TypedDict):
+    node: str
+    cost: float | None
+    tokens: int | None
+    runs: int | None
+    per: str
+
+
+class BudgetShowArgs(TypedDict):
+    node: str | None
 
 
 class ClaimArgs(TypedDict):
@@ -451,6 +481,10 @@ class PsArgs(TypedDict):
     all: bool
 
 
+class QuestionsArgs(TypedDict):
+    under: str | None
+
+
 class ReadyArgs(TypedDict):
     claim: bool
     explain: bool
@@ -689,6 +723,19 @@ class UpdateArgs(TypedDict):
 
 class UpgradeArgs(TypedDict):
     check: bool
+
+
+class UsageRecordArgs(TypedDict):
+    node: str
+    input_tokens: int | None
+    cached_tokens: int | None
+    output_tokens: int | None
+    cost: float | None
+    seconds: float | None
+    agent: str | None
+    agent_session: str | None
+    model: str | None
+    attempt: int | None
 
 
 class ViewListArgs(TypedDict):

@@ -101,18 +101,19 @@ TOOLS: Final[dict[str, Tool]] = {
             "id": _ID,
             "progress": {"type": "integer", "minimum": 0, "maximum": 100},
             "note": _text("What whoever goes on should know."),
+            "answer": _text("The answer to the task's open question. The task becomes ready."),
             "fields": {"type": "object", "description": "Such as title, description, priority."},
             "after": {**_IDS, "description": "Tasks that have to be done before."},
         },
         ("id",),
     ),
     "finish": Tool(
-        "End your work on a task: done; failed, to be tried again later; released for others; or "
-        "postponed by a time.",
+        "End your work on a task: done; failed, to be tried again later; released for others; "
+        "postponed by a time; or asked, to wait until a person answers your question.",
         {
             "id": _ID,
-            "outcome": _text("", "done", "failed", "released", "postponed"),
-            "text": _text("The result, the reason, or what is left to do."),
+            "outcome": _text("", "done", "failed", "released", "postponed", "asked"),
+            "text": _text("The result, the reason, what is left to do, or the question."),
             "until": _text("Of postponed: 30m, 2h, 3 days."),
             "next": {"type": "boolean", "description": "Claim the next task, too."},
         },

@@ -150,6 +150,8 @@ async def _update(desk: _Desk, given: dict[str, Any]) -> str:
     node, found = given["id"], None
     changed = [[name, value] for name, value in (given.get("fields") or {}).items()]
     after = [["depends_on", other] for other in given.get("after") or ()]
+    if given.get("answer") is not None:
+        found = await desk.do("answer", node=node, text=given["answer"])
     if given.get("progress") is not None:
         found = await desk.do(
             "progress", node=node, percent=given["progress"], note=given.get("note")
@@ -172,9 +174,11 @@ async def _finish(desk: _Desk, given: dict[str, Any]) -> str:
             found = await desk.do("release", node=node, note=text)
         case "postponed":
             found = await desk.do("release", node=node, note=text, later=given.get("until", "1h"))
+        case "asked":
+            found = await desk.do("ask", node=node, text=text)
         case _:
             raise UsageError(
-                f"no outcome {outcome!r:.60}", hint="done, failed, released or postponed"
+                f"no outcome {outcome!r:.60}", hint="done, failed, released, postponed or asked"
             )
     became = "delivered, to be checked" if "checked_by" in found else outcome
     lines = [f"{became.capitalize()}: {_line(found)}"]
@@ -252,6 +256,9 @@ def _whole(one: dict[str, Any]) -> str:
         elif name not in {"title", "status", "priority"}:
             shown = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
             lines.append(f"{name}: {shown}")
+    if one.get("failure") and not one["result"]:
+        lines.append(f"failed before: {one['failure']}")
+    lines += [f"escalated: {alert['title']}" for alert in one.get("escalations", ())]
     if one.get("result"):
         lines.append(f"result: {one['result']['text'] or one['result']['document']}")
     return "\n".join(lines)

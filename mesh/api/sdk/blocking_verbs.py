@@ -159,6 +159,14 @@ class BlockingVerbs:
         """Give a task back; it is offered again at once, or *later*: `5m`, `2h`."""
         return Worknode(self.ask("release", node=name_of(node), later=later, note=note))
 
+    def ask_question(self, node: Named, text: str) -> Worknode:
+        """Park a task until a person answers. This releases the claim and uses no attempt."""
+        return Worknode(self.ask("ask", node=name_of(node), text=text))
+
+    def answer(self, node: Named, text: str) -> Worknode:
+        """Answer the question on a task and make it ready; `show` has both under `questions`."""
+        return Worknode(self.ask("answer", node=name_of(node), text=text))
+
     def agents(self) -> Documents:
         """Who works on what."""
         found: Documents = self.ask("agents")

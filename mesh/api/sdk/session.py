@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
 #: Operations after which a task is nobody's business here any more.
-_ENDINGS: Final = frozenset({"done", "fail", "release"})
+_ENDINGS: Final = frozenset({"ask", "done", "fail", "release"})
 #: Events after which there may be work, or a task may be lost.
 _EVENTS: Final = ("node.created", "node.updated", "node.moved", "node.archived")
 _STEPS: Final = ("task.claimed", "task.released", "task.completed", "task.failed")

@@ -155,6 +155,14 @@ class Verbs:
         """Give a task back; it is offered again at once, or *later*: `5m`, `2h`."""
         return Worknode(await self.ask("release", node=name_of(node), later=later, note=note))
 
+    async def ask_question(self, node: Named, text: str) -> Worknode:
+        """Park a task until a person answers. This releases the claim and uses no attempt."""
+        return Worknode(await self.ask("ask", node=name_of(node), text=text))
+
+    async def answer(self, node: Named, text: str) -> Worknode:
+        """Answer the question on a task and make it ready; `show` has both under `questions`."""
+        return Worknode(await self.ask("answer", node=name_of(node), text=text))
+
     async def agents(self) -> Documents:
         """Who works on what."""
         found: Documents = await self.ask("agents")

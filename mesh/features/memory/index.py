@@ -33,7 +33,7 @@ from mesh.worknode.task_state import COMPLETED
 #: Kinds that are remembered.
 KINDS: Final = frozenset({"decision", "issue", "document", "report"})
 #: These are only listed, and not found by their words.
-LISTED: Final = frozenset({"message"})
+LISTED: Final = frozenset({"message", "alert"})
 #: Messages that are compared word by word, of those that have most words in common. A guess.
 CANDIDATES_MAX: Final = 200
 #: Completed tasks that are remembered, so that some may be archived.

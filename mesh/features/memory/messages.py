@@ -12,11 +12,13 @@ from typing import Final, TypedDict
 from capability.ids import CLASS_OWN, NONCE_BYTES, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
 from crdt.cells import SET
+from mesh.core import sessions
 from mesh.core.errors import NotFound
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.agents.assignment import names_of
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_of, folder
+from mesh.features.memory.alerts import is_open_escalation
 from mesh.features.memory.handlers import held_by, title_from, who_says
 from mesh.features.memory.index import recollection
 from mesh.operations.args import InboxArgs, TellArgs
@@ -35,6 +37,8 @@ FOLDER: Final = "messages"
 #: Messages among which the unread ones are looked for, the newest.
 RECENT_MAX: Final = 200
 EVERYBODY: Final = "all"
+#: The address of questions. Agents are not interrupted by them, but `inbox` lists them to anyone.
+PEOPLE: Final = "people"
 _TO, _FROM, _READ = "recipients", "sender", "read_by"
 #: Where an answer goes: the agent that the sender is, though it may have claimed nothing yet.
 _ANSWERS: Final = "_answers_to"
@@ -135,7 +139,7 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
         return [
             one for one in (message_view(context, each) for each in recent) if one["from"] == me
         ]
-    found = await unread(context)
+    found = await unread(context, with_questions=True)
     if args["node"]:
         wanted = resolve(context.node.replica, args["node"])
         found = [message for message in found if message == wanted]
@@ -150,7 +154,7 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     return views
 
 
-async def unread(context: Context) -> list[WorknodeId]:
+async def unread(context: Context, *, with_questions: bool = False) -> list[WorknodeId]:
     """Messages to the caller that it has not read, the newest first."""
     memory = await recollection(context.node)
     replica, caller = context.node.replica, Caller.of(context)
@@ -158,10 +162,14 @@ async def unread(context: Context) -> list[WorknodeId]:
     mine.add(id_text(agent_of(replica, caller.author, caller.session)))
     mine.update(map(id_text, held_by(context, caller)))
     mine.update(PERSON + name for name in names_of(context, caller))
+    with_questions = with_questions or context.is_person or sessions.is_person(context.session)
     me, found = who_says(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         sight = look(replica, message)
-        is_mine = mine.intersection(map(str, sight.members(NS_PLAIN, _TO, SET)))
+        recipients = set(map(str, sight.members(NS_PLAIN, _TO, SET)))
+        is_mine = not mine.isdisjoint(recipients)
+        if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
+            is_mine = is_open_escalation(replica, alert)
         is_read = me in sight.members(NS_PLAIN, _READ, SET)
         if is_mine and not is_read and sight.register(NS_PLAIN, _FROM) != me:
             found.append(message)
@@ -187,7 +195,7 @@ def message_view(context: Context, message: WorknodeId) -> MessageView:
 def _name(context: Context, message: WorknodeId, address: str) -> str:
     """What people call an address of *message*."""
     replica = context.node.replica
-    if address == EVERYBODY or address.startswith(PERSON):
+    if address in {EVERYBODY, PEOPLE} or address.startswith(PERSON):
         return address
     if len(address) == 2 * len(replica.author):
         return context.labels()(NodeKey(bytes.fromhex(address))) or address[:8]

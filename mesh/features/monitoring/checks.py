@@ -14,6 +14,8 @@ from mesh.core.errors import MeshError, Precondition
 from mesh.features.backup.schedule import LATE_S, newest_age_s
 from mesh.features.monitoring.peer_down import down
 from mesh.features.monitoring.problem import Problem
+from mesh.features.policy.budgets import warning_of
+from mesh.features.policy.spending import tracked_spending
 from mesh.features.processes.service import keeper_of
 from mesh.node.node import Node
 from mesh.observe.processes import own_memory
@@ -123,6 +125,16 @@ async def _processes(node: Node, _: str) -> list[Problem]:
     return found
 
 
+async def _budgets(node: Node, _: str) -> list[Problem]:
+    await node.settled()
+    return [
+        # Exhaustion is a subject of its own, so that it is reported after the warning too.
+        Problem(f"{spending.place.hex()} {spending.is_exhausted}", warning, "mesh budget show")
+        for spending in tracked_spending(node)
+        if (warning := warning_of(node.replica, spending))
+    ]
+
+
 async def _peers(node: Node, _: str) -> list[Problem]:
     await node.settled()
     return list(down(node))
@@ -136,5 +148,6 @@ CHECKS: Final = (
     Check("log", _log, 30, 5, False, "high", after_s=BLOCKED_S),
     Check("backups", _backups, 600, 30, False, "high"),
     Check("processes", _processes, 5, 1, False, "high", cool_down_s=60),
+    Check("budgets", _budgets, 5, 5, False, "medium"),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
 )

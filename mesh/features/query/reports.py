@@ -12,6 +12,7 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
 from mesh.features.agents.claim_views import who_holds
+from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.features.query.durations import took_s
 from mesh.features.query.listing import WorknodeRef, each_view, reference
 from mesh.operations.args import ReportArgs
@@ -71,6 +72,7 @@ class Report(TypedDict):
     estimate_s: int
     took_s: int
     sums: dict[str, float]
+    usage: Usage
     last: list[FinishedTask]
 
 
@@ -83,6 +85,7 @@ class _Totals:
     statuses: Counter[str] = field(factory=Counter)
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
     finished: list[FinishedTask] = field(factory=list)
+    runs: list[Run] = field(factory=list)
     count: int = 0
     estimate_s: int = 0
     took_s: int = 0
@@ -126,6 +129,7 @@ async def report(context: Context, args: ReportArgs) -> Report:
         "estimate_s": found.estimate_s,
         "took_s": found.took_s,
         "sums": dict(sorted(found.sums.items())),
+        "usage": total_usage(found.runs),
         "last": sorted(found.finished, key=lambda one: one["at"], reverse=True)[:NAMED_MAX],
     }
 
@@ -138,6 +142,8 @@ def _add_task(context: Context, found: _Totals, view: Glance) -> None:
     replica = context.node.replica
     task_id = view.node
     found.count += 1
+    runs = runs_of(replica, task_id)
+    found.runs += [run for run in runs if found.since_ms <= run.at_ms <= found.until_ms]
     found.statuses[view["status"]] += 1
     if view["status"] != "completed":
         return

@@ -13,6 +13,7 @@ from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.quotas import refuse_full
 from mesh.features.query.durations import expected_s, took_s
 from mesh.features.query.listing import door_of
+from mesh.features.tree.task_history import Costs, TaskHistory, costs_of, history_of
 from mesh.features.voting import field_writes
 from mesh.features.voting.levels import Levels, levels_of
 from mesh.features.voting.voters import deciders, exclusive, why_exclusive
@@ -45,11 +46,11 @@ class Created(WorknodeSummary):
     existed: bool
 
 
-class WorknodeDetails(WorknodeSummary, Levels):
+class WorknodeDetails(WorknodeSummary, Levels, Costs):
     """The result of `show` for a Worknode that is not a task."""
 
 
-class TaskDetails(WorkView, Levels):
+class TaskDetails(WorkView, Levels, Costs, TaskHistory):
     """The result of `show` for a task."""
 
     why: str | None
@@ -129,10 +130,11 @@ def _refuse_circles(
 async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetails:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
-    levels = levels_of(context, worknode_id)
+    levels, costs = levels_of(context, worknode_id), costs_of(context, worknode_id)
     if kind_of(replica.store, worknode_id) not in CLAIMABLE:
-        details: WorknodeDetails = {**context.response(worknode_id), **levels}
+        details: WorknodeDetails = {**context.response(worknode_id), **levels, **costs}
         return details
+    history = await history_of(context, worknode_id)
     waits = context.node.tasks.waits(worknode_id, context.node.now().wall_ms)
     took = took_s(replica, worknode_id)
     task: TaskDetails = {
@@ -144,6 +146,8 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         "took_s": took,
         "expected_s": expected_s(replica, worknode_id) if took is None else None,
         **levels,
+        **costs,
+        **history,
     }
     return task
 

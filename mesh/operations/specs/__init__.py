@@ -8,6 +8,7 @@ from typing import Final
 from mesh.operations.spec import Family, Operation
 from mesh.operations.specs import (
     access,
+    budgets,
     cluster,
     escalation,
     files,
@@ -20,6 +21,7 @@ from mesh.operations.specs import (
     plans,
     processes,
     queries,
+    questions,
     queue,
     tasks,
     tokens,
@@ -35,6 +37,8 @@ FAMILIES: Final[tuple[Family, ...]] = (
     access.FAMILY,
     tasks.FAMILY,
     queue.FAMILY,
+    questions.FAMILY,
+    budgets.FAMILY,
     files.FAMILY,
     voting.FAMILY,
     memory.FAMILY,

@@ -18,7 +18,7 @@ _REPORT: Final = Operation(
     effect="read",
     help="What came of the work, and who has done it.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
-    "last`; `by` is a list of `who, is_agent, finished, took_s`",
+    "usage, last`; `by` is a list of `who, is_agent, finished, took_s`",
     errors=((3, "no such Worknode"),),
     may="read",
 )

@@ -64,7 +64,8 @@ _SHOW: Final = Operation(
     text="NODE is an id, a prefix of one, or a path of names.",
     answer="the Worknode; a task with `claim`, `result`, `alternates`, `why` it cannot be started, "
     "`waits_for`, `decided_by` if it is exclusive, `took_s` or, by the tasks beside it, "
-    "`expected_s`. `levels` of fields that are not written as usual",
+    "`expected_s`, and with `attempts`, `failure`, `questions` and `escalations`. `usage` of "
+    "the subtree, the `budgets` that apply, and `levels` of fields that are not written as usual",
     errors=(_MISSING,),
     may="read",
     subtree=("node",),

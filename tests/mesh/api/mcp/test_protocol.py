@@ -92,6 +92,16 @@ async def test_find_take_report_and_finish_take_four_calls(tmp_path: Path) -> No
         assert said == f"Done: {short} Draw the logo [completed]\nNext: Nothing is ready."
 
 
+async def test_a_question_and_its_answer_reach_the_next_claim(tmp_path: Path) -> None:
+    async with desk(tmp_path) as mesh:
+        task = await mesh.new("Draw the logo")
+        await call(mesh, "ready", claim=True)
+        assert "[blocked]" in await call(mesh, "finish", id=task, outcome="asked", text="Colour?")
+        assert "[pending]" in await call(mesh, "update", "b", id=task, answer="Blue")
+        claimed = await call(mesh, "ready", claim=True)
+        assert "Question: Colour?" in claimed and "Answer: Blue" in claimed
+
+
 async def test_an_error_names_the_next_step(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")

@@ -194,3 +194,14 @@ async def test_errors_are_the_documented_ones(tmp_path: Path) -> None:
 def test_the_package_names_them() -> None:
     assert set(mesh.__all__) <= {*mesh.__all__, *dir(mesh)}
     assert logging.getLogger("mesh").handlers == []
+
+
+async def test_a_question_within_a_block_parks_the_task(tmp_path: Path) -> None:
+    async with running(tmp_path) as node:
+        created = await node.create("Draw the logo")
+        async for task in node.work(until_empty=True):
+            async with task:
+                await node.ask_question(task, "Which colour?")
+        assert (await node.show(created)).status == "blocked"
+        answered = await node.answer(created, "Blue")
+        assert (answered.status, answered["questions"][0]["answer"]["text"]) == ("pending", "Blue")

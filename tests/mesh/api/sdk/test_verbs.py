@@ -11,7 +11,8 @@ from mesh.operations.specs import OPERATIONS
 from tools import blocking_sdk
 
 METHODS = {
-    name: method
+    # The name `ask` is taken by the method that calls any operation.
+    "ask" if name == "ask_question" else name: method
     for name, method in vars(Verbs).items()
     if inspect.iscoroutinefunction(method) and name != "ask"
 }

@@ -1,0 +1,109 @@
+"""Text output of budgets, usage and attempts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cli.output.render import cut, done, one_line, short, span
+
+_REASON_CHARACTERS_MAX: Final = 200
+
+
+def budget_set(data: dict[str, Any]) -> str:
+    return f"{done('set the budget of', data['of'])}\n  {budget_line(data)}"
+
+
+def budget_show(data: list[dict[str, Any]]) -> str:
+    lines = (
+        f"{short(budget['of'])}  {one_line(budget['of']['title'])}\n  {budget_line(budget)}"
+        for budget in data
+    )
+    return "\n".join(lines) or "no budgets; set one with: mesh budget set ITEM --cost USD"
+
+
+def budget_remove(data: dict[str, Any]) -> str:
+    return done("removed the budget of", data)
+
+
+def usage_record(data: dict[str, Any]) -> str:
+    return f"{done('recorded', data)}  attempt {data['attempt']}: {_amounts(data['usage'])}"
+
+
+def budget_line(budget: Mapping[str, Any]) -> str:
+    """Return a line such as `85 % used: $8.50 of $10.00 in the last 1d (warning)`."""
+    used, limits = budget["used"], budget["limits"]
+    parts = [
+        f"{used[unit]:,} of {limits[unit]:,} {unit}"
+        for unit in ("runs", "tokens")
+        if limits[unit] is not None
+    ]
+    if limits["cost_usd"] is not None:
+        cost = f"{_usd(used['cost_usd'])} of {_usd(limits['cost_usd'])}"
+        parts.append(cost + _unpriced(budget["unpriced_runs"]))
+    period = f"in the last {span(budget['period_s'])}" if budget["period_s"] else "in total"
+    state = "" if budget["state"] == "ok" else f" ({budget['state']})"
+    return f"{budget['percent']} % used: {', '.join(parts)} {period}{state}"
+
+
+def usage_line(usage: Mapping[str, Any]) -> str:
+    """Return a line such as `3 runs, 4m 10s, 52,000 tokens, $0.31`."""
+    runs = f"{usage['runs']:,} run{'' if usage['runs'] == 1 else 's'}"
+    unpriced = "" if usage["cost_usd"] is None else _unpriced(usage["unpriced_runs"])
+    return f"{runs}, {_amounts(usage)}{unpriced}"
+
+
+def _amounts(usage: Mapping[str, Any]) -> str:
+    parts = [span(round(usage["seconds"]))]
+    if usage["tokens"] is not None:
+        parts.append(f"{usage['tokens']:,} tokens")
+    if usage["cost_usd"] is not None:
+        parts.append(_usd(usage["cost_usd"]))
+    return ", ".join(parts)
+
+
+def _usd(amount: float) -> str:
+    return f"${amount:.4f}" if 0 < amount < 0.1 else f"${amount:,.2f}"
+
+
+def _unpriced(runs: int) -> str:
+    return f" (plus {runs} run{'' if runs == 1 else 's'} of unknown cost)" if runs else ""
+
+
+def history_lines(item: Mapping[str, Any]) -> list[str]:
+    """Return the lines of `show` on questions, attempts and cost; older nodes send none of it."""
+    lines = []
+    unanswered = [question for question in item.get("questions", ()) if not question["answer"]]
+    lines += [f"  question  {one_line(question['text'])}" for question in unanswered]
+    if unanswered:
+        lines.append(f"            answer with: mesh answer {short(dict(item))} TEXT")
+    for alert in item.get("escalations", ()):
+        lines.append(f"  escalated {short(alert)}  {one_line(alert['title'])}")
+    if item.get("failure") and item["status"] != "completed":
+        first, *rest = item["failure"].splitlines()
+        lines += [f"  failure   {first}", *(f"            {line}" for line in rest)]
+    attempts = item.get("attempts", ())
+    # A single plain attempt is already described by "held by" or "done by".
+    is_plain = len(attempts) == 1 and attempts[0]["outcome"] in {"running", "done"}
+    if attempts and not (is_plain and attempts[0]["agent"] is None):
+        lines += ["  attempts", *(line for each in attempts for line in _attempt_lines(each))]
+    usage = item.get("usage")
+    if usage and usage["runs"] and not (is_plain and usage["tokens"] is usage["cost_usd"] is None):
+        lines.append(f"  usage     {usage_line(usage)}")
+    for budget in item.get("budgets", ()):
+        owner = "" if budget["of"]["id"] == item["id"] else f", set on {short(budget['of'])}"
+        lines.append(f"  budget    {budget_line(budget)}{owner}")
+    return lines
+
+
+def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
+    head = f"{attempt['attempt']}. {attempt['outcome']:<9} {attempt['started'][:19]}Z"
+    amounts = "" if attempt["outcome"] == "running" else f"  {_amounts(attempt['usage'])}"
+    lines = [f"    {head}  {one_line(attempt['by'])}{amounts}"]
+    if attempt["reason"] and attempt["outcome"] not in {"done", "duplicate"}:
+        lines.append(f"       {cut(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
+    if attempt["agent"] and attempt["agent_session"]:
+        lines.append(
+            f"       {one_line(attempt['agent'])} session {one_line(attempt['agent_session'])}"
+        )
+    return lines

@@ -1,0 +1,26 @@
+"""Text output of questions and answers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.output.render import done, lasted, one_line, seconds_since, short
+
+
+def ask(data: dict[str, Any]) -> str:
+    return f"{done('parked', data)}\n  it waits for: mesh answer {short(data)} TEXT"
+
+
+def answer(data: dict[str, Any]) -> str:
+    return f"{done('answered', data)}  [{one_line(data['status'])}]"
+
+
+def questions(data: list[dict[str, Any]]) -> str:
+    """Each question in full, below its task."""
+    lines = []
+    for question in data:
+        task, age = question["task"], lasted(seconds_since(question["at"]))
+        asked = f"asked {age} ago by {one_line(question['by'])}"
+        lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
+        lines += [f"    {line}" for line in question["text"].splitlines()]
+    return "\n".join([*lines, "answer with: mesh answer TASK TEXT"]) if data else "no questions"

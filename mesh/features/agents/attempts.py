@@ -1,0 +1,93 @@
+"""The attempts on a task: who claimed it and when, what came of it, and what it used."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import OP_RESULT
+from crdt.hlc import milliseconds
+from mesh.features.agents.claim_views import account_in, who_holds
+from mesh.features.agents.questions import Question
+from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
+from mesh.operations.context import Context
+from mesh.worknode import task_state
+from mesh.worknode.task_state import Course
+from mesh.worknode.text import iso
+
+#: A task that was claimed more often lists only its latest attempts.
+ATTEMPTS_LISTED_MAX: Final = 50
+
+AttemptOutcome = Literal[
+    "running", "done", "duplicate", "failed", "asked", "released", "lost", "cancelled"
+]
+_OUTCOMES: Final[dict[str, AttemptOutcome]] = {
+    task_state.HOLDS: "running",
+    task_state.RELEASED: "released",
+    task_state.FREED: "released",
+    task_state.FAILED: "failed",
+    "cancelled": "cancelled",
+    "expired": "cancelled",
+}
+
+
+class Attempt(TypedDict):
+    """
+    One claim on a task.
+
+    Attributes:
+        outcome: `duplicate` finished after another attempt's result; `lost` was taken over or lost
+            a race; `released` ended without using one of the task's retries.
+        reason: The failure reason, the question, or the first line of the result.
+        agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
+    """
+
+    attempt: int
+    by: str
+    node_id: str
+    started: str
+    ended: str | None
+    outcome: AttemptOutcome
+    reason: str | None
+    usage: Usage
+    agent: str | None
+    agent_session: str | None
+    model: str | None
+
+
+def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]) -> list[Attempt]:
+    """Return the latest attempts on a task, oldest first; *questions* are those of the task."""
+    replica = context.node.replica
+    course = replica.store.course(task_id)
+    asked = {question["attempt"]: question["text"] for question in questions}
+    attempts: list[Attempt] = []
+    for run in runs_of(replica, task_id)[-ATTEMPTS_LISTED_MAX:]:
+        claim, author = run.claim, replica.author_of(run.claim.at)
+        outcome, reason = _outcome(course, run), None
+        if run.end is not None and run.end.code == OP_RESULT and outcome != "lost":
+            reason = account_in(replica, run.end)
+        elif outcome == "released" and claim.attempt in asked:
+            outcome, reason = "asked", asked[claim.attempt]
+        attempts.append(
+            {
+                "attempt": claim.attempt,
+                "by": who_holds(context, claim),
+                "node_id": author.hex(),
+                "started": iso(milliseconds(claim.hlc)),
+                "ended": None if run.end is None else iso(milliseconds(run.end.hlc)),
+                "outcome": outcome,
+                "reason": reason,
+                "usage": total_usage([run]),
+                "agent": run.reported.agent,
+                "agent_session": run.reported.agent_session,
+                "model": run.reported.model,
+            }
+        )
+    return attempts
+
+
+def _outcome(course: Course, run: Run) -> AttemptOutcome:
+    if run.is_finished:
+        assert run.end is not None
+        return "duplicate" if course.fates[run.end.at] == task_state.ALTERNATE else "done"
+    return _OUTCOMES.get(course.fates[run.claim.at], "lost")

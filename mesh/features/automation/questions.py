@@ -1,0 +1,204 @@
+"""
+Operations that park a task on a question, and resume it with the answer.
+
+A parked task is `blocked` and has the `_question` register. Asking also opens an escalation with a
+message to all people, so it needs no set-up; if an escalation path is set, that is followed too.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Final, TypedDict
+
+from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
+from capability.ops import NS_PLAIN, NS_WORK
+from mesh.core.effects import Log
+from mesh.core.errors import Conflict, Denied, Precondition, UsageError
+from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
+from mesh.features.agents.claim_views import Caller, who_holds
+from mesh.features.agents.questions import Question, dialogue_write, questions_of
+from mesh.features.memory.alerts import open_escalations
+from mesh.features.memory.handlers import title_from, who_says
+from mesh.features.memory.messages import PEOPLE
+from mesh.features.monitoring.monitor import call_people
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns, caught_up
+from mesh.triggers.effects import ESCALATES
+from mesh.triggers.escalations import KIND as ALERT
+from mesh.worknode.names import above, short_id
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import ENDED
+from mesh.worknode.text import id_text, node_value
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+#: On a task, the open question. On an alert, marks it as one that an answer ends.
+_QUESTION: Final = (NS_PLAIN, "_question")
+_BLOCKED: Final = "blocked"
+
+
+class TaskQuestions(WorknodeSummary):
+    """A task with its questions and their answers."""
+
+    questions: list[Question]
+
+
+class OpenQuestion(TypedDict):
+    """An unanswered question."""
+
+    task: WorknodeRef
+    text: str
+    by: str
+    at: str
+
+
+async def ask(context: Context, args: AskArgs) -> TaskQuestions:
+    """Park a task that is free or held by the caller. Asking again changes nothing."""
+    task_id, text = _task(context, args["node"]), _checked(args["text"], "question")
+    replica, caller = context.node.replica, Caller.of(context)
+    course, short = replica.store.course(task_id), short_id(replica, task_id)
+    own = caller.last_claim(replica, course)
+    holds = own is not None and own is course.holder
+    for earlier in () if holds else questions_of(context, task_id):
+        is_retry = own is not None and earlier["attempt"] == own.attempt
+        if earlier["text"] == text and (is_retry or _is_parked(context, task_id)):
+            return _view(context, task_id)
+    if (status := look(replica, task_id).register(*STATUS)) in ENDED:
+        raise Precondition(
+            f"{short} is {status}, so it cannot wait for an answer",
+            hint=f"comment on it instead: mesh comment {short} TEXT",
+        )
+    if course.holder is not None and not holds:
+        raise Conflict(
+            f"{short} is held by {who_holds(context, course.holder)}",
+            hint=f"send the holder a message: mesh tell {short} TEXT",
+        )
+    attempt = own.attempt if own is not None and holds else None
+    writes: list[Write] = [
+        SetRegister(task_id, *STATUS, _BLOCKED),
+        SetRegister(task_id, *_QUESTION, text),
+        dialogue_write(task_id, "question", text, author=who_says(context), attempt=attempt),
+        *([ReleaseTask(task_id)] if holds else []),
+    ]
+    await context.submit(writes)
+    await _notify(context, task_id, text)
+    return _view(context, task_id)
+
+
+async def _notify(context: Context, task_id: WorknodeId, text: str) -> None:
+    node, replica = context.node, context.node.replica
+    parent = replica.store.parent(task_id)
+    assert parent is not None, "a task is never the root"
+    short = short_id(replica, task_id)
+    title, remedy = title_from(f"Question on {short}: {text}"), f"mesh answer {short} TEXT"
+    node.log(Log("warning", "task.asked", (("task", id_text(task_id)),)))
+    call_people(node, title, remedy)
+    # A caller that is confined to the task itself may not create anything beside it.
+    for place in (parent, task_id):
+        with suppress(Denied):
+            await context.submit(_escalation(context, place, task_id, title, f"{text}\n{remedy}"))
+            return
+    context.warn("no message was sent, because that needs CREATE; `mesh questions` lists it")
+
+
+def _escalation(
+    context: Context, place: WorknodeId, task_id: WorknodeId, title: str, body: str
+) -> list[Write]:
+    nonce = os.urandom(NONCE_BYTES)
+    key = own_key(context.node.node_key, nonce)
+    alert = worknode_id(place, CLASS_OWN, key)
+    message = worknode_id(alert, CLASS_OWN, key)
+    return [
+        Create(place, ALERT, nonce=nonce),
+        SetRegister(alert, NS_PLAIN, "title", title),
+        SetRegister(alert, NS_PLAIN, ESCALATES, True),
+        SetRegister(alert, *_QUESTION, True),
+        AddToSet(alert, NS_PLAIN, "related", node_value(task_id)),
+        Create(alert, "message", nonce=nonce),
+        SetRegister(message, NS_PLAIN, "title", title),
+        SetRegister(message, NS_PLAIN, "body", body),
+        SetRegister(message, NS_PLAIN, "sender", who_says(context)),
+        SetRegister(message, NS_PLAIN, "_called", PEOPLE),
+        AddToSet(message, NS_PLAIN, "recipients", PEOPLE),
+    ]
+
+
+async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
+    """Answer the open questions of a task and make it ready."""
+    task_id, text = _task(context, args["node"]), _checked(args["text"], "answer")
+    alerts = await open_escalations(context, task_id)
+    replica = context.node.replica
+    if all(question["answer"] for question in questions_of(context, task_id)):
+        short = short_id(replica, task_id)
+        raise Precondition(
+            f"{short} has no open question",
+            hint=f"the next attempt also reads comments: mesh comment {short} TEXT",
+        )
+    writes: list[Write] = [
+        dialogue_write(task_id, "answer", text, author=who_says(context)),
+        SetRegister(task_id, *_QUESTION, None),
+    ]
+    if _is_parked(context, task_id):
+        writes.append(SetRegister(task_id, *STATUS, "pending"))
+    await context.submit(writes)
+    ended = [
+        SetRegister(alert, NS_WORK, "status", "over")
+        for alert in alerts
+        if look(replica, alert).register(*_QUESTION)
+    ]
+    if ended:
+        with suppress(Denied):  # The escalation then ends with the task.
+            await context.submit(ended)
+    return _view(context, task_id)
+
+
+async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
+    """Return the questions on which tasks are parked, oldest first. Cost: O(open tasks)."""
+    await caught_up(context.node, Turns(context.node))
+    replica, backlog = context.node.replica, context.node.tasks
+    root = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    parked = (
+        task_id
+        for task_id in backlog.open()
+        if (row := backlog.row(task_id)) is not None
+        and row.status == _BLOCKED
+        and root in (task_id, *above(replica.store, task_id))
+    )
+    unanswered: list[OpenQuestion] = [
+        {"task": reference(replica, task_id), "text": one["text"], "by": one["by"], "at": one["at"]}
+        for task_id in parked
+        for one in questions_of(context, task_id)
+        if one["answer"] is None
+    ]
+    return sorted(unanswered, key=lambda question: question["at"])
+
+
+def _task(context: Context, name: str) -> WorknodeId:
+    replica = context.node.replica
+    task_id = resolve(replica, name)
+    if (kind := kind_of(replica.store, task_id)) not in CLAIMABLE:
+        raise Precondition(
+            f"{short_id(replica, task_id)} is a {kind}, and only tasks wait for answers",
+            hint="name a task; mesh questions lists those that wait",
+        )
+    return task_id
+
+
+def _checked(text: str, name: str) -> str:
+    if not text.strip():
+        raise UsageError(f"the {name} is empty", hint="write it after the task's id")
+    return text.strip()
+
+
+def _is_parked(context: Context, task_id: WorknodeId) -> bool:
+    sight = look(context.node.replica, task_id)
+    return sight.register(*STATUS) == _BLOCKED and sight.register(*_QUESTION) is not None
+
+
+def _view(context: Context, task_id: WorknodeId) -> TaskQuestions:
+    return {**context.response(task_id), "questions": questions_of(context, task_id)}

@@ -1,0 +1,97 @@
+"""The brief of a task: everything from outside its own fields that is needed to work on it."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.features.agents.claim_views import account_in
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.results import BODY
+from mesh.features.tree.task_history import TaskHistory, history_of
+from mesh.operations.args import BriefArgs
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.names import above
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import node_of
+from mesh.worknode.view import kind_of
+
+#: Limits that keep a brief small enough for a prompt.
+PARENTS_MAX: Final = 5
+PREREQUISITES_MAX: Final = 20
+TEXT_CHARACTERS_MAX: Final = 4_000
+
+
+class Parent(WorknodeRef):
+    """An ancestor of the task."""
+
+    kind: str
+    description: str | None
+
+
+class Prerequisite(WorknodeRef):
+    """A dependency or subtask of the task, and its result."""
+
+    status: str | None
+    result: str | None
+    branch: str | None
+
+
+class Brief(TaskHistory):
+    """The result of `brief`. `parents` begins with the nearest."""
+
+    parents: list[Parent]
+    prerequisites: list[Prerequisite]
+
+
+async def brief(context: Context, args: BriefArgs) -> Brief:
+    """Return the history, the parents and the prerequisites of a task."""
+    task_id = resolve(context.node.replica, args["node"])
+    history = await history_of(context, task_id)
+    replica, backlog = context.node.replica, context.node.tasks
+    store = replica.store
+    parents = (place for place in above(store, task_id) if place != store.root)
+    subtasks = (child for child in store.siblings(task_id) if kind_of(store, child) in CLAIMABLE)
+    needs = [*filter(store.exists, sorted(backlog.needs(task_id))), *subtasks]
+    views = context.views()
+    return {
+        **history,
+        "parents": [
+            {
+                **reference(replica, place),
+                "kind": kind_of(store, place),
+                "description": _text(replica, place, "description"),
+            }
+            for place in islice(filter(context.can_see, parents), PARENTS_MAX)
+        ],
+        "prerequisites": [
+            {
+                **reference(replica, other),
+                "status": views.brief(other)["status"],
+                "result": _result(replica, other),
+                "branch": _text(replica, other, "branch"),
+            }
+            for other in islice(filter(context.can_see, dict.fromkeys(needs)), PREREQUISITES_MAX)
+        ],
+    }
+
+
+def _result(replica: Replica, other: WorknodeId) -> str | None:
+    """The result of a task or the choice of a decision."""
+    result = replica.store.course(other).result
+    if result is None:
+        return _text(replica, other, "choice") or _text(replica, other, "close_reason")
+    document = node_of(result.value[1]) if isinstance(result.value, tuple) else None
+    return account_in(replica, result) if document is None else _text(replica, document, BODY)
+
+
+def _text(replica: Replica, worknode_id: WorknodeId, name: str) -> str | None:
+    text = look(replica, worknode_id).register(NS_PLAIN, name)
+    if not isinstance(text, str):
+        return None
+    return text if len(text) <= TEXT_CHARACTERS_MAX else text[:TEXT_CHARACTERS_MAX] + "…"

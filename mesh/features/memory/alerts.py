@@ -1,0 +1,45 @@
+"""Open escalations, looked up by the task that they are about."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN, NS_WORK
+from crdt.cells import SET
+from mesh.features.memory.index import recollection
+from mesh.operations.context import Context
+from mesh.triggers.effects import ESCALATES
+from mesh.triggers.escalations import KIND
+from mesh.worknode.names import is_archived
+from mesh.worknode.reading import Readable, look
+from mesh.worknode.text import node_value
+from mesh.worknode.view import kind_of
+
+
+async def open_escalations(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
+    """Return the alerts about a task that nobody has ended. Cost: O(alerts)."""
+    candidates: Iterable[WorknodeId]
+    if context.is_running:
+        candidates = (await recollection(context.node)).by_kind.get(KIND, ())
+    else:
+        # Building the index for one command would read every Worknode in full.
+        store = context.node.replica.store
+        candidates = [node for node in store.unfinished() if kind_of(store, node) == KIND]
+    replica, about = context.node.replica, node_value(task_id)
+    return sorted(
+        alert
+        for alert in candidates
+        if about in look(replica, alert).members(NS_PLAIN, "related", SET)
+        and is_open_escalation(replica, alert)
+    )
+
+
+def is_open_escalation(replica: Readable, alert: WorknodeId) -> bool:
+    """Whether *alert* is an escalation that is neither over nor archived."""
+    sight = look(replica, alert)
+    return (
+        sight.register(NS_PLAIN, ESCALATES) is True
+        and sight.register(NS_WORK, "status") != "over"
+        and not is_archived(replica.store, alert)
+    )

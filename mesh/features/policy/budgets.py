@@ -1,0 +1,208 @@
+"""Operations on budgets and usage. `spending` does the accounting."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypedDict
+
+from attrs import asdict
+
+from capability.ids import WorknodeId
+from mesh.core.errors import Precondition, UsageError
+from mesh.core.writes import SetRegister
+from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.usage import (
+    MICROS_PER_USD,
+    Reported,
+    Usage,
+    report_write,
+    reports_of,
+    runs_of,
+    total_usage,
+)
+from mesh.features.policy.spending import (
+    BUDGET,
+    WARNING_SHARE,
+    Budget,
+    Spending,
+    budget_of,
+    spending_on,
+)
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.operations.args import BudgetRemoveArgs, BudgetSetArgs, BudgetShowArgs, UsageRecordArgs
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns
+from mesh.replica.replica import Replica
+from mesh.worknode.names import is_archived, short_id, title_of
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import from_json, parse_duration
+
+_PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}
+_ALL_TIME: Final = "total"
+
+
+class BudgetAmounts(TypedDict):
+    """Limits, of which None is unlimited, or the amounts used."""
+
+    runs: int | None
+    tokens: int | None
+    cost_usd: float | None
+
+
+class BudgetView(TypedDict):
+    """A budget and its use in the last `period_s` seconds (None: ever)."""
+
+    of: WorknodeRef
+    period_s: int | None
+    limits: BudgetAmounts
+    used: BudgetAmounts
+    unpriced_runs: int
+    percent: int
+    state: Literal["ok", "warning", "exhausted"]
+
+
+class RecordedUsage(WorknodeRef):
+    """A task, and the usage of the attempt that was reported on."""
+
+    attempt: int
+    usage: Usage
+
+
+async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
+    """Replace the budget of a subtree."""
+    place = resolve(context.node.replica, args["node"])
+    if args["runs"] is None and args["tokens"] is None and args["cost"] is None:
+        raise UsageError("no limit was given", hint="give --cost, --tokens or --runs")
+    budget = Budget(_period_s(args["per"]), args["runs"], args["tokens"], _micros(args["cost"]))
+    await context.submit([SetRegister(place, *BUDGET, from_json(asdict(budget)))])
+    return budgets_on(context, place)[0]
+
+
+def _period_s(text: str) -> int | None:
+    if text == _ALL_TIME:
+        return None
+    hint = f"give {', '.join(_PERIODS_S)}, {_ALL_TIME}, or a duration such as 8h"
+    try:
+        seconds = _PERIODS_S.get(text) or parse_duration(text)
+    except UsageError:
+        seconds = 0
+    if not seconds:
+        raise UsageError(f"{text!r:.60} is not a valid period", hint=hint)
+    return seconds
+
+
+def _micros(usd: float | None) -> int | None:
+    return None if usd is None else round(usd * MICROS_PER_USD)
+
+
+async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
+    """Remove the budget of a subtree."""
+    replica = context.node.replica
+    place = resolve(replica, args["node"])
+    if budget_of(replica.store, place) is None:
+        raise Precondition(
+            f"{short_id(replica, place)} has no budget", hint="list them: mesh budget show"
+        )
+    await context.submit([SetRegister(place, *BUDGET, None)])
+    return reference(replica, place)
+
+
+async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
+    """Return the budgets that apply to a Worknode, or all budgets. Cost of all: O(Worknodes)."""
+    if args["node"]:
+        return budgets_on(context, resolve(context.node.replica, args["node"]))
+    store, turns = context.node.replica.store, Turns(context.node)
+    budgets = []
+    for place in sorted(set(store.unfinished())):
+        if budget_of(store, place) is not None and not is_archived(store, place):
+            budgets += budgets_on(context, place)[:1]
+        await turns.next()
+    return budgets
+
+
+def budgets_on(context: Context, worknode_id: WorknodeId) -> list[BudgetView]:
+    """Return the budgets that apply to a Worknode, nearest first."""
+    replica = context.node.replica
+    return [_view(replica, each) for each in _visible_spending(context, worknode_id)]
+
+
+def _visible_spending(context: Context, worknode_id: WorknodeId) -> list[Spending]:
+    return [each for each in spending_on(context.node, worknode_id) if context.can_see(each.place)]
+
+
+def _view(replica: Replica, spending: Spending) -> BudgetView:
+    budget, used, share = spending.budget, spending.used, spending.share
+    limit_usd = None if budget.cost_micros is None else budget.cost_micros / MICROS_PER_USD
+    used_usd = used.cost_micros / MICROS_PER_USD
+    return {
+        "of": reference(replica, spending.place),
+        "period_s": budget.period_s,
+        "limits": {"runs": budget.runs, "tokens": budget.tokens, "cost_usd": limit_usd},
+        "used": {"runs": used.runs, "tokens": used.tokens, "cost_usd": used_usd},
+        "unpriced_runs": used.unpriced_runs,
+        "percent": _percent(spending),
+        "state": "exhausted" if share >= 1 else "warning" if share >= WARNING_SHARE else "ok",
+    }
+
+
+def _percent(spending: Spending) -> int:
+    # Round down, so that 100 means exhausted, but not because of a binary fraction.
+    return int(round(100 * spending.share, 9))
+
+
+def warning_of(replica: Replica, spending: Spending) -> str | None:
+    """Describe a budget that is nearly or fully used; return None for any other."""
+    if spending.share < WARNING_SHARE:
+        return None
+    name = f"{short_id(replica, spending.place)} ({title_of(replica, spending.place)})"
+    effect = ", so no new task starts there" if spending.is_exhausted else ""
+    return f"{_percent(spending)} % of the budget of {name} is used{effect}"
+
+
+async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage:
+    """Record the totals of one of this node's attempts. Repeating a report changes nothing."""
+    task_id = resolve(context.node.replica, args["node"])
+    attempt = _own_attempt(context, task_id, args["attempt"])
+    report = {
+        "input_tokens": args["input_tokens"],
+        "cached_tokens": args["cached_tokens"],
+        "output_tokens": args["output_tokens"],
+        "cost_micros": _micros(args["cost"]),
+        "run_ms": None if args["seconds"] is None else round(1_000 * args["seconds"]),
+        "agent": args["agent"],
+        "agent_session": args["agent_session"],
+        "model": args["model"],
+    }
+    key = (context.node.node_key, attempt)
+    if reports_of(context.node.replica, task_id).get(key, Reported()).merge(report):
+        await context.submit([report_write(task_id, attempt, report)])
+    replica = context.node.replica
+    for spending in _visible_spending(context, task_id):
+        if warning := warning_of(replica, spending):
+            context.warn(warning)
+        if spending.budget.cost_micros is not None and spending.used.unpriced_runs:
+            context.warn(
+                f"the budget of {short_id(replica, spending.place)} limits money, but some runs "
+                "report no cost; limit --tokens or --runs too"
+            )
+    claim = replica.store.course(task_id).claims[key]
+    usage = total_usage(run for run in runs_of(replica, task_id) if run.claim.at == claim.at)
+    return {**reference(replica, task_id), "attempt": attempt, "usage": usage}
+
+
+def _own_attempt(context: Context, task_id: WorknodeId, attempt: int | None) -> int:
+    replica, caller = context.node.replica, Caller.of(context)
+    course, short = replica.store.course(task_id), short_id(replica, task_id)
+    if attempt is None:
+        claim = caller.last_claim(replica, course)
+        if claim is None:
+            raise Precondition(
+                f"this session has not claimed {short}",
+                hint=f"name the attempt with --attempt; mesh show {short} lists them",
+            )
+        return claim.attempt
+    if (caller.author, attempt) not in course.claims:
+        raise Precondition(
+            f"attempt {attempt} of {short} did not run on this node",
+            hint=f"mesh show {short} lists the attempts",
+        )
+    return attempt

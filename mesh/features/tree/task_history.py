@@ -1,0 +1,59 @@
+"""The history of a task as `show` and `brief` return it: attempts, questions, usage and budgets."""
+
+from __future__ import annotations
+
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from mesh.features.agents.attempts import Attempt, attempts_of
+from mesh.features.agents.claim_views import last_failure
+from mesh.features.agents.questions import Question, questions_of
+from mesh.features.agents.usage import Usage, runs_of, total_usage
+from mesh.features.memory.alerts import open_escalations
+from mesh.features.policy.budgets import BudgetView, budgets_on
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.operations.context import Context
+
+#: `show` adds up the usage of a subtree of at most this many Worknodes; `report` has no limit.
+SUMMED_WORKNODES_MAX: Final = 2_000
+
+
+class Costs(TypedDict):
+    """The usage of a subtree (None if it is too large to add up), and the budgets that apply."""
+
+    usage: Usage | None
+    budgets: list[BudgetView]
+
+
+class TaskHistory(TypedDict):
+    """What has happened to a task; `failure` is the reason of its latest failed attempt."""
+
+    attempts: list[Attempt]
+    failure: str | None
+    questions: list[Question]
+    escalations: list[WorknodeRef]
+
+
+def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
+    """Return the usage at and below a Worknode, and its budgets."""
+    replica = context.node.replica
+    subtree = [worknode_id]
+    for member in subtree:
+        children = replica.store.tree.family(member)
+        if len(subtree) + len(children) > SUMMED_WORKNODES_MAX:
+            return {"usage": None, "budgets": budgets_on(context, worknode_id)}
+        subtree.extend(children)
+    usage = total_usage(run for member in subtree for run in runs_of(replica, member))
+    return {"usage": usage, "budgets": budgets_on(context, worknode_id)}
+
+
+async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:
+    """Return the attempts, questions and open escalations of a task."""
+    alerts = await open_escalations(context, task_id)
+    replica, questions = context.node.replica, questions_of(context, task_id)
+    return {
+        "attempts": attempts_of(context, task_id, questions),
+        "failure": last_failure(replica, task_id),
+        "questions": questions,
+        "escalations": [reference(replica, alert) for alert in alerts if context.can_see(alert)],
+    }

@@ -1,0 +1,115 @@
+"""Operation specs: budgets and usage."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Family, Operation
+
+#: Limits that keep every sum within a 64-bit integer.
+COUNT_MAX: Final = 10**13
+USD_MAX: Final = 10**7
+SECONDS_MAX: Final = 10**9
+
+_ITEM: Final = Argument("node", required=True, place="ITEM", help="The project, swarm or task.")
+_MISSING: Final = (3, "no such Worknode")
+_DENIED: Final = (6, "no capability covers it")
+_BUDGET: Final = (
+    "`of, period_s, limits, used, unpriced_runs, percent, state`; `limits` and `used` have "
+    "`runs, tokens, cost_usd`, and `state` is `ok`, `warning` or `exhausted`"
+)
+
+
+def _count(name: str, help_: str) -> Argument:
+    return Argument(name, "int", least=0, most=COUNT_MAX, value="N", help=help_)
+
+
+def _cost(help_: str) -> Argument:
+    return Argument("cost", "number", least=0, most=USD_MAX, value="USD", help=help_)
+
+
+def _label(name: str, value: str, help_: str) -> Argument:
+    return Argument(name, bytes_max=256, value=value, help=help_)
+
+
+_SET: Final = Operation(
+    "budget_set",
+    "mesh.features.policy.budgets:set_",
+    (
+        _ITEM,
+        _cost("Limit the cost that agents report, in US dollars."),
+        _count("tokens", "Limit the sum of input, cached and output tokens."),
+        _count("runs", "Limit the number of attempts."),
+        Argument(
+            "per",
+            default="day",
+            value="PERIOD",
+            help="The rolling period: hour, day, week, month, a duration such as 8h, or total.",
+        ),
+    ),
+    effect="write",
+    help="Limit the money, tokens or runs that a subtree may use.",
+    text="This replaces the item's budget. At 80 % of a limit, nodes raise an alert. At 100 %, "
+    "no new claim is accepted, and running attempts finish. Nodes that are cut off from each "
+    "other may each spend the remainder.",
+    answer=_BUDGET,
+    needs="PLAN",
+    errors=(_MISSING, _DENIED),
+)
+
+_SHOW: Final = Operation(
+    "budget_show",
+    "mesh.features.policy.budgets:show",
+    (_ITEM._replace(required=False, help="Only the budgets that apply to this item."),),
+    effect="read",
+    help="Show budgets and how much of them is used.",
+    answer=f"a list of {_BUDGET}",
+    errors=(_MISSING,),
+    may="read",
+    subtree=("node",),
+)
+
+_REMOVE: Final = Operation(
+    "budget_remove",
+    "mesh.features.policy.budgets:remove",
+    (_ITEM,),
+    effect="write",
+    help="Remove the budget of a subtree.",
+    answer="`id, short, title`",
+    needs="PLAN",
+    errors=(_MISSING, (5, "it has no budget"), _DENIED),
+)
+
+_RECORD: Final = Operation(
+    "usage_record",
+    "mesh.features.policy.budgets:record_usage",
+    (
+        _ITEM._replace(place="TASK", help="The task."),
+        _count("input_tokens", "Input tokens that were not read from a cache."),
+        _count("cached_tokens", "Input tokens that were read from a cache."),
+        _count("output_tokens", "Output tokens, including reasoning."),
+        _cost("The cost in US dollars."),
+        Argument("seconds", "number", least=0, most=SECONDS_MAX, help="The running time."),
+        _label("agent", "NAME", "The program that did the work."),
+        _label("agent_session", "ID", "That program's session id."),
+        _label("model", "NAME", "The model that it used."),
+        _count("attempt", "The attempt. Default: your latest on this task."),
+    ),
+    effect="write",
+    acts=True,
+    help="Record the tokens and money that an attempt has used.",
+    text="Give the attempt's totals so far: the highest reported value of each counts. "
+    "`mesh work --agent` does this for you.",
+    answer="`id, short, title, attempt, usage`",
+    needs="WRITE",
+    errors=(_MISSING, (5, "the attempt did not run on this node"), _DENIED),
+    may="work",
+    subtree=("node",),
+)
+
+FAMILY: Final = Family(
+    "budgets",
+    "Cost and budgets",
+    (_SET, _SHOW, _REMOVE, _RECORD),
+    groups=(("budget", "Limit what a subtree may spend."), ("usage", "Record what attempts use.")),
+)
