@@ -264,6 +264,12 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
         yield Finding("version", version == VERSION, found, "mesh down, then mesh up")
     else:
         yield Finding("node", False, _why_not_running(home), "mesh up")
+    for grant in status.get("expiring", ()):
+        holder, paths = grant["holder"], ", ".join(grant["paths"])
+        app.warning(
+            f"the grant of {holder} on {paths} expires at {grant['expires_at']}, and its claims "
+            f"and triggers end with it; to renew it: mesh grant {holder} PATH --role ROLE"
+        )
     yield from findings.of_node(status)
     if is_running:
         yield from findings.of_network(status)

@@ -183,6 +183,7 @@ def collect_garbage() -> None:
 def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[None]]]:
     """What the node does by itself, by what it is for."""
     from cli.daemon import settings  # noqa: PLC0415 - as above
+    from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
     from mesh.features.automation.runner import control  # noqa: PLC0415 - as above
     from mesh.features.backup.schedule import back_up_hourly  # noqa: PLC0415 - as above
     from mesh.features.backup.snapshots import keep_saved  # noqa: PLC0415 - as above
@@ -195,6 +196,7 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
         "sessions": partial(keep, node),
         "state": partial(keep_saved, node),
         "triggers": partial(control, node),
+        "expiry": partial(watch_expiry, node),
         "processes": partial(supervise, node, lambda: now().get("programs", ())),
         "alerts": partial(watch_over, node, now, options.backup_folder),
     }

@@ -20,6 +20,7 @@ from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error, failure, status_of, success
 from mesh.operations.spec import Operation
+from mesh.operations.token_scope import refuse_ended
 from mesh.operations.tokens import Token
 from mesh.operations.version import VERSION
 
@@ -33,6 +34,8 @@ LARGE_BYTES: Final = 1024 * 1024
 BODY_S_MAX: Final = 30.0
 #: How long a stop waits for answers that are on their way.
 GRACE_S: Final = 2.0
+#: How often a call that waits checks that its token is still valid.
+_TOKEN_CHECK_S: Final = 1.0
 #: More JSON than this would hold up the links' heart-beats while it is read.
 _AT_ONCE_BYTES: Final = 64 * 1024
 
@@ -85,8 +88,12 @@ class Calls:
                 await trio.sleep(GRACE_S / 2)
             scope.cancel()
 
+        async def emit(item: Any) -> None:
+            refuse_ended(context)
+            await tell(item)
+
         context = Context(
-            self.node, True, tell, has_listener=True, stop=self.stop.set, web=self.web, token=token
+            self.node, True, emit, has_listener=True, stop=self.stop.set, web=self.web, token=token
         )
         found = None
         async with trio.open_nursery() as nursery:
@@ -101,7 +108,7 @@ class Calls:
         began_s, is_wrong = trio.current_time(), True
         self.node.asked_s = perf_counter()
         try:
-            found = success(await perform(context, operation, given), context.warnings)
+            found = success(await _perform_while_valid(context, operation, given), context.warnings)
             is_wrong = False
             return found, 200  # noqa: TRY300 - `is_wrong` stands between
         except Exception as error:  # noqa: BLE001 - one call's mistake is not the node's end
@@ -117,6 +124,26 @@ class Calls:
             if not operation.is_stream:
                 timing = self.node.calls.setdefault(operation.name, Timing())
                 timing.add(trio.current_time() - began_s, failed=is_wrong)
+
+
+async def _perform_while_valid(context: Context, operation: Operation, given: object) -> Any:
+    """Perform an operation, but end a stream or a waiting read when its token ends."""
+    if context.token is None or not (operation.is_stream or operation.effect == "read"):
+        return await perform(context, operation, given)
+
+    async def watch_token() -> None:
+        while True:
+            await trio.sleep(_TOKEN_CHECK_S)
+            refuse_ended(context)
+
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch_token)
+            result = await perform(context, operation, given)
+            nursery.cancel_scope.cancel()
+    except ExceptionGroup as group:
+        raise group.exceptions[0] from None
+    return result
 
 
 def with_status(document: dict[str, Any], status: int) -> dict[str, Any]:

@@ -36,8 +36,8 @@ FORMAT: Final = 1
 DATABASE: Final = "mesh.db"
 KEY: Final = "identity.key"
 MANIFEST: Final = "backup.json"
-#: What else of a home is kept, if it is there: how the node is to start.
-SETTINGS: Final = ("config.toml", "up.json")
+#: What else of a home is kept, if it is there: the node's settings and its tokens' hashes.
+SETTINGS: Final = ("config.toml", "up.json", "tokens.json")
 _CHUNK_BYTES: Final = 1024 * 1024
 #: Most of it is hashes and signatures: a higher level takes longer and gains little.
 _LEVEL: Final = 1

@@ -46,7 +46,7 @@ from mesh.storage.schema import storage_error
 from mesh.storage.wal import wal_of
 from mesh.worknode.text import iso
 
-#: The manifest names five files at most.
+#: The manifest names only a few files.
 MANIFEST_BYTES_MAX: Final = 64 * 1024
 _OTHER_COPY: Final = "take another back-up; what had spread comes back by `mesh join` as well"
 

@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 
 Guard: TypeAlias = "Callable[[Context, Sequence[Write]], Awaitable[Sequence[Write]]]"
 
-_GUARDS: Final[tuple[str, ...]] = ("mesh.operations.token_scope:check",)
+_GUARDS: Final[tuple[str, ...]] = (
+    "mesh.operations.token_scope:check",
+    "mesh.features.automation.ownership:check",
+)
 
 
 @cache

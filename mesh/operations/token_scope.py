@@ -11,19 +11,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from capability.ids import TRASH, WorknodeId
+from capability.ids import TRASH, WorknodeId, session_id
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Denied, UsageError
 from mesh.core.writes import AddToSet, Create, Move, RemoveFromSet, SetMulti, SetRegister, Write
 from mesh.operations.spec import Operation
 from mesh.operations.specs import OPERATIONS
-from mesh.operations.tokens import Token
+from mesh.operations.tokens import Token, Tokens
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import Store
 from mesh.worknode.text import id_text, node_of
 from mesh.worknode.view import HIDDEN
 
 if TYPE_CHECKING:
+    from mesh.node.node import Node
     from mesh.operations.context import Context
 
 
@@ -39,9 +40,10 @@ def scoped_arguments(
     token = context.token
     if token is None:
         return args
+    refuse_ended(context)
     refuse_operation(token, operation, args, outer=context.operation)
     args = {**args, "session": token.session}
-    if not token.is_personal:
+    if not token.is_browser and "all" not in token.may:
         args.pop("person", None)
     if not token.under:
         return args
@@ -53,6 +55,30 @@ def scoped_arguments(
         for reference in value if isinstance(value, tuple) else [value] if value else []:
             _refuse_reference(context, token, reference)
     return args
+
+
+def refuse_ended(context: Context) -> None:
+    """Raise Denied if the caller's token has expired, or it or its session has been revoked."""
+    node, token = context.node, context.token
+    if token is None:
+        return
+    if not tokens_of(node).is_valid(token, node.now().wall_ms):
+        raise Denied(
+            f"the token {token.name!r} has expired or been revoked",
+            hint="create another: mesh token create",
+        )
+    standing = node.replica.writer.standing
+    # If the whole node was revoked, its owner's programs may still read what it has.
+    if standing.revocation(session_id(token.session)) and not standing.revocation():
+        raise Denied(
+            f"the session {token.session!r} of the token {token.name!r} has been revoked",
+            hint="create a token with another session: mesh token create --as SESSION",
+        )
+
+
+def tokens_of(node: Node) -> Tokens:
+    """Return the tokens of *node*."""
+    return node.services.get(Tokens, lambda: Tokens.of(node.home.path))
 
 
 def refuse_operation(token: Token, operation: Operation, args: object, *, outer: str = "") -> None:

@@ -1,7 +1,7 @@
 """
-Tokens of a home, in `tokens.json`: each as its hash, so that the file lets nobody in.
+The HTTP tokens of a home. `tokens.json` stores only their hashes, so the file grants no access.
 
-A token is 32 random bytes, which nobody guesses; a slow hash, as passwords need it, gains nothing.
+A token is 32 random bytes, so a slow password hash would add nothing.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from attrs import asdict
+from attrs import asdict, evolve
 
 from crdt.classes import define, field, frozen
 from mesh.core.errors import BackPressure, Conflict, NotFound, StorageError
@@ -44,9 +44,9 @@ class Token:
     under: str = ""
 
     @property
-    def is_personal(self) -> bool:
-        """Whether it stands for the machine's user, so that it may say that a person is calling."""
-        return self.name.startswith((CODE_PREFIX, PAGE_PREFIX)) or "all" in self.may
+    def is_browser(self) -> bool:
+        """Whether it was issued by `mesh ui`, and so stands for the machine's user."""
+        return self.name.startswith((CODE_PREFIX, PAGE_PREFIX))
 
     def allows(self, operation: Operation, args: object) -> bool:
         """Whether its `may` covers *operation* with these arguments."""
@@ -69,7 +69,7 @@ class Tokens:
 
     _path: Path
     _found: dict[str, Token] = field(factory=dict)
-    _read_at: int = -1
+    _version: tuple[int, ...] = ()
 
     @classmethod
     def of(cls, home: Path) -> Tokens:
@@ -82,8 +82,21 @@ class Tokens:
         return token if token is not None and token.expires_ms > now_ms else None
 
     def valid(self, now_ms: int) -> list[Token]:
-        """Those that hold, the oldest first."""
+        """Return the valid tokens, oldest first."""
         return [token for token in self._all().values() if token.expires_ms > now_ms]
+
+    def ended(self, now_ms: int) -> list[Token]:
+        """Return the revoked and expired tokens that have not been cleaned up after."""
+        return [token for token in self._all().values() if token.expires_ms <= now_ms]
+
+    def is_valid(self, token: Token, now_ms: int) -> bool:
+        """Whether *token*, which was found earlier, is still valid."""
+        current = self._all().get(token.digest)
+        return current is not None and current.expires_ms > now_ms
+
+    def forget(self, token: Token) -> None:
+        """Drop an ended token, once its claims and triggers have been ended."""
+        self._write([other for other in self._all().values() if other.digest != token.digest])
 
     def create(
         self,
@@ -103,27 +116,30 @@ class Tokens:
             raise BackPressure(f"there are {TOKENS_MAX} tokens", hint="mesh token revoke NAME")
         secret = _PREFIX + secrets.token_urlsafe(32)
         token = Token(name, _hash(secret), session, may, now_ms, expires_ms, under)
-        self._write([*valid, token])
+        self._write([*self.ended(now_ms)[-TOKENS_MAX:], *valid, token])
         return secret, token
 
     def revoke(self, name: str, now_ms: int) -> Token:
-        """Let nobody in with it any more. Raises NotFound."""
-        valid = self.valid(now_ms)
-        for token in valid:
+        """End the token *name*, and return it as it was. Raises NotFound."""
+        for token in self.valid(now_ms):
             if token.name == name:
-                self._write([other for other in valid if other is not token])
+                # Not `now_ms`: a clock that is set back must not revive it.
+                ended = {token.digest: evolve(token, expires_ms=0)}
+                self._write(list((self._all() | ended).values()))
                 return token
         raise NotFound(f"no token {name!r:.80}", hint="mesh token list")
 
     def _all(self) -> dict[str, Token]:
         try:
-            changed_at = self._path.stat().st_mtime_ns
-            if changed_at != self._read_at:
+            stat = self._path.stat()
+            # Two writes can share a modification time.
+            version = (stat.st_mtime_ns, stat.st_ino, stat.st_size)
+            if version != self._version:
                 found = [_token(one) for one in json.loads(self._path.read_text("utf-8"))]
                 self._found = {token.digest: token for token in found}
-                self._read_at = changed_at
+                self._version = version
         except FileNotFoundError:
-            self._found, self._read_at = {}, -1
+            self._found, self._version = {}, ()
         except (OSError, ValueError, TypeError) as error:
             raise StorageError(
                 f"{self._path} cannot be read: {error}", hint="remove it, and make new tokens"
@@ -141,7 +157,7 @@ class Tokens:
             new.replace(self._path)
         except OSError as error:
             raise StorageError(f"{self._path} cannot be written: {error}") from error
-        self._read_at = -1
+        self._version = ()
 
 
 def _token(found: dict[str, Any]) -> Token:

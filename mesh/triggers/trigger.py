@@ -1,4 +1,10 @@
-"""A trigger as its Worknode says it."""
+"""
+Reading a trigger from its Worknode.
+
+Any member who may write can change a trigger's ordinary fields, and replicas cannot refuse that.
+A trigger that starts a program therefore keeps a copy of its settings in a register that only its
+owner's node can write, and fires by that copy alone.
+"""
 
 from __future__ import annotations
 
@@ -7,36 +13,46 @@ from typing import Final
 
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
+from capability.values import TAG_PAIRS, Value
+from crdt.cells import REGISTER, RegisterCell, dot_entry
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import Readable, look
+from mesh.worknode.store import Store
 from mesh.worknode.text import Json, to_json
 
 KIND: Final = "trigger"
-#: Which program it starts on the machine that has made it. Only that machine can write it.
+#: The program that it starts on its owner's machine. Only that node can write the field.
 PROGRAM: Final = "program"
-#: What makes one fire: the time of day, a condition that comes true, a date that comes near, work
-#: that stands still.
+#: The owner's copy of `SETTINGS`, in the same namespace.
+APPROVED: Final = "_approved"
+#: What makes one fire: a time, a condition that becomes true, a due date, or inactivity.
 TYPES: Final = ("cron", "event", "deadline", "idle")
-#: A change of any of these is a new beginning: what came before it does not count.
-_FIELDS: Final = ("type", "schedule", "condition", "zone", "span", "action")
+#: The registers that define a trigger, with their namespaces. A change to one restarts it: earlier
+#: events do not make it fire.
+SETTINGS: Final[Mapping[str, int]] = {
+    **dict.fromkeys(("type", "schedule", "condition", "zone", "span", "action"), NS_PLAIN),
+    "status": NS_WORK,
+    PROGRAM: NS_SELF,
+}
 
 
 @frozen
 class Trigger:
     """
-    One that is enabled.
+    The settings by which a trigger fires.
 
     Attributes:
         node: Its Worknode.
-        place: Where it was made: what it looks at stands below, and what it creates stands there.
-        schedule: Of type cron, when.
-        condition: Of the Worknodes that it looks at; empty: any.
-        span_s: How long a condition must have held, how long before a date, how long nothing was
-            done.
-        since_ms: What was before this does not count.
+        place: Where it was created. It watches this subtree and creates Worknodes there.
+        schedule: The cron expression of a trigger of type `cron`.
+        condition: Selects the Worknodes that it watches; empty selects all.
+        span_s: How long a condition must hold, how long before a date, or how long idle.
+        since_ms: Earlier events do not count.
         action: What to do, as `mesh.triggers.effects` reads it.
+        owner: The node that created it, unless it was created with a shared key.
+        program: The command and time limit of the program that it starts; usually empty.
     """
 
     node: WorknodeId
@@ -49,41 +65,81 @@ class Trigger:
     zone: str
     since_ms: int
     action: Mapping[str, Json]
-    #: The node that has made it, if nobody else can have, and what that has said of programs.
     owner: NodeKey | None = None
     program: Mapping[str, Json] = field(factory=dict)
+    is_paused: bool = False
 
 
 def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
-    """
-    The trigger that *node* is; None if it is none, or rests. *is_any*: also one that rests.
-
-    What people and programs have written is taken as it comes.
-    """
+    """Return the trigger *node*, or None if it is none. A paused or removed one needs *is_any*."""
     store = replica.store
     creation, birth = store.creation(node), store.births.get(node)
     if creation is None or birth is None or creation[1].kind != KIND:
         return None
-    sight = look(replica, node)
-    if not is_any and (sight.register(NS_WORK, "status") == "disabled" or is_archived(store, node)):
+    sight, values = look(replica, node), settings_of(replica, node)
+    is_paused = values["status"] == "disabled"
+    if not is_any and (is_paused or is_archived(store, node)):
         return None
-    text = {name: sight.register(NS_PLAIN, name) for name in ("title", *_FIELDS)}
-    said = {name: value if isinstance(value, str) else "" for name, value in text.items()}
-    action, span = to_json(text["action"]), text["span"]
-    program = to_json(sight.register(NS_SELF, PROGRAM))
-    stamps = [sight.stamp(NS_PLAIN, name) for name in _FIELDS]
-    since = max(creation[1].hlc, sight.stamp(NS_WORK, "status"), *stamps)
+    values["title"] = sight.register(NS_PLAIN, "title")
+    text = {name: value if isinstance(value, str) else "" for name, value in values.items()}
+    action, span, program = to_json(values["action"]), values["span"], to_json(values[PROGRAM])
+    stamps = [sight.stamp(ns, name) for ns, name in _defining(replica, node)]
     return Trigger(
         node=node,
         place=birth.parent,
-        title=said["title"],
-        type=said["type"],
-        schedule=said["schedule"],
-        condition=said["condition"],
+        title=text["title"],
+        type=text["type"],
+        schedule=text["schedule"],
+        condition=text["condition"],
         span_s=span if type(span) is int else 0,
-        zone=said["zone"] or "UTC",
-        since_ms=milliseconds(since),
+        zone=text["zone"] or "UTC",
+        since_ms=milliseconds(max(creation[1].hlc, *stamps)),
         action=action if isinstance(action, dict) else {},
         owner=NodeKey(birth.key[:32]) if birth.key_class == CLASS_OWN else None,
         program=program if isinstance(program, dict) else {},
+        is_paused=is_paused,
     )
+
+
+def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
+    """Return the values of `SETTINGS` that are in force."""
+    sight = look(replica, node)
+    approved = _approved(replica, node)
+    if approved is not None:
+        return {name: approved.get(name) for name in SETTINGS}
+    values = {name: sight.register(ns, name) for name, ns in SETTINGS.items()}
+    # Read from the cell, so that a value decided by voters cannot stand in for the owner's.
+    program = _cell(replica.store, node, NS_SELF, PROGRAM)
+    return {**values, PROGRAM: None if program is None else program.value}
+
+
+def approval_of(settings: Mapping[str, Value]) -> Value:
+    """Return the value of the register `APPROVED` for these settings."""
+    return (TAG_PAIRS, *(item for item in sorted(settings.items()) if item[1] is not None))
+
+
+def defining_entries(replica: Readable, node: WorknodeId) -> list[int]:
+    """Return the local numbers of the entries that wrote the settings in force, oldest first."""
+    creation = replica.store.creation(node)
+    writes = [] if creation is None else [(creation[1].hlc, creation[0])]
+    cells = (_cell(replica.store, node, ns, name) for ns, name in _defining(replica, node))
+    writes += [(cell.hlc, cell.dot) for cell in cells if cell is not None]
+    return [dot_entry(dot) for _, dot in sorted(writes)]
+
+
+def _approved(replica: Readable, node: WorknodeId) -> dict[Value, Value] | None:
+    value = look(replica, node).register(NS_SELF, APPROVED)
+    if not isinstance(value, tuple) or value[:1] != (TAG_PAIRS,):
+        return None
+    return {pair[0]: pair[1] for pair in value[1:] if isinstance(pair, tuple)}
+
+
+def _defining(replica: Readable, node: WorknodeId) -> list[tuple[int, str]]:
+    if _approved(replica, node) is not None:
+        return [(NS_SELF, APPROVED)]
+    return [(ns, name) for name, ns in SETTINGS.items() if name != PROGRAM]
+
+
+def _cell(store: Store, node: WorknodeId, ns: int, name: str) -> RegisterCell | None:
+    cell = store.cell(node, (ns, name, REGISTER))
+    return cell if isinstance(cell, RegisterCell) and cell.dot >= 0 else None

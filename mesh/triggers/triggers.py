@@ -8,6 +8,7 @@ while they were parted is one thing when they meet.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
@@ -45,6 +46,10 @@ GAP_MS_MAX: Final = 30_000
 AGAIN_MS: Final = 60_000
 #: Triggers that fire because of what triggers have made, one after the other.
 GENERATIONS_MAX: Final = 8
+#: Firings of one trigger per minute on one node that start a program, or are caused by what another
+#: trigger created. Either can feed itself. Further firings wait. A guess.
+CHAINED_PER_MINUTE_MAX: Final = 30
+_MINUTE_MS: Final = 60_000
 
 
 @define(eq=False)
@@ -59,6 +64,8 @@ class Triggers:
     _concerned: set[WorknodeId] = field(factory=set, repr=False)
     #: When a task below the place of an idle trigger has changed last.
     _busy: dict[WorknodeId, int] = field(factory=dict)
+    #: The times of each trigger's latest rate-limited firings.
+    _fired: dict[WorknodeId, deque[int]] = field(factory=dict)
     _asked_ms: int = 0
     _began_ms: int = 0
     _step: Seen = field(init=False, repr=False)
@@ -112,6 +119,7 @@ class Triggers:
                 continue
             self.known.pop(node, None)
             self._busy.pop(node, None)
+            self._fired.pop(node, None)
             if trigger is None:
                 continue
             self.known[node] = trigger
@@ -180,7 +188,8 @@ class Triggers:
         ]
         if not missing:
             return
-        if cause.about is not None and generation_of(view.replica, cause.about) > GENERATIONS_MAX:
+        generation = 0 if cause.about is None else generation_of(view.replica, cause.about)
+        if generation > GENERATIONS_MAX:
             problem = f"triggers fire because of each other: {GENERATIONS_MAX} in a row"
             yield Act(trigger.node, trigger.place, (), problem)
             return
@@ -189,11 +198,21 @@ class Triggers:
         for effect in missing:
             # Nobody else can start a program here.
             due_ms = since_ms + (0 if effect.program else turn)
+            if wall_ms >= due_ms and (generation or effect.program):
+                due_ms = self._reserve(trigger, wall_ms)
             if wall_ms < due_ms:
                 self._agenda.put(item, due_ms)
                 continue
             self._agenda.put(item, wall_ms + AGAIN_MS)
             yield Act(trigger.node, effect.place, effect.writes, program=effect.program)
+
+    def _reserve(self, trigger: Trigger, wall_ms: int) -> int:
+        """Count a rate-limited firing and return *wall_ms*, or return when to try again."""
+        fired = self._fired.setdefault(trigger.node, deque(maxlen=CHAINED_PER_MINUTE_MAX))
+        if len(fired) == fired.maxlen and 0 <= wall_ms - fired[0] < _MINUTE_MS:
+            return fired[0] + _MINUTE_MS
+        fired.append(wall_ms)
+        return wall_ms
 
     def _by_time(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         wall_ms = self._step.wall_ms

@@ -9,11 +9,13 @@ from capability.bodies import CAVEAT_SESSION, SESSION
 from capability.ids import WorknodeId, session_id
 from capability.limits import CHAIN_DEPTH_MAX
 from capability.permissions import ALL, DELEGATE, READ
-from mesh.core.errors import Conflict, Precondition, UsageError
+from mesh.core.errors import Conflict, MeshError, Precondition, UsageError
+from mesh.features.automation.expiry import clean_up
 from mesh.node.node import Node
 from mesh.operations.args import TokenCreateArgs, TokenListArgs, TokenRevokeArgs, UiArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tokens import MAY
+from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import CODE_PREFIX, PAGE_PREFIX, Token, Tokens, unknown
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
@@ -64,6 +66,8 @@ async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
         raise UsageError("ttl is 0: nobody could use the token")
     now_ms = context.node.now().wall_ms
     name = args["name"] or f"token-{secrets.token_hex(3)}"
+    if name.startswith((CODE_PREFIX, PAGE_PREFIX)):
+        context.warn(f"a token named {name!r} is treated as a browser's: it acts as a person")
     session = args["as"] or name
     under = args["under"] and resolve(context.node.replica, args["under"])
     if under:
@@ -114,8 +118,12 @@ async def token_list(context: Context, _: TokenListArgs) -> list[TokenView]:
 
 
 async def token_revoke(context: Context, args: TokenRevokeArgs) -> TokenView:
-    tokens = Tokens.of(context.node.home.path)
-    return _shown(tokens.revoke(args["name"], context.node.now().wall_ms))
+    token = tokens_of(context.node).revoke(args["name"], context.node.now().wall_ms)
+    try:
+        await clean_up(context.node)
+    except MeshError as error:
+        context.warn(f"its claims and triggers end when the node can write again: {error.message}")
+    return _shown(token)
 
 
 async def ui(context: Context, _: UiArgs) -> UiResult:

@@ -11,6 +11,7 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.writes import Create
+from mesh.features.automation.ownership import why_suspended
 from mesh.features.monitoring.monitor import call_people
 from mesh.features.policy.quotas import refuse_full
 from mesh.features.processes.service import keeper_of
@@ -19,6 +20,7 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.triggers.control import Act, Controller, Program, View
 from mesh.triggers.controllers import controllers_of
+from mesh.triggers.trigger import read_trigger
 from mesh.worknode.store import Store
 from mesh.worknode.text import id_text
 
@@ -77,7 +79,8 @@ class Runner:
             self.node.log(Log("warning", "trigger.not_looked", (("error", error),)))
 
     async def _do(self, act: Act) -> None:
-        node, problem = self.node, act.problem
+        node, trigger = self.node, read_trigger(self.node.replica, act.by, is_any=True)
+        problem = act.problem or (trigger and why_suspended(node, trigger))
         if not problem:
             try:
                 context = Context(node, is_running=True)

@@ -13,6 +13,7 @@ from capability.ids import NONCE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from mesh.core.errors import BackPressure, Precondition, UsageError
 from mesh.core.writes import SetRegister
+from mesh.features.automation.ownership import why_suspended
 from mesh.features.automation.presets import of_template
 from mesh.features.memory.messages import address_of
 from mesh.features.processes.service import keeper_of
@@ -98,7 +99,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     fields |= {"action": await _action(context, args), "program": _program(context, args)}
     zone_of(fields["zone"])
     parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    title, existing = args["name"] or _name(args), _all(context)
+    title, existing = args["name"] or _name(args), all_triggers(context)
     for node in existing:
         if _is_identical(context, node, parent, {**fields, "title": " ".join(title.split())}):
             return {**_shown(context, node), "existed": True}
@@ -223,14 +224,14 @@ def _try(context: Context, node: WorknodeId, place: WorknodeId, fields: dict[str
     list(effects(context.node.replica, trigger, Cause("", now_ms)))
 
 
-def _all(context: Context) -> list[WorknodeId]:
-    """The triggers that stand in the tree."""
+def all_triggers(context: Context) -> list[WorknodeId]:
+    """Return the triggers that are not archived. Cost: O(Worknodes)."""
     store = context.node.replica.store
     return [node for _, node in walk(store, store.root) if kind_of(store, node) == KIND]
 
 
 async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
-    return [_shown(context, node) for node in _all(context)]
+    return [_shown(context, node) for node in all_triggers(context)]
 
 
 def _shown(context: Context, node: WorknodeId) -> TriggerView:
@@ -238,9 +239,9 @@ def _shown(context: Context, node: WorknodeId) -> TriggerView:
     replica = context.node.replica
     found, trigger = context.view(node), read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
-    rests = found["status"] == "disabled" or found["archived"]
-    coming, problem = None, None
-    if trigger.type == "cron" and not rests:
+    rests = trigger.is_paused or found["archived"]
+    coming, problem = None, None if rests else why_suspended(context.node, trigger)
+    if trigger.type == "cron" and not rests and not problem:
         try:
             coming = following(trigger.schedule, trigger.zone, context.node.now().wall_ms)
         except UsageError as error:
@@ -249,7 +250,7 @@ def _shown(context: Context, node: WorknodeId) -> TriggerView:
         problem = "nobody has said whom to call: mesh escalation set WHOM… @PERSON"
     return {
         **reference(replica, node),
-        "status": found["status"],
+        "status": "disabled" if trigger.is_paused else "enabled",
         "path": found["path"],
         "type": trigger.type,
         "when": trigger.schedule or trigger.condition,
@@ -326,7 +327,9 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
     node = _resolve(context, name)
     if is_archived(context.node.replica.store, node):
         raise Precondition("it was removed", hint="mesh trigger add")
-    if context.view(node)["status"] != status:
+    shown = _shown(context, node)
+    # Resuming a suspended trigger makes the caller responsible for it.
+    if shown["problem"] or {shown["status"], context.view(node)["status"]} != {status}:
         write = SetRegister(node, NS_WORK, "status", status)
         await context.submit([write])
     return _shown(context, node)

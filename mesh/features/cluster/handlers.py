@@ -18,6 +18,7 @@ from crdt.codec import decode
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.features.access.references import WorknodeRef, worknode_ref
+from mesh.features.access.rights import ExpiringGrant, expiring_grants
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import over
@@ -57,6 +58,7 @@ class StatusResult(NodeStatus):
     home: str
     free_bytes: int
     disk: DiskUsage
+    expiring: list[ExpiringGrant]
 
 
 class SyncResult(TypedDict):
@@ -102,6 +104,7 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "home": str(home),
         "free_bytes": shutil.disk_usage(home).free,
         "disk": await disk(context.node),
+        "expiring": expiring_grants(context),
     }
 
 

@@ -1,8 +1,8 @@
 """
-Questions in SQL, to a copy of the tree in tables that people and their tools understand.
+SQL queries on a copy of the tree, in plain tables.
 
-The copy is made for each question, or kept in a file that DB Browser, pandas and datasette open.
-Nothing that is done to it comes back into the mesh.
+The copy is made for each query, or saved as a file for DB Browser, pandas or datasette. Changes to
+it never reach the mesh. The query runs in a child process with limited memory and time.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 import os
 import sqlite3
+import sys
 import tempfile
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -19,22 +19,24 @@ from typing import Final, TypedDict
 
 import trio
 
+from crdt.classes import field, frozen
 from mesh.core.errors import Conflict, StorageError, Unavailable, UsageError
+from mesh.features.query import sql_process
 from mesh.features.query.listing import each_view
 from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
 from mesh.worknode.text import Json
 from mesh.worknode.view import Views, WorknodeView, walk
 
-#: Rows of one answer, and how long one question may take.
+#: Limits of one query: its result, its running time, and the memory that SQLite may allocate.
 ROWS_MAX: Final = 10_000
+RESULT_BYTES_MAX: Final = 16 * 1024 * 1024
 QUERY_S_MAX: Final = 10.0
-#: Steps of SQLite between two looks at the clock.
-_STEPS: Final = 10_000
+MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
+#: Queries that run at once; further ones wait.
+QUERIES_MAX: Final = 2
 _AT_ONCE: Final = 500
-_ALLOWED: Final = frozenset(
-    {sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_RECURSIVE}
-)
+_USE_SAVE: Final = "ask for less, or query a copy with your own tools: mesh sql --save FILE"
 
 _TABLES: Final = """
 CREATE TABLE worknodes (id TEXT PRIMARY KEY, short TEXT, kind TEXT, title TEXT, status TEXT,
@@ -69,17 +71,25 @@ class SavedDatabase(SqlResult):
     worknodes: int
 
 
+@frozen
+class _Queries:
+    """The queries that are running on one node."""
+
+    limiter: trio.CapacityLimiter = field(factory=lambda: trio.CapacityLimiter(QUERIES_MAX))
+
+
 async def sql(context: Context, args: SqlArgs) -> SqlResult:
-    """Answer one question, or keep the copy."""
+    """Run one query, or save the copy."""
     query, save = args["query"], args["save"]
     if query is None and save is not None:
         return await _save(context, Path(save))
     if query is None or save is not None:
-        raise UsageError("give a question, or --save FILE", hint='mesh sql "SELECT * FROM tasks"')
-    with tempfile.TemporaryDirectory(prefix="mesh-sql-") as folder:
-        path = Path(folder) / "mesh.db"
-        await _copy(context, path)
-        return await trio.to_thread.run_sync(_ask, path, query, abandon_on_cancel=True)
+        raise UsageError("give a query, or --save FILE", hint='mesh sql "SELECT * FROM tasks"')
+    async with context.services.get(_Queries).limiter:
+        with tempfile.TemporaryDirectory(prefix="mesh-sql-") as folder:
+            path = Path(folder) / "mesh.db"
+            await _copy(context, path)
+            return await _query(path, query)
 
 
 async def _save(context: Context, path: Path) -> SavedDatabase:
@@ -161,35 +171,38 @@ def _plain(value: Json) -> Json:
     return str(value) if isinstance(value, int) and abs(value) >= 2**63 else value
 
 
-def _ask(path: Path, query: str) -> SqlResult:
-    """Read only, bounded in rows and time."""
-    until = time.monotonic() + QUERY_S_MAX
-    with closing(sqlite3.connect(path.as_uri() + "?mode=ro", uri=True)) as database:
-        database.set_authorizer(lambda action, *_: 0 if action in _ALLOWED else 1)
-        database.set_progress_handler(lambda: time.monotonic() > until, _STEPS)
-        try:
-            cursor = database.execute(query)
-            rows = cursor.fetchmany(ROWS_MAX)
-        except sqlite3.OperationalError as error:
-            # Errors raised by the Python module itself, such as invalid UTF-8, have no code.
-            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_INTERRUPT:
-                raise Unavailable(
-                    f"the question took longer than {QUERY_S_MAX:g} s",
-                    hint="ask for less, or use your own tools: mesh sql --save FILE",
-                ) from error
-            raise _refuse(error) from error
-        except (sqlite3.Error, sqlite3.Warning, ValueError) as error:
-            raise _refuse(error) from error
-        columns = [column[0] for column in cursor.description or ()]
-    return {"columns": columns, "rows": [[_shown(cell) for cell in row] for row in rows]}
-
-
-def _refuse(error: Exception) -> UsageError:
-    return UsageError(
-        f"SQLite says: {error}",
-        hint="one SELECT; the tables are worknodes, tasks, fields, comments and links",
-    )
-
-
-def _shown(cell: Cell | bytes) -> Cell:
-    return cell.hex() if isinstance(cell, bytes) else cell
+async def _query(path: Path, query: str) -> SqlResult:
+    request = {
+        "uri": path.as_uri() + "?mode=ro",
+        "query": query,
+        "rows": ROWS_MAX,
+        "result_bytes": RESULT_BYTES_MAX,
+        "memory_bytes": MEMORY_BYTES_MAX,
+        "seconds": QUERY_S_MAX,
+    }
+    with trio.move_on_after(QUERY_S_MAX) as time_limit:
+        child = await trio.run_process(
+            [sys.executable, "-I", "-S", sql_process.__file__],
+            stdin=json.dumps(request).encode(),
+            capture_stdout=True,
+            capture_stderr=True,
+            check=False,
+        )
+    if time_limit.cancelled_caught:
+        raise Unavailable(f"the query took longer than {QUERY_S_MAX:g} s", hint=_USE_SAVE)
+    if child.returncode:
+        detail = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise Unavailable(f"the query's process exited with {child.returncode}: {detail}")
+    reply = await trio.to_thread.run_sync(json.loads, child.stdout)
+    if "too_large" in reply:
+        raise UsageError(
+            f"the query needs more than {MEMORY_BYTES_MAX >> 20} MiB of memory, or produces more "
+            f"than {RESULT_BYTES_MAX >> 20} MiB",
+            hint=_USE_SAVE,
+        )
+    if "error" in reply:
+        raise UsageError(
+            f"SQLite says: {reply['error']}",
+            hint="give one SELECT; the tables are worknodes, tasks, fields, comments and links",
+        )
+    return {"columns": reply["columns"], "rows": reply["rows"]}

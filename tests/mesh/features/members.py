@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import trio
-from attrs import define, field
+from attrs import define, evolve, field
 
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import init_mesh, prepare_join
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.token_scope import tokens_of
 
 LOOPBACK = (("127.0.0.1", 0),)
 WAIT_S_MAX = 60
@@ -37,6 +38,12 @@ class Member:
 
     async def new(self, title: str, **given: Any) -> str:
         return str((await self.do("create", title=title, **given))["id"])
+
+    async def with_token(self, **options: Any) -> Member:
+        """The same node, called with a new HTTP token."""
+        secret = (await self.do("token_create", **options))["token"]
+        token = tokens_of(self.node).find(secret, self.node.now().wall_ms)
+        return Member(evolve(self.context, token=token))
 
     async def titles(self) -> set[str]:
         return {each["title"] for each in await self.do("list")}

@@ -12,6 +12,8 @@ from mesh.core.errors import Conflict, Unavailable, UsageError
 from mesh.features.query.reports import begin_of
 from tests.mesh.features.tasks.test_lifecycle import Desk, desk
 
+NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)"
+
 
 async def planted(mesh: Desk) -> str:
     """A project with three tasks, of which an agent has finished one and a person another."""
@@ -70,6 +72,23 @@ async def test_sql_only_reads_and_comes_to_an_end(
         )
         with pytest.raises(Unavailable, match="took longer"):
             await mesh.do("sql", query=endless)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "query",
+    [
+        "WITH RECURSIVE c(x) AS (SELECT 'ab' UNION ALL SELECT x || x FROM c) SELECT max(x) FROM c",
+        f"{NUMBERS} SELECT zeroblob(1000000) FROM n",
+        f"{NUMBERS} SELECT zeroblob(1000000) || i AS x FROM n ORDER BY x",
+    ],
+    ids=["value", "result", "sort"],
+)
+async def test_sql_has_a_memory_limit(tmp_path: Path, query: str) -> None:
+    async with desk(tmp_path) as mesh:
+        with pytest.raises(UsageError, match="MiB of memory"):
+            await mesh.do("sql", query=query)
+        assert (await mesh.do("sql", query="SELECT 1e999, x'00ff'"))["rows"] == [["inf", "00ff"]]
 
 
 async def test_the_tables_are_kept_for_other_tools(tmp_path: Path) -> None:

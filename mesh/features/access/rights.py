@@ -1,0 +1,91 @@
+"""The end of a member's rights: what has outlived its grant, and which grants expire soon."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, TypedDict
+
+from capability.authority import Authority
+from capability.bodies import MEMBER, SESSION
+from capability.ids import NodeKey, WorknodeId
+from capability.ledger import Ledger
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.names import path_of
+from mesh.worknode.text import iso
+
+#: `mesh doctor` warns this long before a grant expires. A guess: longer than a weekend.
+EXPIRY_WARNING_MS: Final = 7 * 86_400_000
+
+
+class ExpiringGrant(TypedDict):
+    """A grant to or from this node that expires soon, and that no other grant replaces."""
+
+    holder: str
+    paths: list[str]
+    expires_at: str
+
+
+def has_lost_right(
+    replica: Replica, entry: int, worknode_id: WorknodeId, perms: int, *, at_ms: int
+) -> bool:
+    """
+    Whether the writer of the log entry with the local number *entry* has since lost its right.
+
+    That is so if the grant that it wrote under is revoked or has expired by *at_ms*, and no other
+    grant gives its node one of *perms* on the Worknode. A revoked session never regains it.
+    """
+    ledger = replica.held.ledger
+    author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
+    used = ledger.authority(leaf, author)
+    if ledger.retires(author):
+        return True
+    if used is not None and at_ms < used.exp_ms and not ledger.cuts_of(leaf):
+        return False
+    is_revoked = any(act.cut is not None and act.cut.target == leaf for act in ledger.cuts_of(leaf))
+    if used is not None and used.akind == SESSION and is_revoked:
+        return True
+    births = replica.store.judging_births()
+    return not ledger.leads(author) and not any(
+        grant.perms & perms and births.missing_ancestor(worknode_id, frozenset(grant.scopes))[0]
+        for grant in _grants(ledger, author, at_ms)
+    )
+
+
+def _grants(ledger: Ledger, member: NodeKey, at_ms: int) -> Iterator[Authority]:
+    """Yield the grants to *member*, without those of its sessions, that are valid at *at_ms*."""
+    for leaf, grant in ledger.grants_to(member):
+        if grant.akind == MEMBER and at_ms < grant.exp_ms and not ledger.cuts_of(leaf):
+            yield grant
+
+
+def expiring_grants(context: Context) -> list[ExpiringGrant]:
+    """Return the grants that this node holds or has issued and that expire soon."""
+    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    ledger, expiring = replica.held.ledger, []
+    for member in ledger.members():
+        grants = list(_grants(ledger, member, now_ms))
+        for grant in grants:
+            issuer = ledger.links.acts[grant.leaf].header.author
+            if (
+                grant.exp_ms < now_ms + EXPIRY_WARNING_MS
+                and replica.author in {member, issuer}
+                and not any(_replaces(replica, other, grant) for other in grants)
+            ):
+                expiring.append(
+                    ExpiringGrant(
+                        holder=context.labels()(member) or member.hex()[:8],
+                        paths=[path_of(replica, scope) for scope in grant.scopes],
+                        expires_at=iso(grant.exp_ms),
+                    )
+                )
+    return expiring
+
+
+def _replaces(replica: Replica, other: Authority, grant: Authority) -> bool:
+    births, scopes = replica.store.judging_births(), frozenset(other.scopes)
+    return (
+        other.exp_ms > grant.exp_ms
+        and not grant.perms & ~other.perms
+        and all(births.missing_ancestor(scope, scopes)[0] for scope in grant.scopes)
+    )

@@ -1,0 +1,106 @@
+"""
+Clean-up after revoked and expired rights.
+
+An agent whose token or grant has ended can neither finish nor release its tasks, and its node keeps
+sending heartbeats for it. So this service releases those claims. It also pauses the triggers of an
+ended token, since other nodes know nothing of this node's tokens.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from capability.ids import WorknodeId, session_id
+from capability.ops import MODE_CONSENSUS
+from capability.permissions import CLAIM
+from crdt.cells import dot_entry
+from mesh.core.effects import Log
+from mesh.core.errors import Conflict, DamagedRecord, Denied, MeshError
+from mesh.core.writes import ReleaseTask, SetRegister, Write
+from mesh.features.access.rights import has_lost_right
+from mesh.features.automation.ownership import was_set_with
+from mesh.features.automation.triggers import all_triggers
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.token_scope import tokens_of
+from mesh.operations.tokens import Token
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import id_text
+
+_INTERVAL_S: Final = 1.0
+#: A node releases its own claims this long before its grant expires, while it still may.
+_NOTICE_MS: Final = 3_000
+
+
+async def watch_expiry(node: Node) -> None:
+    """Run `clean_up` for as long as the node runs."""
+    while True:
+        await trio.sleep(_INTERVAL_S)
+        try:
+            await caught_up(node, Turns(node, is_patient=True))
+            await clean_up(node)
+        except DamagedRecord as error:
+            node.distrust(error)
+        except MeshError:
+            continue  # The node cannot write now, which the driver has logged.
+
+
+async def clean_up(node: Node) -> None:
+    """End the claims and triggers that have outlived their rights. Cost: O(claims + tokens)."""
+    await node.settled()
+    tokens, now_ms = tokens_of(node), node.now().wall_ms
+    valid, ended = tokens.valid(now_ms), tokens.ended(now_ms)
+    for task_id in node.tasks.claimed():
+        if cause := _why_orphaned(node, task_id, valid, ended):
+            await _release(node, task_id, cause)
+    for token in ended:
+        if not token.is_browser:
+            await _pause_triggers(node, token)
+        tokens.forget(token)
+
+
+def _why_orphaned(node: Node, task_id: WorknodeId, valid: list[Token], ended: list[Token]) -> str:
+    """Return why the holder of a task can never finish it; empty if it can."""
+    replica = node.replica
+    claim = replica.store.course(task_id).holder
+    if claim is None:
+        return ""
+    is_own = replica.author_of(claim.at) == node.node_key
+    at_ms = node.now().wall_ms + (_NOTICE_MS if is_own else 0)
+    if has_lost_right(replica, dot_entry(claim.at), task_id, CLAIM, at_ms=at_ms):
+        return "its grant has ended"
+
+    def of_holder(tokens: list[Token]) -> list[Token]:
+        # A browser's token shares the session of its user, whose claims outlive it.
+        return [t for t in tokens if not t.is_browser and session_id(t.session) == claim.session]
+
+    if not is_own:
+        return ""
+    if usable := of_holder(valid):
+        is_visible = any(Context(node, True, token=token).can_see(task_id) for token in usable)
+        return "" if is_visible else "it was moved out of its token's subtree"
+    return "its token has ended" if of_holder(ended) else ""
+
+
+async def _release(node: Node, task_id: WorknodeId, cause: str) -> None:
+    writes: list[Write] = [ReleaseTask(task_id, by_right=True)]
+    creation = node.replica.store.creation(task_id)
+    if creation is not None and creation[1].mode == MODE_CONSENSUS:
+        # The outcome of an exclusive task is unknown now, so a person decides whether to rerun it.
+        writes.append(SetRegister(task_id, *STATUS, "blocked"))
+    # Another node's claim is left to a member that has the permission APPROVE.
+    with suppress(Denied, Conflict):
+        await node.submit(writes)
+        node.log(Log("info", "claim.orphaned", (("task", id_text(task_id)), ("cause", cause))))
+
+
+async def _pause_triggers(node: Node, token: Token) -> None:
+    context = Context(node, is_running=True)
+    for trigger_id in all_triggers(context):
+        if was_set_with(node.replica, trigger_id, token):
+            with suppress(Denied):
+                await context.submit([SetRegister(trigger_id, *STATUS, "disabled")])

@@ -1,0 +1,161 @@
+"""
+Ownership of triggers: who may change one, and whose rights keep it firing.
+
+A spawn trigger runs a program as the machine's user, so only that user controls it. Any other
+trigger lasts as long as the token and the grant with which it was last changed.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_PLAIN, NS_SELF
+from capability.permissions import CREATE, WRITE
+from capability.values import Value
+from crdt.hlc import milliseconds
+from mesh.core.errors import Denied
+from mesh.core.writes import Create, Move, SetRegister, Write
+from mesh.features.access.rights import has_lost_right
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.specs import OPERATIONS
+from mesh.operations.tokens import Token
+from mesh.triggers.trigger import (
+    APPROVED,
+    KIND,
+    PROGRAM,
+    SETTINGS,
+    Trigger,
+    approval_of,
+    defining_entries,
+    read_trigger,
+    settings_of,
+)
+from mesh.worknode.names import above
+from mesh.worknode.reading import Readable, look
+from mesh.worknode.view import kind_of
+
+#: The token with which a trigger was last changed, and when that token expires.
+_TOKEN: Final = "_token"  # noqa: S105 - a field name
+_TOKEN_EXPIRY: Final = "_token_expires_ms"  # noqa: S105 - a field name
+_TAG_CHARACTERS: Final = 16
+
+
+async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
+    """Guard: refuse changes to a trigger that is not the caller's, and record permitted ones."""
+    store, token = context.node.replica.store, context.token
+    is_creating = any(isinstance(write, Create) and write.kind == KIND for write in writes)
+    if is_creating:
+        _refuse_confined(token)
+    changes: defaultdict[WorknodeId, dict[str, Value]] = defaultdict(dict)
+    for write in writes:
+        if isinstance(write, Move) and kind_of(store, write.node) == KIND:
+            _check_move(context, write)
+        elif isinstance(write, SetRegister) and SETTINGS.get(write.name) == write.ns:
+            is_new = is_creating and not store.exists(write.node)
+            if is_new or kind_of(store, write.node) == KIND:
+                changes[write.node][write.name] = write.value
+    return [write for item in changes.items() for write in _check_change(context, *item)]
+
+
+def _check_change(
+    context: Context, trigger_id: WorknodeId, changed: dict[str, Value]
+) -> Iterator[Write]:
+    replica, token = context.node.replica, context.token
+    _refuse_confined(token)
+    before = settings_of(replica, trigger_id)
+    if before[PROGRAM] is not None or changed.get(PROGRAM) is not None:
+        _refuse_unless_owner(context, read_trigger(replica, trigger_id, is_any=True))
+        after = {**before, **changed}
+        approval = None if after[PROGRAM] is None else approval_of(after)
+        yield SetRegister(trigger_id, NS_SELF, APPROVED, approval)
+    if token is not None and not token.is_browser:
+        yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, token.digest[:_TAG_CHARACTERS])
+        yield SetRegister(trigger_id, NS_PLAIN, _TOKEN_EXPIRY, token.expires_ms)
+    elif look(replica, trigger_id).register(NS_PLAIN, _TOKEN) is not None:
+        yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, None)
+        yield SetRegister(trigger_id, NS_PLAIN, _TOKEN_EXPIRY, None)
+
+
+def _check_move(context: Context, move: Move) -> None:
+    _refuse_confined(context.token)
+    trigger = read_trigger(context.node.replica, move.node, is_any=True)
+    if trigger is None or not trigger.program:
+        return
+    # What a former member left behind cannot run any more, and may be removed.
+    if move.parent != TRASH or not _has_lost_grant(context.node, trigger):
+        _refuse_unless_owner(context, trigger)
+
+
+def _refuse_confined(token: Token | None) -> None:
+    if token is not None and token.under:
+        raise Denied(
+            f"the token {token.name!r} is confined to a subtree, so it cannot change triggers",
+            hint="triggers act with the node's rights; use `mesh trigger` on the node's machine",
+        )
+
+
+def _refuse_unless_owner(context: Context, trigger: Trigger | None) -> None:
+    """Raise Denied unless the caller controls *trigger*, which is None while it is created."""
+    token, owner = context.token, context.node.node_key
+    if trigger is not None and trigger.owner is not None:
+        owner = trigger.owner
+    # A token that may start programs directly may also do so with the trigger commands.
+    is_trusted = token is None or (
+        token.allows(OPERATIONS["spawn"], {}) and context.operation.startswith("trigger_")
+    )
+    if owner != context.node.node_key or context.outer_operation or not is_trusted:
+        machine = context.labels()(owner) or owner.hex()[:8]
+        raise Denied(
+            f"only the owner of {machine} may change a trigger that starts a program there",
+            hint=f"use `mesh trigger` in a terminal on {machine}",
+        )
+
+
+def was_set_with(replica: Readable, trigger_id: WorknodeId, token: Token) -> bool:
+    """Whether *token* was the last to change a trigger."""
+    return look(replica, trigger_id).register(NS_PLAIN, _TOKEN) == token.digest[:_TAG_CHARACTERS]
+
+
+def why_suspended(node: Node, trigger: Trigger) -> str | None:
+    """Return why a trigger must not fire until somebody resumes it, or None if it may."""
+    replica = node.replica
+    expires_ms = look(replica, trigger.node).register(NS_PLAIN, _TOKEN_EXPIRY)
+    is_mine = bool(trigger.program) and trigger.owner == node.node_key
+    # Every member can write the token's expiry, so a spawn trigger ends only by being paused.
+    if not trigger.program and type(expires_ms) is int and expires_ms <= node.now().wall_ms:
+        cause = "the token that set it has expired"
+    elif _has_lost_grant(node, trigger):
+        cause = "the grant of the member that set it has ended"
+    elif is_mine and any(
+        replica.table.authors[entry] != node.node_key
+        for entry in defining_entries(replica, trigger.node)
+    ):
+        cause = "another member has changed it"
+    elif is_mine and _was_archived(replica, trigger):
+        cause = "it has been archived since it was set"
+    else:
+        return None
+    return f"suspended: {cause}; to take it over: mesh trigger resume"
+
+
+def _has_lost_grant(node: Node, trigger: Trigger) -> bool:
+    entry = defining_entries(node.replica, trigger.node)[-1]
+    at_ms = node.now().wall_ms
+    return has_lost_right(node.replica, entry, trigger.place, CREATE | WRITE, at_ms=at_ms)
+
+
+def _was_archived(replica: Readable, trigger: Trigger) -> bool:
+    """Whether it was in the trash since it was set: restoring it must not restart a program."""
+    store = replica.store
+    lineage = {trigger.node, trigger.place, *above(store, trigger.node)}
+    records = (store.worknodes.get(worknode_id) for worknode_id in lineage)
+    return any(
+        move.parent == TRASH and milliseconds(move.key[0]) >= trigger.since_ms
+        for record in records
+        if record is not None
+        for move in record.moves.values()
+    )

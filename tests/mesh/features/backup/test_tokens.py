@@ -1,0 +1,19 @@
+"""A backup includes the home's HTTP tokens."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from mesh.node.clock import wall_ms
+from mesh.node.restore import restore_home
+from mesh.operations.tokens import Tokens
+from tests.mesh.features.members import mesh_of
+
+
+async def test_a_token_works_in_the_restored_home(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as members:
+        secret = (await members.anna.do("token_create", name="bot"))["token"]
+        await members.anna.do("backup", file=str(tmp_path / "backup"))
+    home = restore_home(tmp_path / "backup", tmp_path / "restored", wall_ms()).home
+    assert Tokens.of(home).find(secret, wall_ms()) is not None
+    assert (home / "tokens.json").stat().st_mode & 0o77 == 0
