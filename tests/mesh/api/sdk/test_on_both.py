@@ -213,7 +213,7 @@ async def test_errors_are_the_documented_ones(both: AbstractAsyncContextManager[
             (UsageError, "create", {"title": " "}),
             (UsageError, "create", {"title": "x", "kind": "tusk"}),
             (UsageError, "create", {"title": "x", "priority": "9"}),
-            (UsageError, "create", {"title": "x", "set": [["prioriy", 1]]}),
+            (UsageError, "create", {"title": "x", "set": [["_hidden", 1]]}),
             (UsageError, "update", {"node": made.id}),
             (UsageError, "progress", {"node": made.id, "percent": 101}),
         ):
