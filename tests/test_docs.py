@@ -1,4 +1,4 @@
-"""What the pages say of files and commands is there, and what is there is on the pages."""
+"""Check that the manual's links, commands, options and log events match the code."""
 
 import ast
 import importlib.util
@@ -64,7 +64,7 @@ def groups(group: click.Group) -> set[str]:
 
 
 def named(text: str) -> set[str]:
-    """Commands that stand as `mesh NAME …` in the text."""
+    """The commands that appear as `mesh NAME …` in the text."""
     spans = [span.strip("` \n") for span in CODE.findall(text)]
     words = [
         " ".join(span.split()).removeprefix("mesh ").split() for span in spans if _is_call(span)
@@ -89,22 +89,32 @@ def test_the_command_reference_is_up_to_date() -> None:
     assert sorted(set(commands(mesh)) - named(page)) == []
 
 
-def test_every_option_that_the_page_of_commands_gives_a_command_exists() -> None:
+def calls(page: Path) -> Iterator[list[str]]:
+    """The words of each `mesh …` call in a page's code, up to a comment, pipe or nested command."""
+    spans = [span.strip("` ") for span in CODE.findall(prose(page))]
+    for block in re.findall(
+        r"^```(?:sh|console)\n(.*?)^```", page.read_text(), re.MULTILINE | re.DOTALL
+    ):
+        spans += [line.removeprefix("$ ") for line in block.replace("\\\n", " ").splitlines()]
+    for span in filter(_is_call, spans):
+        unquoted = re.sub(r"'[^']*'|\"[^\"]*\"", "TEXT", span)
+        yield re.split(r" (?:--|#|&&|\|) |;|\[-- ", unquoted)[0].split()[1:]
+
+
+@pytest.mark.parametrize(
+    "page", [page for page in PAGES if page != reference.PAGE], ids=lambda page: page.name
+)
+def test_every_option_that_a_page_uses_exists(page: Path) -> None:
     context = click.Context(mesh)
     wrong = []
-    for span in CODE.findall(prose(DOCS / "reference/json.md")):
-        words = span.strip("` ").split()
-        if not _is_call(span.strip("` ")):
-            continue
-        command = mesh.get_command(context, words[1])
-        if isinstance(command, click.Group) and len(words) > 2:
-            command = command.get_command(context, words[2])
-        assert command is not None
-        known = {
-            option for param in command.params for option in (*param.opts, *param.secondary_opts)
-        }
-        given = set(re.findall(r"(?<![\w-])--?[a-z][a-z-]*", span))
-        wrong += [f"{command.name} {option}" for option in sorted(given - known)]
+    for words in calls(page):
+        command = mesh.get_command(context, words[0])
+        if isinstance(command, click.Group) and len(words) > 1 and words[1][0].islower():
+            command = command.get_command(context, words[1])
+        assert command is not None, words
+        known = {name for param in command.params for name in (*param.opts, *param.secondary_opts)}
+        used = set(re.findall(r"(?<![\w-])--?[a-z][a-z-]*", " ".join(words)))
+        wrong += [f"{command.name} {option}" for option in sorted(used - known - {"--help"})]
     assert wrong == []
 
 
@@ -114,7 +124,7 @@ def test_the_index_links_to_every_page() -> None:
     assert sorted(name for name in pages if f"]({name})" not in index) == []
 
 
-def test_what_the_api_page_names_is_there() -> None:
+def test_every_name_in_the_python_reference_exists() -> None:
     targets = re.findall(r"^::: (\S+)$", (DOCS / "reference/python.md").read_text(), re.MULTILINE)
     assert targets
     for target in targets:
@@ -152,7 +162,7 @@ EVENT = re.compile(
 )
 
 
-def test_every_event_of_the_log_is_on_the_page_of_operations_with_its_level() -> None:
+def test_every_log_event_is_documented_with_its_level() -> None:
     page = (DOCS / "reference/log-events.md").read_text()
     rows = re.findall(r"^\| (`[^|]+`) \| (info|warning|error) \|", page, re.MULTILINE)
     on_page = {event: level for events, level in rows for event in re.findall(r"`([^`]+)`", events)}
@@ -175,7 +185,7 @@ def test_examples_in_python_are_python() -> None:
             ast.parse(block)
 
 
-def test_the_page_of_commands_has_the_exit_codes_of_the_errors() -> None:
+def test_every_exit_code_is_documented() -> None:
     table = re.findall(
         r"^\| (\d) \| ", (DOCS / "reference/conventions.md").read_text(), re.MULTILINE
     )

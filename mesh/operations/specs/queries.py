@@ -16,7 +16,7 @@ _REPORT: Final = Operation(
         Argument("until", value="DAY", help="And until. Default: now."),
     ),
     effect="read",
-    help="What came of the work, and who has done it.",
+    help="Summarize the work in a subtree and who did it.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
     "usage, last`; `by` is a list of `who, is_agent, finished, took_s`",
     errors=((3, "no such Worknode"),),

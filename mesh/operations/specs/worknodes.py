@@ -46,7 +46,7 @@ _CREATE: Final = Operation(
         ),
     ),
     effect="write",
-    help="Make a Worknode.",
+    help="Create a task or another item.",
     text="With --key, one that is there already is found, and left as it is.",
     answer="the Worknode, with `existed`: whether that key was there already",
     needs="CREATE",
@@ -60,7 +60,7 @@ _SHOW: Final = Operation(
     "mesh.features.tree.handlers:show",
     (_NODES,),
     effect="read",
-    help="One Worknode with all its fields.",
+    help="Show an item with all its fields.",
     text="NODE is an id, a prefix of one, or a path of names.",
     answer="the Worknode; a task with `claim`, `result`, `alternates`, `why` it cannot be started, "
     "`waits_for`, `decided_by` if it is exclusive, `took_s` or, by the tasks beside it, "
@@ -100,7 +100,7 @@ _LIST: Final = Operation(
     "mesh.features.query.listing:list_",
     LISTED,
     effect="read",
-    help="Worknodes, filtered.",
+    help="List items, optionally filtered.",
     text="They come in the order of the tree, unless --sort says otherwise. Conditions are in "
     "docs/guides/queries.md.",
     answer="a list of Worknodes; with --fields of `id, short` and these",

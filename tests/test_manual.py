@@ -1,0 +1,91 @@
+"""
+Run the `sh` blocks of the quickstart and of some guides as written, with real nodes on loopback.
+
+A block that starts with `# On the second machine` uses a second home. The tests check the resulting
+state, not the printed text.
+"""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.cli.machine import ROOT, Machine
+
+pytestmark = pytest.mark.integration
+
+BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
+
+
+class Reader:
+    """A person who types a page's commands on two machines that share a working directory."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.first, self.second = Machine(folder / "first"), Machine(folder / "second")
+        command = folder / "bin" / "mesh"
+        command.parent.mkdir()
+        command.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m cli "$@"\n')
+        command.chmod(0o755)
+
+    def type(self, script: str) -> None:
+        machine = self.second if script.startswith("# On the second machine") else self.first
+        environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
+        environment |= {
+            "PATH": f"{self.folder / 'bin'}:{os.environ['PATH']}",
+            "PYTHONPATH": str(ROOT),
+            "MESH_HOME": str(machine.home),
+            # A free loopback port, and no mDNS.
+            "MESH_PROFILE": "development",
+            # A person's claims outlive the shell that made them, as do a named session's.
+            "MESH_SESSION": "reader",
+        }
+        done = subprocess.run(
+            ["/bin/sh", "-exc", script],
+            cwd=self.folder,
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=180,
+            check=False,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def follow(self, page: str) -> None:
+        blocks = BLOCK.findall((ROOT / "docs" / page).read_text())
+        assert blocks
+        for block in blocks:
+            self.type(block)
+
+
+@pytest.fixture
+def reader(tmp_path: Path) -> Iterator[Reader]:
+    reader = Reader(tmp_path)
+    yield reader
+    reader.first.end()
+    reader.second.end()
+
+
+def test_the_quickstart_completes_all_its_tasks_on_two_machines(reader: Reader) -> None:
+    reader.follow("quickstart.md")
+    tasks = reader.first.ok("list", "--kind", "task")
+    assert [task["status"] for task in tasks] == ["completed"] * 5
+    result = reader.first.ok("show", "/Website/Publish")["result"]
+    assert result["text"].strip() == "finished Publish"
+    assert "server" in result["by"]
+    reader.second.ok("sync", "--wait")
+    assert reader.first.ok("status")["state_hash"] == reader.second.ok("status")["state_hash"]
+
+
+def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:
+    reader.type("mesh init --name acme; mesh up; mesh create Urgent -p 0; mesh create Later -p 4")
+    for page in ("queries", "triggers", "plans"):
+        reader.follow(f"guides/{page}.md")
+    assert [task["title"] for task in reader.first.ok("view", "show", "urgent")] == ["Urgent"]
+    assert len(reader.first.ok("trigger", "list")) >= 4
+    assert [plan["phase"] for plan in reader.first.ok("plan", "show")] == ["build"]
