@@ -41,6 +41,8 @@ _HELPING: Final = evolve(
     regions=("us-east", "eu"),
     load=Load(0, 0, intruders=0, hands=2, tasks=(("us-east", 10),), work_s=90.0),
 )
+#: The same, but the helpers need a grant first.
+_LENDING: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
 
 
 def _lying(kind: str) -> Strike:
@@ -349,6 +351,18 @@ DRILLS: Final[dict[str, Drill]] = {
         ),
         ("few lost claims", "begun once"),
         seed=1,
+    ),
+    "lent without opt-in": Drill(
+        "a helper's grant covers the whole mesh (`mesh.swarm.delegation`)",
+        plant("mesh.swarm.delegation:Rights", "offer", mistakes.lends_everything),
+        _LENDING,
+        ("lent rights",),
+    ),
+    "never lent": Drill(
+        "an idle heartbeat is not taken as a request (`mesh.swarm.delegation`)",
+        plant("mesh.swarm.delegation:Delegation", "_is_needed", never(value=False)),
+        _LENDING,
+        ("lent rights",),
     ),
     "taken from the living": Drill(
         "whoever holds a task is taken for dead (`mesh.swarm.heartbeats`)",

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
 
@@ -27,7 +28,9 @@ from mesh.worknode.backlog import Backlog
 from simulations.agents import LEASE_MS
 from simulations.checkers.hands import Hands
 from simulations.checkers.starts import FewLost, Starts
+from simulations.homes import swarm_of
 from simulations.latency import WAN_MS
+from simulations.lending import Lending, may_claim
 from simulations.watch import Watcher
 
 if TYPE_CHECKING:
@@ -65,6 +68,7 @@ class Helping(Watcher):
     work_s: float
     #: Whether everybody does the tasks of his region alone, for comparison.
     stays_home: bool = False
+    lending: Lending | None = None
     random: Random = field(init=False)
     is_stopped: bool = False
     #: (where the agent is, where the task is) → tasks of which the first result came from there.
@@ -89,6 +93,8 @@ class Helping(Watcher):
     def start(self) -> None:
         for watcher in (self, self.starts, self.lost):
             self.world.watch.add(watcher)
+        if self.lending is not None:
+            self.lending.start()
         for host in self.world.hosts:
             self._waiting[host.number] = Waiting()
             self._idle[host.number] = {}
@@ -98,6 +104,8 @@ class Helping(Watcher):
 
     def stop(self) -> None:
         self.is_stopped = True
+        if self.lending is not None:
+            self.lending.is_stopped = True
 
     @property
     def makespan_s(self) -> float | None:
@@ -110,7 +118,7 @@ class Helping(Watcher):
         self.began_s = self.world.now_s
         for region, count in self.tasks.items():
             host = next(host for host in self.world.hosts if host.region == region)
-            root = host.running.replica.store.root
+            root = swarm_of(host, region) if self.lending else host.running.replica.store.root
             for number in range(count):
                 key = f"{region} {number}".encode()
                 task = worknode_id(root, CLASS_SHARED, key)
@@ -158,7 +166,9 @@ class Helping(Watcher):
         )
         if task is None:
             waiting.found_none(hand.session, now.mono_ms)
-            if not self.stays_home:
+            if self.lending is not None:
+                self.lending.checker.idle(host, backlog)
+            elif not self.stays_home:
                 self._hands.look(host, backlog)
             self._rest(hand, LOOK_S)
         else:
@@ -175,6 +185,8 @@ class Helping(Watcher):
         offers = Offers(beats, backlog, host.now, self.random, far=far)
         if self.stays_home:
             offers.wanted = lambda task: not offers.is_elsewhere(task)
+        elif self.lending is not None:
+            offers.wanted = partial(may_claim, host)
         return offers
 
     def _claim(self, hand: Hand, task: WorknodeId, backlog: Backlog) -> None:

@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Final
 from capability import permissions
 from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE, JOIN
 from capability.entry import Entry
-from capability.ids import NodeKey
+from capability.ids import CLASS_SHARED, NodeKey, WorknodeId, worknode_id
 from capability.keys import SeedSigner, Signer
 from capability.limits import NEVER_MS
+from capability.ops import NS_PLAIN
 from capability.ticket import Ticket, verify_ticket
 from mesh.core.inputs import IssueGrant
 from mesh.core.records import PutEntry, PutMeta, Record
+from mesh.core.writes import Create, SetRegister, Write
 from mesh.replica.write.genesis import (
     META_MESH,
     META_MESH_NAME,
@@ -69,6 +71,17 @@ def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label:
         NEVER_MS,
         label=label,
     )
+
+
+def swarm_of(host: Host, region: str) -> WorknodeId:
+    """The swarm of a region in a world whose members are confined."""
+    return worknode_id(host.running.replica.store.root, CLASS_SHARED, region.encode())
+
+
+def swarm_writes(host: Host, region: str) -> tuple[Write, ...]:
+    """The writes that create it."""
+    create = Create(host.running.replica.store.root, "swarm", shared_key=region.encode())
+    return create, SetRegister(swarm_of(host, region), NS_PLAIN, "region", region)
 
 
 def invitation(host: Host, key: SeedSigner, request: int) -> IssueGrant:

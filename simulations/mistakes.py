@@ -47,6 +47,16 @@ def never(value: object) -> Callable[[Any], object]:
     return lambda _former: lambda *_args, **_options: value
 
 
+def lends_everything(former: Callable[..., Any]) -> object:
+    """In place of `Rights.offer`: the grant is for the root instead of the swarm."""
+
+    def offer(rights: Any, *args: Any) -> Any:
+        lend = former(rights, *args)
+        return lend and evolve(lend, swarm=rights.store.root)
+
+    return offer
+
+
 @contextmanager
 def forgets_to_sync() -> Iterator[None]:
     """A commit is acknowledged while it is in a cache; a crash takes the last one away."""

@@ -233,7 +233,13 @@ def _settle(world: World, plan: Plan) -> None:
     """Before the first phase: all members are there, and linked."""
     edges = edges_of(plan.overlay, plan.nodes, plan.seed)
     is_open = plan.overlay == CHOSEN or None
-    world.spawn(plan.nodes, regions=plan.regions, edges=edges, is_open=is_open)
+    world.spawn(
+        plan.nodes,
+        regions=plan.regions,
+        edges=edges,
+        is_open=is_open,
+        is_confined=plan.load.is_confined,
+    )
     world.run(until_s=world.now_s + SETTLE_S)
 
 

@@ -287,6 +287,21 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         regions=("us-east", "us-west", "eu"),
         load=evolve(_HELPING, stays_home=True),
     ),
+    "borrowed_rights": Scenario(
+        "EU may claim only at home; US-East opts in to help, US-West not",
+        nodes=6,
+        minutes=6.0,
+        strikes=lambda _hosts, _minutes: (),
+        latency="wan",
+        regions=("us-east", "us-west", "eu"),
+        load=evolve(
+            _HELPING,
+            hands=5,
+            tasks=(("us-east", 60), ("us-west", 30)),
+            work_s=60.0,
+            is_confined=True,
+        ),
+    ),
     "dead_agent": Scenario(
         "machines die with the tasks that their agents hold",
         nodes=6,

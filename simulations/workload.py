@@ -20,6 +20,7 @@ from mesh.replica.write.writer import Submitted
 from simulations.agents import Agents
 from simulations.helping import Helping
 from simulations.intruder import Intruder
+from simulations.lending import Lending
 from simulations.watch import Watcher
 from simulations.writes import Pencil
 
@@ -78,6 +79,8 @@ class Load:
     hands: int = 0
     tasks: tuple[tuple[str, int], ...] = ()
     stays_home: bool = False
+    #: Whether regions need a grant to work outside their own swarm; see `simulations.lending`.
+    is_confined: bool = False
 
     def at(self, pace: float) -> Load:
         """The same writes, so many times as often."""
@@ -145,6 +148,7 @@ class Workload(Watcher):
             self.helping = Helping(
                 self.world, load.hands, dict(load.tasks), load.work_s, load.stays_home
             )
+            self.helping.lending = Lending(self.world) if load.is_confined else None
             self.helping.start()
         for host in self.world.hosts:
             self.later(host, EVENTUAL, self.load.eventual_per_s)

@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from capability.bodies import MEMBER
 from capability.keys import SeedSigner
@@ -163,6 +163,7 @@ class World:
         regions: Sequence[str] = ("",),
         edges: Iterable[tuple[int, int]] | None = None,
         is_open: bool | None = None,
+        is_confined: bool = False,
     ) -> list[Host]:
         """
         The members of a new mesh: a founder, and hosts that it has admitted.
@@ -174,6 +175,7 @@ class World:
                 random graph of degree `DEGREE` above. Given edges stay all the links there are,
                 unless hosts are open.
             is_open: Whether they tell each other of others, and choose whom to be linked with.
+            is_confined: Whether each region has a swarm, to which its members' grants are limited.
         """
         assert not self.hosts, "a world has one mesh"
         if is_open is None:
@@ -183,16 +185,15 @@ class World:
         founder = self.hosts[0]
         homes.found(founder.disk, founder.signer, founder.name, self.random.randbytes(16))
         founder.start()
+        if is_confined:
+            for region in regions:
+                self.submit(founder, *homes.swarm_writes(founder, region))
         for host in self.hosts[1:]:
-            founder.put(
-                homes.admission(
-                    founder,
-                    host.signer.public,
-                    founder.next_request(),
-                    akind=MEMBER,
-                    label=host.name,
-                )
+            grant = homes.admission(
+                founder, host.signer.public, founder.next_request(), akind=MEMBER, label=host.name
             )
+            scopes = (homes.swarm_of(founder, host.region),) if is_confined else grant.scopes
+            founder.put(evolve(grant, scopes=scopes))
         self.run(until_s=self.now_s + 1)
         for host in self.hosts[1:]:
             homes.copy_of(founder, host.disk, host.name)

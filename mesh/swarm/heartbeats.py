@@ -39,6 +39,8 @@ ALONE_MIN: Final = 24
 #: Takeovers double the silence that the next one needs, up to this, in ms. A guess.
 SILENCE_MS_MAX: Final = 2 * 3_600_000
 _DOUBLINGS_MAX: Final = 32
+#: A node whose agents become idle beats early, but no sooner than this after its last beat.
+EARLY_BEAT_MS: Final = 1_000
 
 
 @frozen
@@ -95,6 +97,8 @@ class Beats:
     alone_ms: int = 0
     began: Now | None = None
     own: Beat | None = None
+    #: When `own` was sent, in monotonic ms.
+    sent_ms: int = 0
     relays: Relays = field(factory=Relays)
 
     hears: tuple[type, ...] = (Beat, Relay)
@@ -207,7 +211,7 @@ class Beats:
         return self._send(known.data, author, skipped)
 
     def agents(self, told: Idle) -> list[Effect]:
-        """The next beat says how many wait."""
+        """Record how many agents are idle. If the last beat reported none, the next is early."""
         self.idle = told.agents
         return []
 
@@ -243,15 +247,21 @@ class Beats:
         """The end of this period, in monotonic ms, or sooner if links are to be told something."""
         if self.began is None:
             return None
-        due_ms, end_ms = self.relays.due_ms, self.began.mono_ms + self.beat_ms
-        return end_ms if due_ms is None else min(due_ms, end_ms)
+        dues = (self.relays.due_ms, self._early_ms, self.began.mono_ms + self.beat_ms)
+        return min(due for due in dues if due is not None)
+
+    @property
+    def _early_ms(self) -> int | None:
+        is_news = self.idle and self.own is not None and not self.own.idle
+        return self.sent_ms + EARLY_BEAT_MS if is_news else None
 
     def tick(self, now: Now) -> list[Effect]:
         """At the end of a period: count who was missed, and beat."""
         if self.beat_ms == 0:
             return []
         if self.began is not None and now.mono_ms < self.began.mono_ms + self.beat_ms:
-            return self._relay(now)
+            is_early = self._early_ms is not None and self._early_ms <= now.mono_ms
+            return self._announce(now) if is_early else self._relay(now)
         if self.began is not None:
             self._count(self.began, now)
         for author, known in self.heard.items():
@@ -259,7 +269,10 @@ class Beats:
             if beat is not None and now.mono_ms > known.beat_heard_ms + beat.beat_ms * 5 // 4:
                 self.relays.miss(author)
         self.began = now
-        self.own = self._beat(now)
+        return self._announce(now)
+
+    def _announce(self, now: Now) -> list[Effect]:
+        self.own, self.sent_ms = self._beat(now), now.mono_ms
         return [*self._relay(now), *self._send(self.encode(self.own), self.signer.public)]
 
     def _relay(self, now: Now) -> list[Effect]:

@@ -77,7 +77,12 @@ def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
 
 
 def _whose(task: WorknodeId, nodes: list[NodeKey]) -> NodeKey:
-    return min(nodes, key=lambda key: hashlib.blake2b(key + task, digest_size=8).digest())
+    return min(nodes, key=lambda key: weight(key, task))
+
+
+def weight(node: NodeKey, item: bytes) -> bytes:
+    """Return the rendezvous hash of a node and an item; the node with the least comes first."""
+    return hashlib.blake2b(node + item, digest_size=8).digest()
 
 
 def _choosing(beats: Beats, backlog: Backlog, now: Now) -> int:

@@ -62,3 +62,23 @@ def test_a_simulation_says_what_it_was_worth() -> None:
     assert "by whom: eu for us-east 5, us-east for us-east 10, us-west for us-west 10;" in said
     helped, at_home = re.findall(r"all tasks done: ([\d.]+) s; .* at home: ([\d.]+) s", said)[0]
     assert float(helped) < 0.7 * float(at_home)
+
+
+def confined(*strikes: Strike) -> Plan:
+    plan = plan_of("borrowed_rights", minutes=5.0)
+    load = evolve(plan.load, hands=2, tasks=(("us-east", 16), ("us-west", 8)), work_s=40.0)
+    return evolve(plan, strikes=strikes, load=load)
+
+
+def test_a_confined_region_helps_only_the_swarm_that_has_opted_in() -> None:
+    result = simulate(confined())
+    assert result.violations == ()
+    assert sum(result.worked.values()) == 24
+    assert result.worked["eu for us-east"] >= 4
+    assert result.worked["us-west for us-west"] == 8
+
+
+def test_another_delegator_grants_the_right_while_the_founder_is_cut_off() -> None:
+    result = simulate(confined(Strike(30_500_000, 240 * SECOND_US, "halves", (0,))))
+    assert result.violations == ()
+    assert result.worked["eu for us-east"] >= 4

@@ -1,0 +1,239 @@
+"""
+Capability transfer for work stealing: short-lived grants for idle nodes of other regions.
+
+A swarm opts in through a register that is valid only while its author has DELEGATE there. The
+request is the helper's signed heartbeat, which reports idle agents: a node that is confined to its
+own subtree has no place in the log where all delegators would look. Every node that may delegate
+runs `Delegation`; they take turns, so that normally one grant is issued. Two do no harm.
+
+A helper never receives a permission that it lacks at home, or a grant that outlasts its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from capability.authority import Authority
+from capability.bodies import MEMBER
+from capability.ids import NodeKey, WorknodeId
+from capability.ledger import Ledger
+from capability.limits import NEVER_MS
+from capability.ops import NS_PLAIN
+from capability.permissions import CLAIM, COMMENT, CREATE, DELEGATE, READ, WRITE
+from crdt.cells import REGISTER, RegisterCell, dot_entry
+from crdt.classes import define, field, frozen
+from mesh.core.inputs import IssueGrant, Now, Revoke
+from mesh.swarm.heartbeats import Beats
+from mesh.swarm.selection import weight
+from mesh.worknode.backlog import Backlog
+from mesh.worknode.store import Store
+
+#: The swarm's hidden register that is true while it accepts helpers.
+OPT_IN: Final = "_helpers"
+#: The most that a helper may do. CREATE is for result documents and gate checks.
+HELPER_PERMS: Final = READ | COMMENT | WRITE | CREATE | CLAIM
+#: The lifetime of a helper's grant. It is renewed after half of it, if it is still needed.
+GRANT_MS: Final = 24 * 3_600_000
+#: How long a delegator waits for each one ahead of it, and the most turns that it waits.
+TURN_MS: Final = 3_000
+TURNS_MAX: Final = 2
+#: Marks the controller's own revocations; any other revocation bars the helper from the swarm.
+_WITHDRAWN: Final = "the swarm no longer accepts this helper"
+
+
+@frozen
+class Lend:
+    """Grant *helper* the right to work in *swarm*."""
+
+    helper: NodeKey
+    swarm: WorknodeId
+    perms: int
+    depth: int
+    exp_ms: int
+
+    def request(self, number: int, label: str) -> IssueGrant:
+        """Return the engine input; *label* is the helper's name."""
+        scopes = (self.swarm,)
+        return IssueGrant(
+            number, self.helper, MEMBER, scopes, self.perms, self.depth, self.exp_ms, label=label
+        )
+
+
+@frozen
+class Withdraw:
+    """Revoke the *grant* that this node issued to *helper*."""
+
+    helper: NodeKey
+    swarm: WorknodeId
+    grant: bytes
+
+    def request(self, number: int) -> Revoke:
+        """Return the engine input."""
+        return Revoke(number, (self.grant,), None, _WITHDRAWN)
+
+
+def is_helper_grant(authority: Authority) -> bool:
+    """Whether this has the form that only `Lend` issues: narrow, temporary, not extensible."""
+    return (
+        not authority.perms & ~HELPER_PERMS
+        and authority.max_depth <= authority.rank
+        and authority.exp_ms < NEVER_MS
+    )
+
+
+@frozen
+class Rights:
+    """What each member may do at one instant, according to one replica."""
+
+    store: Store
+    ledger: Ledger
+    wall_ms: int
+
+    def of(self, member: NodeKey) -> Iterator[Authority]:
+        """Yield the member's valid authorities, except those restricted by caveats."""
+        ledger = self.ledger
+        if ledger.leads(member) and (root := ledger.authority(b"", member)) is not None:
+            yield root
+        for leaf, one in ledger.grants_to(member):
+            is_plain = one.akind == MEMBER and not one.caveats and one.denied is None
+            if is_plain and one.nbf_ms <= self.wall_ms < one.exp_ms and not ledger.cuts_of(leaf):
+                yield one
+
+    def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
+        """Return the member's authorities that have all of *perms* on *node*."""
+        births = self.store.judging_births()
+        return [
+            one
+            for one in self.of(member)
+            if not perms & ~one.perms and births.missing_ancestor(node, frozenset(one.scopes))[0]
+        ]
+
+    def at_home(self, member: NodeKey) -> Authority | None:
+        """Return the longest-lasting authority by which the member claims tasks of its own."""
+        own = (one for one in self.of(member) if one.perms & CLAIM and not is_helper_grant(one))
+        return max(own, key=lambda one: one.exp_ms, default=None)
+
+    def opt_in(self, swarm: WorknodeId) -> RegisterCell | None:
+        """Return the swarm's opt-in, if it is set and its author may delegate there."""
+        cell = self.store.cell(swarm, (NS_PLAIN, OPT_IN, REGISTER))
+        if not isinstance(cell, RegisterCell) or cell.value is not True:
+            return None
+        author = self.store.order(dot_entry(cell.dot))[0]
+        return cell if self.on(author, swarm, DELEGATE) else None
+
+    def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> Lend | None:
+        """Return the grant that *delegator* could issue now; None if none is due."""
+        opt_in, home = self.opt_in(swarm), self.at_home(helper)
+        if opt_in is None or home is None or self._is_barred(helper, swarm, opt_in.hlc):
+            return None
+        perms = HELPER_PERMS & home.perms
+        able = [one for one in self.on(delegator, swarm, perms | DELEGATE) if _has_depth(one)]
+        by = min(able, key=lambda one: one.rank, default=None)
+        if by is None:
+            return None
+        exp_ms = min(self.wall_ms + GRANT_MS, home.exp_ms, by.exp_ms)
+        current_ms = max((one.exp_ms for one in self.on(helper, swarm, CLAIM)), default=None)
+        if current_ms is not None and exp_ms < current_ms + GRANT_MS // 2:
+            return None
+        return Lend(helper, swarm, perms, by.rank + 1, exp_ms)
+
+    def _is_barred(self, helper: NodeKey, swarm: WorknodeId, opt_in_hlc: int) -> bool:
+        """Whether a person has revoked the helper's grant for this swarm since it opted in."""
+        return any(
+            cut.header.hlc > opt_in_hlc and cut.cut is not None and cut.cut.text != _WITHDRAWN
+            for leaf, one in self.ledger.grants_to(helper)
+            if swarm in one.scopes
+            for cut in self.ledger.cuts_of(leaf)
+        )
+
+
+def _has_depth(authority: Authority) -> bool:
+    return authority.rank < authority.max_depth and authority.bars_acts() is None
+
+
+@define
+class Delegation:
+    """The controller of one node: it reads the backlog and heartbeats, and returns what to sign."""
+
+    backlog: Backlog
+    #: Worknodes that have the opt-in register, and those not yet checked for it.
+    _marked: set[WorknodeId] = field(factory=set)
+    _changed: set[WorknodeId] | None = None
+    #: When each unanswered request was first seen, in monotonic ms.
+    _since_ms: dict[tuple[NodeKey, WorknodeId], int] = field(factory=dict)
+
+    def decide(self, ledger: Ledger, beats: Beats, now: Now) -> list[Lend | Withdraw]:
+        """Return what is due. Whatever is not carried out is returned again by the next call."""
+        rights, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
+        alive, swarms = beats.alive(now), self._swarms()
+        due: list[Lend | Withdraw] = []
+        waiting, self._since_ms = self._since_ms, {}
+        for helper in sorted(alive):
+            due += self._withdrawals(rights, own, helper)
+            for swarm in swarms:
+                lend = rights.offer(own, helper, swarm)
+                if lend is None or not self._is_needed(beats, helper, swarm, now):
+                    continue
+                since_ms = self._since_ms[helper, swarm] = waiting.get((helper, swarm), now.mono_ms)
+                ahead = sum(
+                    weight(other, helper) < weight(own, helper)
+                    and rights.offer(other, helper, swarm) is not None
+                    for other in alive
+                )
+                if now.mono_ms >= since_ms + TURN_MS * min(ahead, TURNS_MAX):
+                    due.append(lend)
+        return due
+
+    def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
+        """Return the swarms for which a live delegator will answer this node's idle heartbeat."""
+        rights, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
+        return [
+            swarm
+            for swarm in self._swarms()
+            if not rights.on(own, swarm, CLAIM)
+            and any(rights.offer(other, own, swarm) for other in beats.alive(now))
+            and self._has_work_for(beats.region, swarm, now)
+        ]
+
+    def _swarms(self) -> list[WorknodeId]:
+        """Return the Worknodes that have ever opted in. Cost: O(changes since the last call)."""
+        backlog, store = self.backlog, self.backlog.store
+        if self._changed is None:
+            self._changed = store.follow()
+            self._changed.update(store.unfinished())
+        backlog.refresh()
+        while self._changed:
+            row = backlog.row(node := self._changed.pop())
+            if row and not row.is_task and store.cell(node, (NS_PLAIN, OPT_IN, REGISTER)):
+                self._marked.add(node)
+        return sorted(self._marked)
+
+    def _is_needed(self, beats: Beats, helper: NodeKey, swarm: WorknodeId, now: Now) -> bool:
+        beat = beats.last_beat(helper)
+        is_asking = beat is not None and beat.idle and self._has_work_for(beat.region, swarm, now)
+        return is_asking or self._is_working(helper, swarm)
+
+    def _has_work_for(self, region: str, swarm: WorknodeId, now: Now) -> bool:
+        """Whether the swarm is in another region than *region*, and has a ready task."""
+        there = self.backlog.region(swarm)
+        if region in {"", there}:
+            return False
+        return self._any_within(swarm, self.backlog.ready(now.wall_ms, (there,)))
+
+    def _is_working(self, helper: NodeKey, swarm: WorknodeId) -> bool:
+        return self._any_within(swarm, self.backlog.held.tasks((helper,)))
+
+    def _any_within(self, swarm: WorknodeId, tasks: Iterator[WorknodeId]) -> bool:
+        births, scope = self.backlog.store.judging_births(), frozenset((swarm,))
+        return any(births.missing_ancestor(task, scope)[0] for task in tasks)
+
+    def _withdrawals(self, rights: Rights, own: NodeKey, helper: NodeKey) -> Iterator[Withdraw]:
+        for one in filter(is_helper_grant, rights.of(helper)):
+            if rights.ledger.links.acts[one.leaf].header.author != own:
+                continue
+            swarm = one.scopes[0]
+            # After an opt-out the helper may finish its tasks: it could not even release them.
+            is_over = rights.opt_in(swarm) is None and not self._is_working(helper, swarm)
+            if is_over or rights.at_home(helper) is None:
+                yield Withdraw(helper, swarm, one.leaf)
