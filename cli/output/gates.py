@@ -13,6 +13,7 @@ _ASKS: Final = {
     "complexity": "complexity at most {}",
     "lines": "functions of at most {} lines",
     "documented": "public functions are documented",
+    "human": "a person approves",
     "where": "for tasks with {}",
 }
 

@@ -34,6 +34,8 @@ def stats(data: dict[str, Any]) -> str:
         f"requests  {count}, {each_ms:.1f} ms each, {failures} refused or failed",
         "tasks     " + ", ".join(f"{number} {name}" for name, number in data["tasks"].items()),
     ]
+    if data.get("duplicates"):
+        lines.append(f"twice     {data['duplicates']} worked on more than once: see mesh report")
     rows = [
         (one["name"], one["completed"], known(one["mean_s"], " s"), f"{100 * one['busy']:.0f} %")
         for one in data["agents"]

@@ -11,6 +11,7 @@ from cli.output.worknodes import list_
 
 #: Characters of the longest bar.
 _BAR: Final = 30
+_DUPLICATES_SHOWN: Final = 20
 
 
 def report(data: dict[str, Any]) -> str:
@@ -21,14 +22,19 @@ def report(data: dict[str, Any]) -> str:
         f"{one_line(data['of']['title'])}: {tasks}{percent}",
         "",
     ]
-    most = max(data["by_status"].values(), default=1)
-    for status, count in data["by_status"].items():
+    counts = data.get("by_stage") or data["by_status"]
+    most = max(counts.values(), default=1)
+    for status, count in counts.items():
         lines.append(f"  {known(status):<12} {count:>6}  {'█' * max(1, _BAR * count // most)}")
     when = f" since {data['since'][:10]}" if data["since"] else ""
     lines += ["", f"finished{when}: {data['finished']}"]
     for one in data["by"]:
         who = f"{one_line(one['who'])}{' (agent)' if one['is_agent'] else ''}"
         lines.append(f"  {one['finished']:>6}  {who:<30} {span(one['took_s'])}")
+    if data.get("duplicates"):
+        lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
+        for one in data["duplicated"][:_DUPLICATES_SHOWN]:
+            lines.append(f"  {one['short']}  {one['why']:<20}  {one_line(one['title'])}")
     if data.get("usage", {}).get("runs"):
         lines += ["", f"usage{when}: {usage_line(data['usage'])}"]
     if data["estimate_s"]:

@@ -92,6 +92,8 @@ def _head(data: dict[str, Any], columns: int) -> Iterator[str]:
     yield f"front  {data['frontier_hash']}"
     waits = [f"{data[key]} {what}" for key, what in _WAITING if data.get(key)]
     yield from _wrap("waits  ", ", ".join(waits) or "nothing", columns, _FOUND_LINES_MAX)
+    if duplicates := data.get("duplicates"):
+        yield f"twice  {count(duplicates, 'task', 'tasks')} worked on more than once: mesh report"
     if data.get("provisional"):
         yield "joins  provisional, until the pin of who invited it is here"
     if old := data.get("outdated"):

@@ -51,9 +51,11 @@ def done(data: dict[str, Any]) -> str:
     is_double = data["alternates"] and (data["claim"] or {}).get("told") != "completed"
     lines = [said("completed", data)]
     if "checked_by" in data:
-        lines = [
-            f"{said('delivered', data)}  completed when {short(data['checked_by'])} finds it good"
-        ]
+        lines = [said("delivered", data), f"  in review: see check {short(data['checked_by'])}"]
+    elif data.get("stage") == "review":
+        lines = [said("delivered", data), f"  in review: mesh review {short(data)}"]
+    elif data.get("stage") == "landing":
+        lines = [said("delivered", data), "  it is completed when it has landed"]
     if is_double:
         lines.append(
             f"  it was done before by {one_line(data['result']['by'])}: yours is kept, too"

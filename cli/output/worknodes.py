@@ -59,6 +59,7 @@ def show(found: dict[str, Any]) -> str:
         f"  kind      {one_line(found['kind'])}",
         f"  path      {one_line(found['path'])}",
         f"  status    {known(found['status'])}",
+        *([f"  stage     {found['stage']}"] if found.get("stage") else []),
         f"  priority  {known(found['priority'])}",
         f"  created   {known(created['at'])} by {known(created['by'])}",
         f"  updated   {known(updated['at'])} by {known(updated['by'])}",
@@ -143,6 +144,8 @@ def _item(item: Any) -> str:
 
 
 #: What the node says of each if it is not asked for more.
+#: Stages that the status does not reveal; a listing shows them in its place.
+_NOTABLE: Final = frozenset({"review", "landing", "needs_answer", "paused"})
 _LINE: Final = frozenset({"kind", "path", "priority", "status", "title"})
 #: Kinds of which each day of work leaves more than it has tasks.
 _BESIDE: Final = frozenset({"agent", "alert", "message", "result"})
@@ -167,7 +170,7 @@ def rows(found: list[dict[str, Any]]) -> str:
         (
             short(item),
             known(item["priority"]),
-            known(item["status"]),
+            known(item["stage"] if item.get("stage") in _NOTABLE else item["status"]),
             one_line(item["kind"]),
             cut(one_line(item["title"])),
             cut(one_line(item["path"].rpartition("/")[0])),

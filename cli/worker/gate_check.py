@@ -59,7 +59,7 @@ def _check(app: App, given: dict[str, Any]) -> int:
         found = list(findings(top, about["gates"], files))
     status = None
     if about["is_check"]:
-        told = {"node": node, "findings": found[:ITEMS_MAX]}
+        told = {"node": node, "findings": found[:ITEMS_MAX], "commit": commit}
         status = app.call("gate_verdict", told, is_write=True)["status"]
     data = {key: about[key] for key in ("id", "title", "is_check")}
     data |= {"commit": commit, "findings": found, "status": status}

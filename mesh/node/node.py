@@ -47,6 +47,7 @@ from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
 from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
+from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
@@ -120,7 +121,7 @@ class Node:
         """Which tasks can be started, best first."""
         store = self.replica.store
         if self._tasks is None or self._tasks.store is not store:
-            self._tasks = Backlog(store)
+            self._tasks = Backlog(store, self.now().wall_ms, Enforcement(self.replica))
         return self._tasks
 
     @property

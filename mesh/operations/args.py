@@ -70,6 +70,8 @@ class AuditArgs(TypedDict):
 class BacklogArgs(TypedDict):
     under: str | None
     skills: str | None
+    checks: bool
+    respect_assignees: bool
 
 
 class BackupArgs(TypedDict):
@@ -167,6 +169,9 @@ class DoneArgs(TypedDict):
     skills: str | None
     offline: str | None
     folder: str | None
+    commit: str | None
+    files: tuple[str, ...]
+    override: str | None
 
 
 class DownArgs(TypedDict):
@@ -264,6 +269,7 @@ class GateAddArgs(TypedDict):
     complexity: int | None
     lines: int | None
     documented: bool
+    human: bool
     where: str | None
     on: str | None
 
@@ -285,6 +291,7 @@ class GateRemoveArgs(TypedDict):
 class GateVerdictArgs(TypedDict):
     node: str
     findings: tuple[str, ...]
+    commit: str | None
 
 
 class GrantArgs(TypedDict):
@@ -439,6 +446,10 @@ class OrderArgs(TypedDict):
     second: str
 
 
+class PauseArgs(TypedDict):
+    node: str
+
+
 class PeersArgs(TypedDict):
     pass
 
@@ -490,6 +501,8 @@ class ReadyArgs(TypedDict):
     explain: bool
     under: str | None
     skills: str | None
+    checks: bool
+    respect_assignees: bool
     limit: int
     offline: str | None
     branch: str | None
@@ -553,6 +566,17 @@ class ReportArgs(TypedDict):
 
 class RestartArgs(TypedDict):
     name: str
+
+
+class ResumeArgs(TypedDict):
+    node: str
+
+
+class ReviewArgs(TypedDict):
+    node: str | None
+    approve: bool
+    reject: str | None
+    commit: str | None
 
 
 class RevokeArgs(TypedDict):

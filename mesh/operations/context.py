@@ -86,7 +86,10 @@ class Context:
 
     def views(self) -> Views:
         """Return a view builder. Do not keep it across an await: the replica may change."""
-        return Views(self.node.replica, label=self.labels())
+        node, now_ms = self.node, self.node.now().wall_ms
+        return Views(
+            node.replica, label=self.labels(), stage_of=lambda one: node.tasks.stage(one, now_ms)
+        )
 
     def view(self, worknode_id: WorknodeId) -> WorknodeView:
         """Return the whole JSON document of a Worknode."""

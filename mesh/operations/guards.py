@@ -22,6 +22,7 @@ Guard: TypeAlias = "Callable[[Context, Sequence[Write]], Awaitable[Sequence[Writ
 _GUARDS: Final[tuple[str, ...]] = (
     "mesh.operations.token_scope:check",
     "mesh.features.automation.ownership:check",
+    "mesh.features.policy.transitions:check",
 )
 
 

@@ -1,13 +1,12 @@
 """
 The backlog: which tasks can be started now, best first, and why the others cannot.
 
-It follows the store: what has changed since the last question is looked at again, with what waits
-for it, so that a question among a hundred thousand tasks costs what has changed. Time is no part of
-it: back-off, expiry and silence are looked at when somebody asks.
+A task is ready when it is pending and unclaimed, its dependencies and subtasks are finished, and no
+ancestor holds it back. Tasks are sorted by `mesh.worknode.urgency`, and a prerequisite is as urgent
+as the most urgent task that waits for it.
 
-A task is ready when it is pending, nobody holds it, it stands in the tree, and nothing that it
-depends on and no task below it is open. The order is that of urgency (`urgency_of`), and what
-others wait for is as urgent as the most urgent of them.
+The backlog is an incremental index over the store: a query re-reads only the Worknodes that have
+changed. Backoff, expiry and the state of ancestors are evaluated at query time.
 """
 
 from __future__ import annotations
@@ -16,27 +15,50 @@ import sys
 from bisect import bisect_left, insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping
-from heapq import merge
+from heapq import heappop, heappush, merge
 from itertools import islice
-from typing import Final
+from typing import Final, Protocol
+
+from attrs import evolve
 
 from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.worknode.names import above
+from mesh.worknode.obstacles import (
+    SEARCH_MAX,
+    WaitReason,
+    Waits,
+    inherited_needs,
+    inherited_obstacle,
+    own_obstacle,
+)
 from mesh.worknode.record import is_over
+from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
 from mesh.worknode.store import Store
-from mesh.worknode.task import Row, WaitReason, Waits, row_of
-from mesh.worknode.task_state import ENDED, FREE, MARKS, EntryOrder, Step
+from mesh.worknode.task import ORDER_BITS, Row, row_of
+from mesh.worknode.task_state import COMPLETED, ENDED, FREE, MARKS, EntryOrder, Step
+from mesh.worknode.urgency import rises_at
 
 #: Urgency is inherited over so many dependencies. A guess; in a circle it would go round for ever.
 _INHERITED_MAX: Final = 64
-#: Worknodes that a search for a circle looks at. A guess: more than people link by hand.
-_WAYS_MAX: Final = 4_096
 #: Claims that are remembered in the order in which they came.
 #: They reveal that other nodes are selecting tasks; 64 exceeds one second of claims.
 LATELY_MAX: Final = 64
+
+_PARKED: Final = {
+    Stage.REVIEW: (WaitReason.DELIVERED, "is in review"),
+    Stage.LANDING: (WaitReason.DELIVERED, "is waiting to land"),
+    Stage.NEEDS_ANSWER: (WaitReason.NEEDS_ANSWER, "needs an answer"),
+}
+
+
+class GateEnforcement(Protocol):
+    """The backlog's view of `mesh.replica.enforcement`, which needs the log."""
+
+    def is_unapproved(self, task_id: WorknodeId) -> bool: ...
+    def stale(self) -> Collection[WorknodeId]: ...
 
 
 @define
@@ -100,6 +122,14 @@ class Backlog:
     """The backlog of one store."""
 
     store: Store
+    #: The time for which tasks are sorted. `ready` advances it.
+    now_ms: int = 0
+    enforcement: GateEnforcement | None = None
+    #: Of the tasks read so far, those that were worked on more than once.
+    duplicated: set[WorknodeId] = field(factory=set, repr=False)
+    _parked: set[WorknodeId] = field(factory=set, repr=False)
+    #: A heap of the times at which a task's priority may rise.
+    _rises: list[tuple[int, WorknodeId]] = field(factory=list, repr=False)
     _rows: dict[WorknodeId, Row] = field(factory=dict, repr=False)
     #: Tasks that were over when the node started, and bear on no other: most of an old mesh.
     _over: set[WorknodeId] = field(init=False, repr=False)
@@ -154,7 +184,7 @@ class Backlog:
 
     def row(self, node: WorknodeId) -> Row | None:
         """What is known of one; None while it does not exist."""
-        return row_of(self.store, node) if node in self._over else self._rows.get(node)
+        return self._read(node) if node in self._over else self._rows.get(node)
 
     def priority(self, node: WorknodeId) -> int:
         """That of a task which is offered or held."""
@@ -170,21 +200,38 @@ class Backlog:
 
         To be read to the end, or dropped, before anything else is asked.
         """
-        self.refresh()
+        self._advance(now_ms)
         full = self.full()
         named = self._order if regions is None else regions
         orders = [self._order[name] for name in named if name in self._order]
         lasts = [reversed(order) if from_last else order for order in orders]
-        # Nothing moves while this is read, and thousands of tasks may stand in one place.
-        stands: dict[WorknodeId | None, bool] = {}
+        # Thousands of tasks may share a parent, so decide what they inherit once.
+        blocked: dict[WorknodeId | None, bool] = {}
         for _, node in lasts[0] if len(lasts) == 1 else merge(*lasts, reverse=from_last):
             row = self._rows[node]
             if node in self.promised or row.retry_ms > now_ms or row.has_expired(now_ms):
                 continue
-            if (is_there := stands.get(row.parent)) is None:
-                is_there = stands[row.parent] = self._stands(node)
-            if is_there and (not full or full.isdisjoint(above(self.store, node))):
+            if (is_blocked := blocked.get(row.parent)) is None:
+                is_blocked = blocked[row.parent] = self._blocks_children(node, full, now_ms)
+            # An ancestor may wait for this very task, which then does not wait with its siblings.
+            if is_blocked and (row.blocks or self._waiting.get(node)):
+                is_blocked = self.waits(node, now_ms) is not None
+            if not is_blocked:
                 yield node
+
+    def _blocks_children(self, child: WorknodeId, full: frozenset[WorknodeId], now_ms: int) -> bool:
+        """Return whether the ancestors of *child* hold back a task that nothing depends on."""
+        return (
+            not self._stands(child)
+            or not full.isdisjoint(above(self.store, child))
+            or self._inherited(child, now_ms, ignore_dependants=True) is not None
+        )
+
+    def limit(self, node: WorknodeId) -> int | None:
+        """Return how many tasks below *node* may be claimed at once; None for no limit."""
+        self.refresh()
+        row = self.row(node)
+        return None if row is None else row.held_max
 
     def full(self) -> frozenset[WorknodeId]:
         """Swarms in which as many tasks are held as may be at once. Cost: O(held tasks)."""
@@ -229,34 +276,86 @@ class Backlog:
         return self.urgency(node), node
 
     def urgency(self, node: WorknodeId) -> int:
-        """Milliseconds since 1970 plus a day for each step of priority; less is more urgent."""
+        """Return the sort key, inherited urgency included; less is more urgent."""
         return self._urgency.get(node, 0)
 
-    def waits(self, node: WorknodeId, now_ms: int) -> Waits | None:
-        """Why *node* cannot be started now; None if it can, as far as the backlog can tell."""
+    def stage(self, node: WorknodeId, now_ms: int) -> Stage | None:
+        """Return the stage of a task; None for any other Worknode."""
         self.refresh()
         row = self.row(node)
         if row is None or not row.is_task:
-            return Waits(WaitReason.NOT_A_TASK, "is no task")
-        if row.status in ENDED:
-            return Waits(WaitReason.ENDED, f"is {row.status}")
+            return None
+        if row.parked is None and row.status in END_STAGES:
+            return END_STAGES[row.status]
+        if not self._stands(node):
+            return Stage.CANCELLED
+        if row.parked is not None:
+            return row.parked
+        if row.holder is not None or row.status in MARKS:
+            return Stage.RUNNING
+        return stage_by_obstacle(self.waits(node, now_ms))
+
+    def parked(self, *stages: Stage) -> list[WorknodeId]:
+        """Return the tasks in review, landing or needs_answer, the most urgent first."""
+        self.refresh()
+        found = (node for node in self._parked if self._rows[node].parked in stages)
+        return sorted(filter(self._stands, found), key=self._rank)
+
+    def waits(self, node: WorknodeId, now_ms: int) -> Waits | None:
+        """Return why nobody is offered *node* now; None if it is ready."""
+        self.refresh()
+        row = self.row(node)
+        if row is None or not row.is_task:
+            return Waits(WaitReason.NOT_A_TASK, "is not a task")
+        own = own_obstacle(
+            row.status,
+            is_claimed=row.holder is not None,
+            expires_ms=row.expires_ms,
+            retry_ms=row.retry_ms,
+            now_ms=now_ms,
+        )
+        if row.status in ENDED and row.parked is None:
+            return own
         if not self._stands(node):
             return Waits(WaitReason.ARCHIVED, "is archived")
-        if others := self._others(node):
-            return others
-        if row.holder is not None:
-            return Waits(WaitReason.CLAIMED, "is claimed")
-        if row.status not in FREE:
-            reason = WaitReason.MARKED if row.status in MARKS else WaitReason.STATUS
-            return Waits(reason, f"is {row.status}")
-        if row.has_expired(now_ms):
-            return Waits(WaitReason.EXPIRED, "is expired")
-        if row.retry_ms > now_ms:
-            left_s = (row.retry_ms - now_ms) / 1000
-            return Waits(WaitReason.DEFERRED, f"is put off for {left_s:.0f} s")
+        if row.parked is not None:
+            return Waits(*_PARKED[row.parked], self._open_below(node))
+        if obstacle := self._others(node) or own:
+            return obstacle
         if full := self.full().intersection(above(self.store, node)):
-            return Waits(WaitReason.SWARM_FULL, "waits until fewer tasks are held in", tuple(full))
+            return Waits(WaitReason.SWARM_FULL, "waits for a free slot in", tuple(full))
+        return self.held_back(node, now_ms)
+
+    def held_back(self, node: WorknodeId, now_ms: int) -> Waits | None:
+        """Return the pause, or the state of an ancestor, that keeps *node* from being offered."""
+        row = self.row(node)
+        if row is not None and row.is_paused:
+            return Waits(WaitReason.PAUSED, "is paused")
+        return self._inherited(node, now_ms)
+
+    def _inherited(
+        self, node: WorknodeId, now_ms: int, *, ignore_dependants: bool = False
+    ) -> Waits | None:
+        for ancestor in above(self.store, node):
+            if (row := self.row(ancestor)) is None:
+                continue
+            if obstacle := inherited_obstacle(
+                ancestor,
+                row.status,
+                is_paused=row.is_paused,
+                not_before_ms=row.not_before_ms,
+                now_ms=now_ms,
+            ):
+                return obstacle
+            needs = self._open_needs(ancestor) if row.is_open or not row.is_task else ()
+            # The parent stands in for a child that nothing depends on.
+            start = (ignore_dependants and self.parent(node)) or node
+            if needs and (obstacle := inherited_needs(self, start, ancestor, needs)):
+                return obstacle
         return None
+
+    def parent(self, node: WorknodeId) -> WorknodeId | None:
+        return self.store.parent(node)
 
     def _others(self, node: WorknodeId) -> Waits | None:
         if needs := self._open_needs(node):
@@ -276,13 +375,13 @@ class Backlog:
         """
         From *node* to *end* over what each waits for; empty if there is no such way.
 
-        From a Worknode to itself it is a circle, in which all wait for ever. At most `_WAYS_MAX`
+        From a Worknode to itself it is a circle, in which all wait for ever. At most `SEARCH_MAX`
         are looked at.
         """
         self.refresh()
         before: dict[WorknodeId, WorknodeId] = {}
         todo = [node]
-        while todo and len(before) < _WAYS_MAX:
+        while todo and len(before) < SEARCH_MAX:
             here = todo.pop()
             for other in self._waits_for(here):
                 if other == end:
@@ -311,6 +410,8 @@ class Backlog:
         Cost: O(changed, and what waits for it), some 0.1 ms each.
         """
         self.store.tree  # noqa: B018 - looking at it says what has moved
+        if self.enforcement is not None:
+            self._changed.update(self.enforcement.stale())
         if not self._changed:
             return True
         again: set[WorknodeId] = set()
@@ -318,34 +419,59 @@ class Backlog:
             most -= 1
             node = self._changed.pop()
             self._over.discard(node)
-            old, new = self._rows.get(node), row_of(self.store, node)
+            old, new = self._rows.get(node), self._read(node)
             if new is not None and not new.is_open:
                 self.store.note_over(node)
-            if old == new:
-                continue
-            self._relate(node, old, new)
-            again.add(node)
-            # What waits for it may be free now; what it waits for may be less urgent.
-            again.update(self._waiting.get(node, ()), self._tasks_below.get(node, ()))
-            for row in filter(None, (old, new)):
-                again.update(row.needs, row.blocks, (row.parent,) if row.parent else ())
-            was_at, is_at = old and old.parent, new and new.parent
-            if (self._is_whole and was_at != is_at) or _region(old) != _region(new):
-                # All below it has moved along, perhaps into the trash, and others waited for it.
-                again.update(self._concerned_below(node))
+            if old != new:
+                self._relate(node, old, new)
+                again.update(self._affected(node, old, new))
         self._place_all(again)
         self._is_whole = self._is_whole or not self._changed
         return not self._changed
 
-    def _concerned_below(self, node: WorknodeId) -> Iterator[WorknodeId]:
-        """All that stands below *node*, and what waits for it."""
+    def _read(self, node: WorknodeId) -> Row | None:
+        row = row_of(self.store, node)
+        if row is None or not row.is_task or row.status != COMPLETED or self.enforcement is None:
+            return row
+        return evolve(row, parked=Stage.REVIEW) if self.enforcement.is_unapproved(node) else row
+
+    def _affected(self, node: WorknodeId, old: Row | None, new: Row | None) -> set[WorknodeId]:
+        """Return the tasks to sort in again after a row has changed, and queue those to re-read."""
+        # What waits for it may be free now; what it waits for may be less urgent.
+        affected = {node, *self._waiting.get(node, ()), *self._tasks_below.get(node, ())}
+        for row in filter(None, (old, new)):
+            affected.update(row.needs, row.blocks, (row.parent,) if row.parent else ())
+        has_moved = self._is_whole and (old and old.parent) != (new and new.parent)
+        gates_changed = (old is not None or self._is_whole) and _gates(old) != _gates(new)
+        if has_moved or gates_changed or _region(old) != _region(new):
+            # The subtree has moved along, perhaps into the trash, and others waited for it.
+            for below in self.subtree(node):
+                affected.update((below, *self._waiting.get(below, ())))
+                if (known := self._rows.get(below)) is not None and known.status == COMPLETED:
+                    self._changed.add(below)
+        if self._over and new is not None and (new.is_open or not new.is_task):
+            # A record that is marked as finished may still be in review, and then blocks others.
+            children = self.store.tree.family(node) if new.is_task else ()
+            unread = self._over.intersection((*new.needs, *children))
+            self._changed.update(one for one in unread if (read := self._read(one)) and read.parked)
+        return affected
+
+    def subtree(self, node: WorknodeId) -> Iterator[WorknodeId]:
+        """Yield all descendants of *node*."""
         todo = [node]
         while todo:
             below = self.store.tree.family(todo.pop())
             todo += below
-            for other in below:
-                yield other
-                yield from self._waiting.get(other, ())
+            yield from below
+
+    def _advance(self, now_ms: int) -> None:
+        """Sort in again the tasks whose priority has risen by *now_ms*."""
+        self.now_ms, risen = now_ms, set()
+        self.refresh()
+        while self._rises and self._rises[0][0] <= now_ms:
+            risen.add(heappop(self._rises)[1])
+        if risen:
+            self._place_all(risen)
 
     def _relate(self, node: WorknodeId, old: Row | None, new: Row | None) -> None:
         if old is not None:
@@ -355,12 +481,15 @@ class Backlog:
                 self._blockers[other].discard(node)
             if old.parent is not None:
                 self._tasks_below[old.parent].discard(node)
+        (self._parked.add if new and new.parked else self._parked.discard)(node)
+        (self.duplicated.add if new and new.is_duplicated else self.duplicated.discard)(node)
         if new is None:
             self._rows.pop(node, None)
             self._limited.discard(node)
             self.held.change(node, old.holder if old else None, None)
             return
         self._rows[node] = new
+        self._schedule_rises(node, old, new)
         (self._limited.discard if new.held_max is None else self._limited.add)(node)
         for other in new.needs:
             self._waiting[other].add(node)
@@ -369,6 +498,13 @@ class Backlog:
         if new.parent is not None and new.is_task:
             self._tasks_below[new.parent].add(node)
         self.held.change(node, old.holder if old else None, new.holder)
+
+    def _schedule_rises(self, node: WorknodeId, old: Row | None, new: Row) -> None:
+        if new.is_task and new.is_open:
+            known = rises_at(old.since_ms, old.due_ms) if old and old.is_open else set()
+            for at_ms in rises_at(new.since_ms, new.due_ms) - known:
+                if at_ms > self.now_ms:
+                    heappush(self._rises, (at_ms, node))
 
     def _place_all(self, again: set[WorknodeId]) -> None:
         """Sort these in anew; what they wait for inherits their urgency."""
@@ -396,12 +532,14 @@ class Backlog:
         if row is None or not row.is_task:
             return None
         waiting = [*self._waiting.get(node, ()), *row.blocks, *([row.parent] if row.parent else ())]
+        own = row.urgency(self.now_ms)
         inherited = (
-            self._urgency[other]
+            self._urgency[other] >> ORDER_BITS
             for other in waiting
             if other in self._urgency and self._rows[other].status not in ENDED
         )
-        return min(row.key, min(inherited, default=row.key))
+        # Tasks that inherit the same urgency keep their own order among themselves.
+        return min((own, *inherited)) << ORDER_BITS | own
 
     def _place(self, node: WorknodeId, urgency: int | None) -> None:
         is_ready = urgency is not None and self._is_free(node)
@@ -419,7 +557,7 @@ class Backlog:
 
     def _is_free(self, node: WorknodeId) -> bool:
         row = self._rows[node]
-        if row.status not in FREE or row.holder is not None:
+        if row.status not in FREE or row.holder is not None or row.parked or row.is_paused:
             return False
         if any(map(self._is_open, self._tasks_below.get(node, ()))):
             return False
@@ -458,6 +596,10 @@ class Backlog:
     def _is_open(self, node: WorknodeId) -> bool:
         row = self._rows.get(node)
         return row is not None and row.is_open and self._stands(node)
+
+
+def _gates(row: Row | None) -> tuple[int, ...]:
+    return () if row is None else row.gates
 
 
 def _region(row: Row | None) -> str:

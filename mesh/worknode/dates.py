@@ -44,7 +44,7 @@ _DAY_MONTH: Final = re.compile(r"(\d{1,2})(?:st|nd|rd|th|\.)? (?:of )?([a-z]+)\.
 _MONTH_DAY: Final = re.compile(r"([a-z]+)\.? (\d{1,2})(?:st|nd|rd|th)?(?: (\d{4}))?")
 
 
-def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
+def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool = False) -> int:
     """
     Milliseconds since 1970 of an instant as people or programs write it.
 
@@ -52,6 +52,7 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
         text: ISO-8601 with its zone, a span from now on, or a day with or without a time.
         now_ms: The present.
         zone: Where the person is; what names no zone is in this one.
+        is_start: Whether a day without a time means its start. By default it means its end.
 
     Raises:
         UsageError: It is none of these, or may mean two days.
@@ -65,7 +66,7 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
         pass
     try:
         now = datetime.fromtimestamp(now_ms / 1_000, zone)
-        found = _span(words, now) or _moment(words, now)
+        found = _span(words, now) or _moment(words, now, time() if is_start else _END)
         if found is not None:
             return round(found.timestamp() * 1_000)
     except (ValueError, OverflowError, OSError) as error:
@@ -96,7 +97,7 @@ def _span(words: str, now: datetime) -> datetime | None:
         return None
 
 
-def _moment(words: str, now: datetime) -> datetime | None:
+def _moment(words: str, now: datetime, default: time) -> datetime | None:
     """A day, a time, or both."""
     clock = _CLOCK.search(words)
     at = None if clock is None else _time(clock)
@@ -109,10 +110,10 @@ def _moment(words: str, now: datetime) -> datetime | None:
     weekday = _index(words, WEEKDAYS, 2)
     if weekday is not None:
         ahead = (weekday - now.weekday()) % 7
-        found = datetime.combine(now + timedelta(ahead), at or _END, now.tzinfo)
+        found = datetime.combine(now + timedelta(ahead), at or default, now.tzinfo)
         return found if found > now else found + timedelta(7)
     day = _day(words, now.date())
-    return None if day is None else datetime.combine(day, at or _END, now.tzinfo)
+    return None if day is None else datetime.combine(day, at or default, now.tzinfo)
 
 
 def _time(clock: re.Match[str]) -> time:

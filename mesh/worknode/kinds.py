@@ -69,6 +69,7 @@ COMMON: Final[tuple[Field, ...]] = (
     *_sets("node", "blocks", "depends_on", "discovered_from", "related", "also_child_of"),
     *_registers("instant", "due", "created_at", "updated_at", "closed_at"),
     *_registers("duration", "estimate", "actual"),
+    Field("respect_assignees", "register", "bool", help="offer assigned tasks only to assignees"),
 )
 
 _TASK: Final = (

@@ -120,8 +120,9 @@ def _comment(given: Json) -> Value:
     return found
 
 
-def _instant(given: Json, door: Door) -> Value:
-    return instant_value(parse_instant(text_of(given), door.now_ms, door.zone))
+def _instant(field: Field, given: Json, door: Door) -> Value:
+    is_start = field.name == "not_before"
+    return instant_value(parse_instant(text_of(given), door.now_ms, door.zone, is_start=is_start))
 
 
 def _duration(given: Json) -> Value:
@@ -133,7 +134,7 @@ _PARSERS: Final[Mapping[ValueType, Callable[[Field, Json, Door], Value]]] = {
     "int": lambda field, given, _: integer(field, given),
     "bool": lambda _, given, __: _boolean(given),
     "choice": lambda field, given, _: _choice(field, given),
-    "instant": lambda _, given, door: _instant(given, door),
+    "instant": _instant,
     "duration": lambda _, given, __: _duration(given),
     "decimal": lambda _, given, __: parse_decimal(str(given)),
     "node": lambda _, given, door: node_value(door.find(text_of(given))),

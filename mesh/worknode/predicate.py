@@ -90,6 +90,9 @@ def named(name: str, door: Door) -> Named:
     if name == "status":
         return Named(name, lambda view: view["status"], None)
     known = {each.name: each for kind in door.registry.kinds.values() for each in kind.fields}
+    if name == "stage" and name not in known:
+        # A user's own field of this name comes first.
+        return Named(name, lambda view: view["fields"].get(name) or view.get(name), Field(name))
     name = name if name in known else FIELD_WORDS.get(as_choice(name), name)
     if name not in known and not name.startswith(NEW):
         every = sorted({*known, *_OWN})
@@ -115,6 +118,8 @@ class Predicate:
     door: Door
     #: Names that no kind has; a Worknode may have them all the same.
     unknown: list[str] = field(factory=list, init=False)
+    #: Every field that the condition reads.
+    names: set[str] = field(factory=set, init=False)
     _tokens: list[tuple[str, str]] = field(factory=list, repr=False)
     _test: Test = field(init=False, repr=False)
 
@@ -183,6 +188,7 @@ class Predicate:
             raise self._refuse(f"a field is expected, not {name!r}" if name else "it ends too soon")
         self._tokens.pop()
         meant = named(name, self.door)
+        self.names.add(meant.name)
         if meant.schema is None and meant.name == name != "status":
             self.unknown.append(name)
         kind, sign = self._next()

@@ -4,22 +4,40 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
-from enum import Enum, auto
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from capability.values import TAG_INSTANT
-from crdt.cells import REGISTER, SET, Cell, CellKey, DotCell, RegisterCell
+from crdt.cells import (
+    DOT_INDEX_BITS,
+    REGISTER,
+    SET,
+    Cell,
+    CellKey,
+    DotCell,
+    RegisterCell,
+    dot_index,
+)
 from crdt.classes import frozen
+from crdt.codec import Value
 from crdt.hlc import milliseconds
+from mesh.worknode.delivery import delivery_of
+from mesh.worknode.duplicates import duplication
+from mesh.worknode.gates import gate_cells
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
+from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
-from mesh.worknode.task_state import FREE, Course, Step
-from mesh.worknode.text import node_of
+from mesh.worknode.task_state import ENDED, FREE, Course, Step
+from mesh.worknode.text import node_of, to_json
+from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
 
-DAY_MS: Final = 86_400_000
-PRIORITY_DEFAULT: Final = 2
+#: A timestamp and an operation's index order all creations.
+_CREATION_BITS: Final = 64 + DOT_INDEX_BITS
+ORDER_BITS: Final = URGENCY_BITS + _CREATION_BITS
+#: Hidden plain registers: the record of `mesh pause`, and an agent's open question.
+PAUSE: Final = "_pause"
+QUESTION: Final = "_question"
 #: Failures after which a task is given up, unless its `max_retries` says otherwise.
 RETRIES_DEFAULT: Final = 3
 RETRY_MS_MAX: Final = 3_600_000
@@ -85,99 +103,53 @@ class Row:
     ended_ms: int
     #: Of a swarm: how many tasks below it may be held at once.
     held_max: int | None
+    #: The position of its creation in the log.
+    creation: int
+    not_before_ms: int
+    is_paused: bool
+    #: Whether offers in its subtree skip tasks that are assigned to others; None: as above it.
+    respects_assignees: bool | None
+    #: The timestamps of its gate definitions, so that a change to them changes the row.
+    gates: tuple[int, ...]
+    #: The stage, if a delivery or a question decides it: review, landing or needs_answer.
+    parked: Stage | None
+    is_duplicated: bool
 
     @property
     def is_open(self) -> bool:
         """Whether what waits for it has to go on waiting."""
         if self.is_task:
-            return self.status not in CLOSED
+            return self.status not in CLOSED or self.parked is not None
         return bool(self.status) and self.status not in SETTLED
 
     def has_expired(self, now_ms: int) -> bool:
         return self.expires_ms is not None and self.expires_ms <= now_ms
 
-    @property
-    def key(self) -> int:
-        """Its own urgency."""
-        return urgency_of(self.since_ms, self.priority, self.due_ms)
-
-
-class WaitReason(Enum):
-    """Why a task is not ready."""
-
-    NOT_A_TASK = auto()
-    ENDED = auto()
-    ARCHIVED = auto()
-    #: It depends, directly or indirectly, on itself.
-    CYCLE = auto()
-    DEPENDENCIES = auto()
-    SUBTASKS = auto()
-    CLAIMED = auto()
-    #: Its status says that work has started, but there is no claim.
-    MARKED = auto()
-    #: Any other status that keeps a task out of the queue.
-    STATUS = auto()
-    EXPIRED = auto()
-    #: Its retry or snooze time is still in the future.
-    DEFERRED = auto()
-    #: A swarm above it is at its limit of concurrent claims.
-    SWARM_FULL = auto()
-
-
-@frozen
-class Waits:
-    """
-    The obstacle that keeps a task from being offered.
-
-    Attributes:
-        reason: The cause, for code to branch on.
-        why: The cause as a phrase for messages.
-        on: The Worknodes that block the task, if any.
-    """
-
-    reason: WaitReason
-    why: str
-    on: tuple[WorknodeId, ...] = ()
-
-    @property
-    def may_claim(self) -> bool:
-        """Whether the task can still be claimed by id."""
-        return self.reason is WaitReason.DEFERRED
-
-    @property
-    def is_full(self) -> bool:
-        return self.reason is WaitReason.SWARM_FULL
-
-    @property
-    def is_marked(self) -> bool:
-        return self.reason is WaitReason.MARKED
-
-
-def urgency_of(since_ms: int, priority: int, due_ms: int | None) -> int:
-    """
-    What tasks are sorted by; less is more urgent.
-
-    A step of priority weighs as much as a day of waiting. A day before its date a task counts as a
-    critical one that is made then, and never as more: dates of long ago would hold up all else.
-    """
-    turn_ms = since_ms + priority * DAY_MS
-    return turn_ms if due_ms is None else min(turn_ms, max(since_ms, due_ms - DAY_MS))
+    def urgency(self, now_ms: int) -> int:
+        """Return its own sort key, in `ORDER_BITS` bits: the urgency, then the order in the log."""
+        urgency = urgency_of(self.since_ms, self.priority, self.due_ms, now_ms)
+        return urgency << _CREATION_BITS | self.creation
 
 
 def row_of(store: Store, node: WorknodeId) -> Row | None:
-    """What the backlog knows of *node*; None while it does not exist."""
+    """Return what the backlog knows of *node*; None while it does not exist."""
     record, creation = store.worknodes.get(node), store.creation(node)
-    if record is None or creation is None:
+    if record is None or (creation is None and node != store.root):
         return None
+    dot, hlc, kind = (creation[0], creation[1].hlc, creation[1].kind) if creation else (0, 0, "")
     cells = record.cells
     course = record.course(store.order) if record.steps else _UNSAID
-    created_ms = _instant(cells, "created_at") or milliseconds(creation[1].hlc)
+    created_ms = _instant(cells, "created_at") or milliseconds(hlc)
     status = cells.get((*STATUS, REGISTER))
     ended_ms = milliseconds(status.hlc) if isinstance(status, RegisterCell) else 0
     life_ms = _number(cells, "expires_after")
+    state, parked = _state(record, course)
+    not_before_ms = _instant(cells, "not_before") or 0
+    is_paused, held_max = _pause(cells, state)
+    respects_assignees = _register(cells, "respect_assignees")
     return Row(
-        is_task=creation[1].kind in CLAIMABLE,
-        status=status_of(record, course),
+        is_task=kind in CLAIMABLE,
+        status=state,
         parent=store.parent(node),
         since_ms=created_ms,
         priority=_priority(cells),
@@ -189,13 +161,47 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         region=_region(cells),
         holder=course.holder,
         lapses=course.lapses,
-        retry_ms=max(
-            retry_ms(course), _under_way_ms(status, course), _instant(cells, "not_before") or 0
-        ),
+        retry_ms=max(retry_ms(course), _under_way_ms(status, course), not_before_ms),
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
         ended_ms=ended_ms,
-        held_max=_number(cells, "agents_max"),
+        held_max=held_max,
+        creation=hlc << DOT_INDEX_BITS | dot_index(dot),
+        not_before_ms=not_before_ms,
+        is_paused=is_paused,
+        respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
+        gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
+        parked=parked,
+        is_duplicated=len(course.claims) > 1 and duplication(record, course) is not None,
     )
+
+
+def _state(record: Worknode, course: Course) -> tuple[str, Stage | None]:
+    """Return the status, and the stage if a delivery or a question decides it."""
+    status = status_of(record, course)
+    if status == "blocked" and _register(record.cells, QUESTION) is not None:
+        return status, Stage.NEEDS_ANSWER
+    delivery = delivery_of(record, course) if course.top and status not in ENDED else None
+    if delivery is None:
+        return status, None
+    if delivery.is_current:
+        return status, delivery.stage
+    # A validator of 0.1.0 rejects without clearing the status that the delivery has set.
+    if status == "in_progress" and course.holder is None and course.last[0] == delivery.hlc:
+        return "pending", None
+    return status, None
+
+
+def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:
+    """Return whether the subtree is paused, and its limit of concurrent claims."""
+    held_max = _number(cells, "agents_max")
+    pause = to_json(_register(cells, PAUSE))
+    if not isinstance(pause, dict):
+        return status == "paused", held_max
+    # `mesh pause` sets the limit to 0 for the sake of older nodes, and records the real one.
+    if held_max == 0:
+        recorded = pause.get("agents_max")
+        held_max = recorded if isinstance(recorded, int) else None
+    return status == "paused" or not pause.get("by_status"), held_max
 
 
 def retry_ms(course: Course) -> int:
@@ -226,7 +232,7 @@ def status_of(record: Worknode, course: Course) -> str:
     return course.status
 
 
-def _register(cells: dict[CellKey, Cell], name: str) -> object:
+def _register(cells: dict[CellKey, Cell], name: str) -> Value:
     cell = cells.get((NS_PLAIN, name, REGISTER))
     return cell.value if isinstance(cell, RegisterCell) else None
 
@@ -249,12 +255,10 @@ def _priority(cells: dict[CellKey, Cell]) -> int:
 
 
 def _instant(cells: dict[CellKey, Cell], name: str) -> int | None:
-    value = _register(cells, name)
-    return (
-        value[1]
-        if isinstance(value, tuple) and len(value) == 2 and value[0] == TAG_INSTANT
-        else None
-    )
+    match _register(cells, name):
+        case (tag, int(ms)) if tag == TAG_INSTANT:
+            return ms
+    return None
 
 
 def _members(cells: dict[CellKey, Cell], name: str) -> Iterable[object]:

@@ -9,7 +9,7 @@ and stay out. Nothing here writes; every view is a fresh JSON document.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Final, TypedDict, cast
+from typing import Final, NotRequired, TypedDict, cast
 
 from attrs import evolve
 
@@ -24,6 +24,7 @@ from mesh.worknode.kinds import ROOT_KIND, KindRegistry
 from mesh.worknode.names import Place, name_of, place_of, short_id, title_of
 from mesh.worknode.reading import Readable, Sight, log, look
 from mesh.worknode.schema import NAMESPACE_NAMES, TYPE_NAMES, Kind
+from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_text, iso, to_json
 
@@ -62,6 +63,7 @@ class WorknodeView(WorknodeSummary):
     created: Authorship
     updated: Authorship
     children: int
+    stage: NotRequired[Stage | None]
 
 
 def kind_of(store: Store, node: WorknodeId) -> str:
@@ -117,6 +119,8 @@ class Views:
     replica: Readable
     registry: KindRegistry | None = None
     label: Label | None = None
+    #: Supplies the `stage` key, which needs the backlog and a clock. Without it, views have none.
+    stage_of: Callable[[WorknodeId], Stage | None] | None = None
     kinds: KindRegistry = field(init=False)
     _who: dict[NodeKey, str] = field(factory=dict, init=False)
     _named: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
@@ -268,14 +272,14 @@ class Glance(Mapping[str, Json]):
         return self._made[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(_PARTS)
+        return iter(_PARTS if self.views.stage_of else _STORED_PARTS)
 
     def __len__(self) -> int:
-        return len(_PARTS)
+        return sum(1 for _ in self)
 
     def whole(self) -> WorknodeView:
         """All parts, in a document of its own."""
-        return cast("WorknodeView", {name: self[name] for name in _PARTS})
+        return cast("WorknodeView", {name: self[name] for name in self})
 
     @property
     def place(self) -> Place:
@@ -310,7 +314,9 @@ _PARTS: Final[dict[str, Callable[[Glance], Json]]] = {
     "created": lambda one: one.views.created(one.node),
     "updated": lambda one: one.views.updated(one.node, one.sight),
     "children": _children,
+    "stage": lambda one: one.views.stage_of(one.node) if one.views.stage_of else None,
 }
+_STORED_PARTS: Final = tuple(name for name in _PARTS if name != "stage")
 
 
 def comment_key(comment: Value) -> bytes:

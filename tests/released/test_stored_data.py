@@ -62,9 +62,29 @@ def comparable(results):
     return results | {"kind_list": by_name(kinds), "roles": by_name(results["roles"])}
 
 
+def corrected(results):
+    """Apply the results that were wrong in the release, as the changelog lists them."""
+    # A check is offered only to validators.
+    results["ready"] = [task for task in results["ready"] if task["title"] != "Check: Delivered"]
+    results["backlog"]["ready"] -= 1
+    results["backlog"]["waiting"] += 1
+    # A gated task is credited to the agent that delivered it, not to its validator.
+    author, report = "author at laptop", results["report 2020-01-01T00:00:00Z"]
+    results["board"]["columns"]["ended"]["tasks"][0]["who"] = author
+    [shown] = [one for one in results.values() if "delivered" in fields_of(one) and one["result"]]
+    shown["result"]["by"] = author
+    report["by"][2] |= {"who": author, "is_agent": True}
+    report["last"][0] |= {"by": author, "is_agent": True}
+    return results
+
+
+def fields_of(result):
+    return result.get("fields", {}) if isinstance(result, dict) else {}
+
+
 def test_home_gives_the_released_results(tmp_path, facts):
     results = read_home(perform, tmp_path / "home", facts["ids"])
-    assert differences(comparable(recorded("home")), comparable(results)) == []
+    assert differences(comparable(corrected(recorded("home"))), comparable(results)) == []
 
 
 def test_replaying_the_log_gives_the_released_state(tmp_path):

@@ -16,7 +16,8 @@ from typing import Any, Final, TypedDict
 from mesh.api.mcp.protocol import TOOLS, Call, answer, read
 from mesh.core.errors import UsageError
 from mesh.features.coding_agents.briefing import text_of
-from mesh.features.tasks.ready import TaskFilter, offered
+from mesh.features.tasks.eligibility import TaskFilter
+from mesh.features.tasks.ready import offered
 from mesh.operations.args import McpArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
@@ -180,7 +181,8 @@ async def _finish(desk: _Desk, given: dict[str, Any]) -> str:
             raise UsageError(
                 f"no outcome {outcome!r:.60}", hint="done, failed, released, postponed or asked"
             )
-    became = "delivered, to be checked" if "checked_by" in found else outcome
+    is_delivered = found.get("stage") in {"review", "landing"}
+    became = f"delivered, now in {found['stage']}" if is_delivered else outcome
     lines = [f"{became.capitalize()}: {_line(found)}"]
     lines += [f"Solved before by: {known['fix']}" for known in found.get("known", ())]
     if given.get("next"):

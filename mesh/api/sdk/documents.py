@@ -44,6 +44,12 @@ class Worknode(dict[str, Any]):
         return None if found is None else str(found)
 
     @property
+    def stage(self) -> str | None:
+        """Where a task is in its lifecycle, such as `ready`, `review` or `done`."""
+        found = self.get("stage")
+        return None if found is None else str(found)
+
+    @property
     def fields(self) -> dict[str, Any]:
         """All that was set; `title` and `status` are among them."""
         found: dict[str, Any] = self["fields"]

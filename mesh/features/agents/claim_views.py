@@ -13,10 +13,11 @@ from mesh.features.agents.registry import agent_name, agent_of, agent_text, sess
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
+from mesh.worknode.delivery import Delivery, delivery_of
 from mesh.worknode.names import short_id, title_of
+from mesh.worknode.obstacles import Waits
 from mesh.worknode.reading import look
 from mesh.worknode.store import STATUS
-from mesh.worknode.task import Waits
 from mesh.worknode.task_state import HOLDS, Course, Step, is_ok, token_of
 from mesh.worknode.text import id_text, iso, node_of
 from mesh.worknode.view import Views, WorknodeSummary
@@ -104,6 +105,21 @@ def who_holds(context: Context, claim: Step) -> str:
     return named or Views(replica, label=context.labels()).who(author)
 
 
+def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
+    """Return the delivery that is in review, is to land, or has completed the task."""
+    record = replica.store.worknodes.get(task_id)
+    delivery = record and delivery_of(record, record.course(replica.store.order))
+    return delivery if delivery and delivery.is_current else None
+
+
+def claim_behind(replica: Replica, task_id: WorknodeId, result: Step) -> Step:
+    """Return the claim under which a result's work was done: the agent's, not the reviewer's."""
+    course = replica.store.course(task_id)
+    delivery = current_delivery(replica, task_id) if result is course.result else None
+    delivered = delivery and course.claims.get((replica.author_of(delivery.dot), delivery.attempt))
+    return delivered or course.claims[replica.author_of(result.at), result.attempt]
+
+
 def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimView | None:
     """
     Return the task's current claim, else the caller's last claim on it, else None.
@@ -157,8 +173,7 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     course = replica.store.course(task_id)
 
     def shown(result: Step) -> ResultView:
-        author = replica.author_of(result.at)
-        claim = course.claims[author, result.attempt]
+        claim = claim_behind(replica, task_id, result)
         account = result.value[1] if isinstance(result.value, tuple) else None
         document = node_of(account)
         return {

@@ -24,6 +24,7 @@ from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_st
 from mesh.features.monitoring.peer_down import over
 from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
 from mesh.operations.context import Context
+from mesh.operations.timeslice import READ_AT_ONCE
 from mesh.operations.version import VERSION
 from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
@@ -54,6 +55,7 @@ class StatusResult(NodeStatus):
     version: str
     region: str
     unsent: int
+    duplicates: int
     astray: Orphans
     home: str
     free_bytes: int
@@ -100,12 +102,20 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "version": VERSION,
         "region": context.node.beats.region,
         "unsent": unsent(context),
+        "duplicates": _duplicates(context),
         "astray": _astray(context),
         "home": str(home),
         "free_bytes": shutil.disk_usage(home).free,
         "disk": await disk(context.node),
         "expiring": expiring_grants(context),
     }
+
+
+def _duplicates(context: Context) -> int:
+    """Count the tasks that ran more than once. A node that has just started may not know all."""
+    backlog = context.node.tasks
+    backlog.look_back(READ_AT_ONCE)
+    return len(backlog.duplicated)
 
 
 def unsent(context: Context) -> int:

@@ -80,6 +80,7 @@ class Stats(TypedDict):
     storage: TimingStats
     operations: dict[str, TimingStats]
     tasks: BacklogCounts
+    duplicates: int
     agents: list[AgentStats]
     lines: NotRequired[str]
 
@@ -133,6 +134,7 @@ async def figures(context: Context) -> Stats:
         "operations": calls,
         "tasks": count(context),
         "agents": _agents(context),
+        "duplicates": len(node.tasks.duplicated),
     }
 
 

@@ -14,6 +14,7 @@ from crdt.cells import SET
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import (
     account_in,
+    claim_behind,
     in_words,
     is_silent,
     last_failure,
@@ -23,9 +24,10 @@ from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.names import short_id, title_of
+from mesh.worknode.obstacles import Waits, column_of
 from mesh.worknode.reading import look
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import Waits
+from mesh.worknode.stage import Stage
 from mesh.worknode.task_state import FREE
 from mesh.worknode.text import Json, id_text, iso, to_json
 from mesh.worknode.view import WorknodeSummary
@@ -62,6 +64,7 @@ class Card(WaitDetails):
     short: str
     title: str
     status: str
+    stage: Stage | None
     priority: int
     parent: str | None
     progress: Json
@@ -129,9 +132,8 @@ def _sorted_in(backlog: Backlog, now_ms: int, under: WorknodeId) -> dict[str, li
             columns["waiting"].append((backlog.urgency(task_id), task_id))
         else:
             waits = backlog.waits(task_id, now_ms)
-            is_stuck = waits is None or not (waits.on or waits.may_claim)
-            name = "stuck" if is_stuck else "waiting"
-            # Who has only said so works on it all the same, and calls for nobody.
+            name = "stuck" if column_of(waits) == "stuck" else "waiting"
+            # A task marked as started by hand is being worked on, and needs no attention.
             name = "claimed" if waits is not None and waits.is_marked else name
             columns[name].append((row.ended_ms, task_id))
     return columns
@@ -161,7 +163,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     holder, result = course.holder, course.result
     claim = holder
     if result is not None:
-        claim = course.claims[replica.author_of(result.at), result.attempt]
+        claim = claim_behind(replica, task_id, result)
     sight = look(replica, task_id)
     waits = (
         None if holder or not row.is_open else backlog.waits(task_id, context.node.now().wall_ms)
@@ -171,6 +173,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         "short": short_id(replica, task_id),
         "title": title_of(replica, task_id, sight),
         "status": row.status or "pending",
+        "stage": backlog.stage(task_id, context.node.now().wall_ms),
         "priority": row.priority,
         "parent": title_of(replica, row.parent) if row.parent and row.parent != under else None,
         "progress": sight.register(NS_WORK, "progress"),

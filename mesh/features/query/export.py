@@ -23,7 +23,7 @@ from mesh.operations.specs.worknodes import WORKNODES_MAX
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json
-from mesh.worknode.view import Views, WorknodeView, walk
+from mesh.worknode.view import WorknodeView, walk
 
 #: Worknodes of one part; after each others get their turn.
 _PART: Final = 50
@@ -74,10 +74,9 @@ async def export(context: Context, args: ExportArgs) -> Export:
             hint="take them as they come (Accept: application/x-ndjson), or a part of the tree",
         )
     (head, write), parts = _FORMS[args["format"]], []
-    label = context.labels()
     for begin in range(0, len(every), _PART):
         await context.node.settled()
-        views = Views(context.node.replica, label=label)
+        views = context.views()
         some = every[begin : begin + _PART]
         text = "" if begin else head
         text += write((depth, views.view(worknode_id)) for depth, worknode_id in some)

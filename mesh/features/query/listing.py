@@ -26,6 +26,7 @@ from mesh.worknode.parsing import Door
 from mesh.worknode.predicate import Named, Predicate, named, quoted
 from mesh.worknode.reading import Readable
 from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json, id_text
 from mesh.worknode.view import Glance, Views, WorknodeSummary, WorknodeView, walk
 
@@ -43,6 +44,7 @@ class WorknodeLine(WorknodeSummary):
 
     priority: Json
     path: str
+    stage: Stage | None
 
 
 #: With `--fields`, the caller chooses the keys besides `id` and `short`.
@@ -291,8 +293,7 @@ async def each_view(
     The walk is done at once, so that a move meanwhile can neither hide a Worknode nor show it
     twice; the views, which cost ten times as much, are made as things then are.
     """
-    label = context.labels()
-    views = Views(context.node.replica, label=label)
+    views = context.views()
     turn = _TURN_VIEWS if make in {Views.view, Glance} else _TURN_LINES
     for number, (depth, worknode_id) in enumerate(list(worknodes), 1):
         if context.can_see(worknode_id) and (keeps is None or keeps(worknode_id)):
@@ -301,7 +302,7 @@ async def each_view(
             await trio.lowlevel.checkpoint()
             await context.node.settled()
             # Asked anew: after a commit that failed the one before shows what is not on disk.
-            views = Views(context.node.replica, label=label)
+            views = context.views()
 
 
 def briefly(context: Context) -> Make[WorknodeLine]:
@@ -317,6 +318,7 @@ def briefly(context: Context) -> Make[WorknodeLine]:
             "title": line.title,
             "status": line.status,
             "priority": line.priority,
+            "stage": views.stage_of(worknode_id) if views.stage_of else None,
             "path": views.place(worknode_id, safe_name(line.title) or short).path,
         }
 

@@ -11,7 +11,7 @@ from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
-from mesh.features.agents.claim_views import who_holds
+from mesh.features.agents.claim_views import claim_behind, who_holds
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.features.query.durations import took_s
 from mesh.features.query.listing import WorknodeRef, each_view, reference
@@ -19,8 +19,10 @@ from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.worknode.dates import WEEKDAYS, parse_instant
+from mesh.worknode.duplicates import Duplication, duplication
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import iso, parse_duration
 from mesh.worknode.view import Glance, walk
@@ -49,6 +51,12 @@ class FinishedTask(WorknodeRef):
     took_s: int | None
 
 
+class DuplicatedTask(WorknodeRef):
+    """A task on which two attempts overlapped, and the evidence."""
+
+    why: Duplication
+
+
 class Contribution(TypedDict):
     """The totals of one person or agent."""
 
@@ -67,6 +75,9 @@ class Report(TypedDict):
     tasks: int
     percent: int | None
     by_status: dict[str, int]
+    by_stage: dict[str, int]
+    duplicates: int
+    duplicated: list[DuplicatedTask]
     finished: int
     by: list[Contribution]
     estimate_s: int
@@ -83,6 +94,8 @@ class _Totals:
     since_ms: int
     until_ms: int
     statuses: Counter[str] = field(factory=Counter)
+    stages: Counter[str] = field(factory=Counter)
+    duplicated: list[DuplicatedTask] = field(factory=list)
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
     finished: list[FinishedTask] = field(factory=list)
     runs: list[Run] = field(factory=list)
@@ -108,7 +121,7 @@ async def report(context: Context, args: ReportArgs) -> Report:
     by: defaultdict[tuple[str, bool], list[FinishedTask]] = defaultdict(list)
     for one in found.finished:
         by[one["by"], one["is_agent"]].append(one)
-    done, total = found.statuses["completed"], found.count - found.statuses["cancelled"]
+    done, total = found.stages[Stage.DONE], found.count - found.statuses["cancelled"]
     return {
         "of": reference(context.node.replica, root),
         "since": iso(since) if since else None,
@@ -116,6 +129,9 @@ async def report(context: Context, args: ReportArgs) -> Report:
         "tasks": found.count,
         "percent": round(100 * done / total) if total else None,
         "by_status": dict(found.statuses.most_common()),
+        "by_stage": {stage: found.stages[stage] for stage in Stage if found.stages[stage]},
+        "duplicates": len(found.duplicated),
+        "duplicated": found.duplicated[:NAMED_MAX],
         "finished": len(found.finished),
         "by": [
             {
@@ -145,12 +161,16 @@ def _add_task(context: Context, found: _Totals, view: Glance) -> None:
     runs = runs_of(replica, task_id)
     found.runs += [run for run in runs if found.since_ms <= run.at_ms <= found.until_ms]
     found.statuses[view["status"]] += 1
-    if view["status"] != "completed":
-        return
+    found.stages[view["stage"]] += 1
     course = replica.store.course(task_id)
+    if why := duplication(replica.store.worknodes[task_id], course):
+        last_ms = max(_at(claim.hlc) for claim in course.claims.values())
+        if found.since_ms <= last_ms <= found.until_ms:
+            found.duplicated.append({**reference(replica, task_id), "why": why})
+    if view["stage"] is not Stage.DONE:
+        return
     if course.result is not None:
-        author = replica.author_of(course.result.at)
-        claim = course.claims[author, course.result.attempt]
+        claim = claim_behind(replica, task_id, course.result)
         # Only people's claims last without being heard.
         who, is_agent, at_ms = who_holds(context, claim), claim.value != 0, _at(course.result.hlc)
     else:

@@ -15,10 +15,12 @@ import trio
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from capability.permissions import CLAIM
 from crdt.classes import frozen
 from mesh.core.errors import BackPressure, Conflict, Denied, Precondition
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.features.agents.assignment import assignees, mine
+from mesh.features.agents.authority import has_anywhere
 from mesh.features.agents.claim_views import (
     LEASE_BEATS,
     Caller,
@@ -33,7 +35,8 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.registry import agent_writes, helped_write
 from mesh.features.memory.handlers import comment_on
-from mesh.features.tasks.ready import TaskFilter, explain, list_ready, offers
+from mesh.features.tasks.eligibility import TaskFilter, over_budget
+from mesh.features.tasks.ready import explain, list_ready, offers
 from mesh.features.voting.voters import claim_writes, deciders
 from mesh.operations.args import (
     ClaimArgs,
@@ -47,6 +50,7 @@ from mesh.operations.timeslice import Turns, caught_up
 from mesh.swarm.offers import Choice
 from mesh.swarm.selection import heard_s
 from mesh.worknode.names import short_id
+from mesh.worknode.obstacles import WaitReason, Waits
 from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -77,7 +81,7 @@ class ClaimOptions:
 
 async def ready(context: Context, args: ReadyArgs) -> WorkView | Sequence[WorknodeSummary] | None:
     await caught_up(context.node, Turns(context.node))
-    task_filter = TaskFilter(under=args["under"], skills=args["skills"])
+    task_filter = TaskFilter.of(args)
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
         return await claim_best(context, task_filter, options, will_retry=args["waits"])
@@ -99,6 +103,10 @@ async def claim_best(
     tasks of other regions are considered.
     """
     node, session = context.node, context.session
+    if not has_anywhere(context, CLAIM) and not node.beats.region:
+        raise Denied(
+            "you may not claim tasks", hint="ask a member who may delegate: mesh grant --help"
+        )
     for _ in range(_TRIES_MAX):
         await node.settled()
         task, pause = _select(context, task_filter, will_retry=will_retry, is_stealing=is_stealing)
@@ -112,11 +120,6 @@ async def claim_best(
                     await trio.sleep(pause)
                     await node.settled()
                 await _claim(context, task, options)
-            except Denied:
-                # It may not work for others; that is no reason to stop waiting for its own.
-                if is_stealing or not _is_elsewhere(context, task):
-                    raise
-                break
             finally:
                 promised.discard(task)
             if node.beats.links:
@@ -155,7 +158,7 @@ async def steal(context: Context, args: StealArgs) -> WorkView | None:
             "this node is in no region, so all tasks are its own",
             hint="say where it is: mesh up --region us-east",
         )
-    task_filter = TaskFilter(under=args["under"], skills=args["skills"])
+    task_filter = TaskFilter.of(args)
     options = ClaimOptions(offline=args["offline"], branch=args["branch"])
     return await claim_best(context, task_filter, options, is_stealing=True)
 
@@ -166,7 +169,7 @@ async def claim(context: Context, args: ClaimArgs) -> WorkView:
     return work_view(context, task_id)
 
 
-def _lease_ms(context: Context, offline: str | None) -> int:
+def lease_ms(context: Context, offline: str | None) -> int:
     """How long the caller may be silent; people, who type at a terminal, for ever."""
     if offline:
         return 1_000 * parse_duration(offline)
@@ -176,13 +179,14 @@ def _lease_ms(context: Context, offline: str | None) -> int:
 async def _claim(context: Context, task_id: WorknodeId, options: ClaimOptions) -> None:
     """Claim *task_id* for the caller, or raise Conflict or Precondition, with nothing changed."""
     _refuse_marked(context, task_id)
+    _refuse_over_budget(context, task_id)
     await submit_claim(
         context, prepare_claim(context, task_id, options.offline), branch=options.branch
     )
     replica = context.node.replica
     holder = replica.store.course(task_id).holder
     if holder is None or not Caller.of(context).has_made(replica, holder):
-        raise _held(context, task_id)
+        raise held_error(context, task_id)
 
 
 async def submit_claim(
@@ -210,25 +214,44 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
             hint="mesh ready",
         )
     course = replica.store.course(task_id)
-    lease_ms, holder = _lease_ms(context, offline), course.holder
+    lease, holder = lease_ms(context, offline), course.holder
     if holder is not None and Caller.of(context).has_made(replica, holder):
-        return ClaimTask(task_id, lease_ms)
+        return ClaimTask(task_id, lease)
     if holder is not None and not is_silent(context, task_id):
-        raise _held(context, task_id, suggest_force=context.is_person)
+        raise held_error(context, task_id, suggest_force=context.is_person)
     waits = backlog.waits(task_id, context.node.now().wall_ms)
-    # Whoever names a task that has failed lately wants to try it now; and whoever has marked one as
-    # begun has not claimed it by that, and goes on with it.
-    may_claim = waits is None or waits.may_claim or waits.is_marked
-    if waits is not None and holder is None and not may_claim:
-        error = BackPressure if waits.is_full else Precondition
-        short = short_id(replica, task_id)
-        row = backlog.row(task_id)
-        hint = way_on("" if waits.on or row is None else row.status, short)
-        if waits.why == "waits for":
+    # A takeover ignores dependencies, since the work has begun, but not a delivery.
+    if waits and not waits.may_claim and (holder is None or waits.reason is WaitReason.DELIVERED):
+        error = BackPressure if waits.reason is WaitReason.SWARM_FULL else Precondition
+        message = f"{short_id(replica, task_id)} {in_words(replica, waits)}"
+        raise error(message, hint=_next_step(context, task_id, waits))
+    return ClaimTask(task_id, lease, over=None if holder is None else holder.at)
+
+
+def _next_step(context: Context, task_id: WorknodeId, waits: Waits) -> str:
+    replica, row = context.node.replica, context.node.tasks.row(task_id)
+    short = short_id(replica, task_id)
+    match waits.reason:
+        case WaitReason.DEPENDENCIES:
             first = short_id(replica, waits.on[0])
-            hint = f"finish that, or go on without it: mesh dep waive {short} {first}"
-        raise error(f"{short} {in_words(replica, waits)}", hint=hint)
-    return ClaimTask(task_id, lease_ms, over=None if holder is None else holder.at)
+            return f"finish that, or go on without it: mesh dep waive {short} {first}"
+        case WaitReason.DELIVERED:
+            return f"see where it is: mesh show {short}"
+        case WaitReason.NEEDS_ANSWER:
+            return f"answer its question: mesh answer {short} TEXT"
+        case _:
+            return way_on("" if waits.on or row is None else row.status, short)
+
+
+def _refuse_over_budget(context: Context, task_id: WorknodeId) -> None:
+    replica = context.node.replica
+    holder = replica.store.course(task_id).holder
+    is_own = holder is not None and Caller.of(context).has_made(replica, holder)
+    if not is_own and (waits := over_budget(context, task_id)):
+        raise BackPressure(
+            f"{short_id(replica, task_id)} {in_words(replica, waits)}",
+            hint=f"wait, or raise it: mesh budget set {short_id(replica, waits.on[0])}",
+        )
 
 
 def _refuse_marked(context: Context, task_id: WorknodeId) -> None:
@@ -244,7 +267,7 @@ def _refuse_marked(context: Context, task_id: WorknodeId) -> None:
     )
 
 
-def _held(context: Context, task_id: WorknodeId, *, suggest_force: bool = False) -> Conflict:
+def held_error(context: Context, task_id: WorknodeId, *, suggest_force: bool = False) -> Conflict:
     replica = context.node.replica
     course, short = replica.store.course(task_id), short_id(replica, task_id)
     if course.holder is None:
@@ -276,7 +299,7 @@ async def submit_as_agent(
         # Whoever may work below one project only has no place among the agents.
         await context.submit(writes)
     except Conflict as error:
-        raise _held(context, task_id) from error
+        raise held_error(context, task_id) from error
 
 
 # -- holding ------------------------------------------------------------------------------------
@@ -328,7 +351,7 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
         and not args["force"]
         and not Caller.of(context).has_made(replica, holder)
     ):
-        raise _held(context, task_id)
+        raise held_error(context, task_id)
     free = SetRegister(task_id, *STATUS, "pending")
     writes: list[Write] = [free if is_marked else ReleaseTask(task_id, by_right=args["force"])]
     writes += note_writes(context, task_id, args["note"])

@@ -5,45 +5,49 @@ from __future__ import annotations
 from typing import TypedDict
 
 from capability.ids import WorknodeId
-from mesh.core.errors import Conflict
+from capability.ops import NS_PLAIN
+from crdt.cells import SET
+from crdt.hlc import milliseconds
+from mesh.core.errors import Conflict, Precondition
 from mesh.core.writes import FinishTask, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
+    current_delivery,
+    told,
     work_view,
 )
 from mesh.features.memory.handlers import RememberedView, known_fixes
-from mesh.features.policy.gates import deliver
+from mesh.features.policy.file_scopes import committed, revision
 from mesh.features.policy.plans import refuse_committed
+from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import (
     ClaimOptions,
     claim_best,
+    held_error,
     prepare_claim,
     refuse_lost,
     submit_as_agent,
     submit_claim,
 )
-from mesh.features.tasks.ready import TaskFilter
+from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.results import account_of
+from mesh.features.tasks.review import accept_delivery, deliver, needs_delivery, override_write
 from mesh.operations.args import (
     DoneArgs,
     FailArgs,
 )
 from mesh.operations.context import Context
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.names import short_id
+from mesh.worknode.reading import look
 from mesh.worknode.resolve import resolve
-
-
-class GateCheckRef(TypedDict):
-    """The task through which validators check a delivered result."""
-
-    id: str
-    short: str
-    title: str
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import COMPLETED, FAILED, Step
 
 
 class _FollowUp(TypedDict, total=False):
-    checked_by: GateCheckRef
+    checked_by: WorknodeRef
     next: WorkView | None
 
 
@@ -58,30 +62,93 @@ class FailResult(WorkView):
 
 
 async def done(context: Context, args: DoneArgs) -> DoneResult:
-    """Deliver the caller's work; a free task is claimed and finished in one."""
+    """Complete or deliver the caller's work. A free task is claimed and finished in one step."""
     task_id = resolve(context.node.replica, args["node"])
-    await refuse_committed(context, task_id, args["folder"])
-    claim = (
-        None if _may_deliver(context, task_id) else prepare_claim(context, task_id, args["offline"])
-    )
-    account = await account_of(context, task_id, args["result"])
-    check = await deliver(context, task_id, account, args["folder"])
-    finish = FinishTask(task_id, ok=True, account=account)
-    if check is None and claim is None:
-        await submit_as_agent(context, task_id, [finish])
-    elif check is None and claim is not None:
-        # Last: what voters let somebody have, and he does not claim, nobody else gets.
-        await submit_claim(context, claim, finish)
-    task = work_view(context, task_id)
     follow_up: _FollowUp = {}
-    if check is not None:
-        view = context.view(check)
-        follow_up["checked_by"] = {"id": view["id"], "short": view["short"], "title": view["title"]}
+    if args["override"] is not None:
+        await _override(context, task_id, args["override"], args["result"])
+    else:
+        _refuse_blocked(context, task_id)
+        await refuse_committed(context, task_id, args["folder"])
+        if not needs_delivery(context, task_id):
+            await _complete(context, task_id, args["result"], args["offline"])
+        elif (check := await _deliver(context, task_id, args)) is not None:
+            follow_up["checked_by"] = reference(context.node.replica, check)
+    task = work_view(context, task_id)
     if args["claim_next"]:
-        task_filter = TaskFilter(under=args["under"], skills=args["skills"])
         options = ClaimOptions(offline=args["offline"])
-        follow_up["next"] = await claim_best(context, task_filter, options)
+        follow_up["next"] = await claim_best(context, TaskFilter.of(args), options)
     return {**task, **follow_up}
+
+
+def _refuse_blocked(context: Context, task_id: WorknodeId) -> None:
+    """An agent that marks its task as blocked and then exits normally has not finished it."""
+    replica = context.node.replica
+    if replica.store.course(task_id).status == "blocked" and not context.is_person:
+        short = short_id(replica, task_id)
+        raise Precondition(
+            f"{short} is blocked",
+            hint=f"release it, or first: mesh update {short} --set status=in_progress",
+        )
+
+
+async def _complete(
+    context: Context, task_id: WorknodeId, text: str | None, offline: str | None, *more: Write
+) -> None:
+    claim = None if _may_deliver(context, task_id) else prepare_claim(context, task_id, offline)
+    finish = FinishTask(task_id, ok=True, account=await account_of(context, task_id, text))
+    if claim is None:
+        await submit_as_agent(context, task_id, [*more, finish])
+    else:
+        # Claim last: a quorum certificate that is granted and then not used blocks the task.
+        await submit_claim(context, claim, *more, finish)
+
+
+async def _override(context: Context, task_id: WorknodeId, reason: str, text: str | None) -> None:
+    """Complete a task regardless of its gates, plan and landing, with a record of who did."""
+    replica = context.node.replica
+    record = override_write(context, task_id, reason)
+    if look(replica, task_id).register(*STATUS) == COMPLETED:
+        await context.submit([record])
+    elif current_delivery(replica, task_id) is not None:
+        await accept_delivery(context, task_id, record)
+    else:
+        await _complete(context, task_id, text, None, record)
+
+
+async def _deliver(context: Context, task_id: WorknodeId, args: DoneArgs) -> WorknodeId | None:
+    claim = _claim_to_deliver(context, task_id)
+    replica, folder = context.node.replica, args["folder"]
+    commit, files = args["commit"], list(args["files"])
+    if folder and commit is None:
+        branch = look(replica, task_id).register(NS_PLAIN, "branch")
+        known = branch if isinstance(branch, str) else None
+        files = await committed(folder, known, milliseconds(claim.hlc) // 1_000)
+        commit = await revision(folder, known)
+    result = await account_of(context, task_id, args["result"])
+    claim = _claim_to_deliver(context, task_id)
+    return await deliver(context, task_id, claim, result, commit=commit, files=files)
+
+
+def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
+    """Return the caller's claim. One that has ended will do, as long as the task is still free."""
+    replica = context.node.replica
+    course, short = replica.store.course(task_id), short_id(replica, task_id)
+    claim = Caller.of(context).last_claim(replica, course)
+    delivery = current_delivery(replica, task_id)
+    if delivery is not None and (claim is None or claim is not course.holder):
+        raise Precondition(f"{short} is already delivered", hint=f"mesh show {short}")
+    if claim is not None and claim is course.holder:
+        return claim
+    if course.holder is not None:
+        raise held_error(context, task_id)
+    delivered = look(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
+    if claim is None or claim.attempt in delivered or told(course, claim) == FAILED:
+        raise Precondition(
+            f"{short} must be reviewed or landed: claim it before you finish it",
+            hint=f"mesh claim {short}",
+        )
+    return claim
 
 
 def _may_deliver(context: Context, task_id: WorknodeId) -> bool:

@@ -25,6 +25,7 @@ from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import above, short_id
 from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
 from mesh.worknode.text import instant_value, to_json
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -135,10 +136,13 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
     """Raises Precondition if it never will by itself."""
     replica, backlog = context.node.replica, context.node.tasks
     status = context.view(worknode_id)["status"]
+    now_ms = context.node.now().wall_ms
+    if backlog.stage(worknode_id, now_ms) is Stage.REVIEW and status == "completed":
+        return False
     if status == wanted:
         return True
     if wanted == _READY:
-        waits = backlog.waits(worknode_id, context.node.now().wall_ms)
+        waits = backlog.waits(worknode_id, now_ms)
         if waits is None:
             return True
         if status not in _ENDS:

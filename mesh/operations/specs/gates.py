@@ -35,6 +35,7 @@ FAMILY: Final = Family(
                 Argument(
                     "documented", "flag", default=False, help="Each public function says what for."
                 ),
+                Argument("human", "flag", default=False, help="Require a person's `mesh review`."),
                 Argument("where", value="CONDITION", help="Only for tasks of which this is true."),
                 _ON,
             ),
@@ -65,7 +66,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "gate_check",
-            "mesh.features.policy.gates:about",
+            "mesh.features.tasks.review:gate_check",
             (
                 Argument("node", place="NODE", help="The task. Default: that of `mesh work`."),
                 Argument(
@@ -83,10 +84,11 @@ FAMILY: Final = Family(
         ),
         Operation(
             "gate_verdict",
-            "mesh.features.policy.gates:verdict",
+            "mesh.features.tasks.review:gate_verdict",
             (
                 Argument("node", required=True, help="The task that checks another."),
                 Argument("findings", "texts", default=(), help="What does not hold."),
+                Argument("commit", bytes_max=64, help="The commit that was measured."),
             ),
             acts=True,
             effect="write",

@@ -34,6 +34,12 @@ _WAITS: Final = Argument(
 )
 _UNDER: Final = Argument("under", value="NODE", help="Only below this one.")
 _SKILLS: Final = Argument("skills", value="S,…", help="Only what asks for no other skills.")
+_CHECKS: Final = Argument(
+    "checks", "flag", default=False, help="Only checks of delivered work, as a validator."
+)
+_RESPECT: Final = Argument(
+    "respect_assignees", "flag", default=False, help="Skip tasks that are assigned to others."
+)
 _LIMIT: Final = Argument(
     "limit", "int", default=WORKNODES_MAX, least=0, most=WORKNODES_MAX, help="At most so many."
 )
@@ -47,6 +53,8 @@ _READY: Final = Operation(
         Argument("explain", "flag", default=False, help="Also what is not ready, and why."),
         _UNDER,
         _SKILLS,
+        _CHECKS,
+        _RESPECT,
         _LIMIT,
         _OFFLINE,
         _PERSON,
@@ -57,10 +65,10 @@ _READY: Final = Operation(
     effect="read",
     acts=True,
     help="List the tasks that can start now, most urgent first.",
-    text="Pending tasks of which nothing that they wait for, and no task below them, is open. A "
-    "step of priority weighs as much as a day of waiting, what is due within a day is as urgent "
-    "as a critical task, and what others wait for is as urgent as they are. Those of this node's "
-    "region come first.",
+    text="Lists the pending tasks that you may claim and that wait for nothing. The order is by "
+    "priority, then by creation. A day of waiting raises a task by one step, but never to 0; a "
+    "task due within a day counts as 0; a prerequisite is as urgent as what waits for it. Tasks "
+    "of this node's region come first.",
     answer="a list of Worknodes; with --claim the one that was taken, or null",
     needs="CLAIM for --claim",
     errors=(_MISSING, _DENIED),
@@ -156,6 +164,14 @@ _DONE: Final = Operation(
         _PERSON,
         _PROCESS,
         Argument("folder", bytes_max=4_096, is_typed=False, help="Where the work was done."),
+        Argument("commit", bytes_max=64, is_typed=False, help="The commit to deliver."),
+        Argument("files", "texts", default=(), is_typed=False, help="What that commit changes."),
+        Argument(
+            "override",
+            value="REASON",
+            bytes_max=2_000,
+            help="Complete it without its gates, plan and landing. Needs APPROVE; is audited.",
+        ),
     ),
     effect="write",
     acts=True,
@@ -203,7 +219,7 @@ _AGENTS: Final = Operation(
 _BACKLOG: Final = Operation(
     "backlog",
     "mesh.features.tasks.ready:backlog_counts",
-    (_UNDER, _SKILLS),
+    (_UNDER, _SKILLS, _CHECKS, _RESPECT),
     effect="read",
     help="How much there is to do.",
     text="`later` is put off for a time, `waiting` for other tasks; `stuck` has failed for good, "

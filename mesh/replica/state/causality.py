@@ -55,29 +55,41 @@ def _backwards(held: Held, author: NodeKey, before: int) -> Iterator[int]:
 
 
 def has_seen(held: Held, later: int, earlier: int) -> bool:
-    """
-    Whether the author of entry *later* had seen *earlier* when he wrote it; local numbers.
+    """Return whether entry *earlier* is known to be in the causal past of entry *later*."""
+    return seen_before(held, later, earlier) is True
 
-    Of entries that name no heads, as those of the first version, only the log itself is known.
-    Cost: O(entries stamped between the two).
+
+def seen_before(held: Held, later: int, earlier: int) -> bool | None:
+    """
+    Return whether the author of entry *later* had seen *earlier*; both are local numbers.
+
+    None means that the answer depends on an entry that has not arrived. For entries that name no
+    heads, as those of the first release, only the author's own log is known.
+    Cost: at worst O(entries stamped between the two).
     """
     table = held.table
     author, seq, hlc = table.authors[earlier], table.seqs[earlier], table.hlcs[earlier]
-    looked: dict[NodeKey, int] = {}
-    todo = [later]
-    while todo:
+
+    def follows(n: int) -> bool:
+        return table.authors[n] == author and table.seqs[n] >= seq
+
+    visited: dict[NodeKey, int] = {}
+    todo, is_complete = [later], True
+    while todo and not follows(todo[-1]):
         n = todo.pop()
-        if table.authors[n] == author and table.seqs[n] >= seq:
-            return True
         lane = held.ledger.lane(table.authors[n], LANE_DATA)
         assert lane is not None, "it is held"
         last = table.seqs[n]
-        for at in range(last, looked.get(table.authors[n], 0), -1):
+        for at in range(last, visited.get(table.authors[n], 0), -1):
             here = table.number[lane.at(at)]
             if table.hlcs[here] <= hlc:
                 break
             data: Data | None = held.data_of(held.read(here))
             heads = () if data is None else data.refs[: data.nheads]
-            todo += [table.number[head] for head in heads if head in table.number]
-        looked[table.authors[n]] = max(last, looked.get(table.authors[n], 0))
-    return False
+            known = [table.number[head] for head in heads if head in table.number]
+            if any(map(follows, known)):
+                return True
+            is_complete = is_complete and len(known) == len(heads)
+            todo += known
+        visited[table.authors[n]] = max(last, visited.get(table.authors[n], 0))
+    return True if todo else False if is_complete else None

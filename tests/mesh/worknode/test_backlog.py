@@ -12,7 +12,7 @@ from crdt.cells import dot
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, Move, SetRegister
 from mesh.replica.write.writer import Submitted
 from mesh.worknode.backlog import Backlog, Holders
-from mesh.worknode.task import WaitReason
+from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.task_state import Step
 from tests.mesh.replica.desk import Desk
 

@@ -8,6 +8,7 @@ import time
 from typing import Any, Final
 
 from crdt.classes import frozen
+from mesh.api.sdk.sqlite.eligibility import stage
 from mesh.core import sessions
 from mesh.core.errors import NotFound, UsageError
 from mesh.worknode.names import safe_name
@@ -111,6 +112,7 @@ class Desk:
             "created": {"at": iso(row["created"]), "by": _who(row["created_by"])},
             "updated": {"at": iso(row["updated"]), "by": _who(row["updated_by"])},
             "children": self.one("SELECT count(*) FROM worknodes WHERE parent = ?", node),
+            "stage": stage(self, row),
         }
 
     def _path(self, parent: str, title: str) -> str:

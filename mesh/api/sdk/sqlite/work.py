@@ -9,50 +9,56 @@ from typing import Any, Final
 
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.values import TAG_PAIRS
+from mesh.api.sdk.sqlite.eligibility import assigned_to_others, describe, is_offered, obstacle
 from mesh.api.sdk.sqlite.views import ROOT, Desk, called
-from mesh.api.sdk.sqlite.worknodes import apply, is_open
+from mesh.api.sdk.sqlite.worknodes import apply, is_open, refresh_urgency
 from mesh.core import sessions
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.writes import Append, SetRegister
 from mesh.observe.processes import lives
+from mesh.worknode.obstacles import column_of
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX, WaitReason, Waits
-from mesh.worknode.task_state import ENDED, FREE, MARKS
-from mesh.worknode.text import instant_value, iso, parse_duration
+from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX
+from mesh.worknode.task_state import MARKS
+from mesh.worknode.text import id_text, instant_value, iso, parse_duration
 
 #: What is ready, but for its time. The terms of `worknodes_free` stand as they do there.
 _READY: Final = """
-SELECT w.id, w.fields FROM worknodes AS w
+SELECT w.* FROM worknodes AS w
 WHERE w.urgency IS NOT NULL AND w.holder IS NULL AND w.status IN ('pending', 'ready')
     AND w.not_before <= ? AND coalesce(w.expires > ?, 1) AND NOT EXISTS (
         SELECT 1 FROM waits JOIN worknodes AS o ON o.id = waits.other
         WHERE waits.node = w.id AND o.is_open)
 ORDER BY w.urgency, w.number
 """
-_OPEN_NEEDS: Final = """
-SELECT o.id FROM waits JOIN worknodes AS o ON o.id = waits.other WHERE waits.node = ? AND o.is_open
-"""
 
 
 # -- what is to be done -------------------------------------------------------------------------
 
 
-def _chosen(desk: Desk, given: dict[str, Any], statement: str, *values: object) -> Iterator[str]:
+def _chosen(
+    desk: Desk, given: dict[str, Any], statement: str, *values: object
+) -> Iterator[sqlite3.Row]:
     """Tasks below `under` that ask for no skill but `skills`."""
     place = desk.place(given["under"]) if given["under"] else ROOT
     below = None if place == ROOT else desk.below(place)
     known = given["skills"]
     skills = None if known is None else {word.strip() for word in known.split(",")}
-    for row in desk.database.execute(statement, values):
+    # A file has no gates, and so no checks.
+    for row in () if given["checks"] else desk.database.execute(statement, values):
         if below is not None and row["id"] not in below:
             continue
         if skills is None or skills.issuperset(json.loads(row["fields"]).get("skills", ())):
-            yield row["id"]
+            yield row
 
 
 def ready(desk: Desk, given: dict[str, Any]) -> Any:
     """What can be started now, the most urgent first; with `claim` the best is taken."""
-    offered = _chosen(desk, given, _READY, desk.now_ms, desk.now_ms)
+    offered = (
+        row["id"]
+        for row in _chosen(desk, given, _READY, desk.now_ms, desk.now_ms)
+        if is_offered(desk, row, respect_assignees=given["respect_assignees"])
+    )
     if given["claim"]:
         best = next(offered, None)
         return None if best is None else _take(desk, best)
@@ -63,35 +69,14 @@ def backlog(desk: Desk, given: dict[str, Any]) -> dict[str, int]:
     """How much there is to do."""
     found = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
     statement = "SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"
-    for node in _chosen(desk, given, statement):
-        row = desk.find(node)
-        if row["holder"] is not None:
-            found["claimed"] += 1
-            continue
-        waits, needs = _waits(desk, row)
-        put_off = row["not_before"] > desk.now_ms and row["status"] in FREE
-        found["waiting" if needs else "later" if put_off else "stuck" if waits else "ready"] += 1
+    for row in _chosen(desk, given, statement):
+        waits = obstacle(desk, row)
+        if waits is None:
+            is_free = is_offered(desk, row, respect_assignees=given["respect_assignees"])
+            found["ready" if is_free else "waiting"] += 1
+        else:
+            found["claimed" if row["holder"] is not None else column_of(waits)] += 1
     return found
-
-
-def _waits(desk: Desk, row: sqlite3.Row) -> tuple[Waits | None, list[str]]:
-    """Why a task cannot be started now, None if it can; and what it waits for."""
-    needs = [other["id"] for other in desk.ask(_OPEN_NEEDS, row["id"])]
-    if row["status"] in ENDED:
-        return Waits(WaitReason.ENDED, f"is {row['status']}"), []
-    if needs:
-        return Waits(WaitReason.DEPENDENCIES, f"waits for {', '.join(needs[:3])}"), needs
-    if row["holder"] is not None:
-        return Waits(WaitReason.CLAIMED, "is claimed"), []
-    if row["status"] not in FREE:
-        reason = WaitReason.MARKED if row["status"] in MARKS else WaitReason.STATUS
-        return Waits(reason, f"is {row['status']}"), []
-    if row["expires"] is not None and row["expires"] <= desk.now_ms:
-        return Waits(WaitReason.EXPIRED, "is expired"), []
-    if row["not_before"] > desk.now_ms:
-        left_s = (row["not_before"] - desk.now_ms) / 1000
-        return Waits(WaitReason.DEFERRED, f"is put off for {left_s:.0f} s"), []
-    return None, []
 
 
 def show(desk: Desk, given: dict[str, Any]) -> Any:
@@ -99,7 +84,7 @@ def show(desk: Desk, given: dict[str, Any]) -> Any:
     row = desk.find(given["node"])
     if row["kind"] not in CLAIMABLE:
         return desk.view(row["id"])
-    waits, needs = _waits(desk, row)
+    waits = obstacle(desk, row)
     needed_by = [
         each["node"] for each in desk.ask("SELECT node FROM waits WHERE other = ?", row["id"])
     ]
@@ -108,8 +93,8 @@ def show(desk: Desk, given: dict[str, Any]) -> Any:
     )
     return {
         **desk.task_view(row["id"]),
-        "why": waits.why if waits else None,
-        "waits_for": needs,
+        "why": describe(waits) if waits else None,
+        "waits_for": [id_text(one) for one in waits.on] if waits else [],
         "needed_by": [node for node in needed_by if node != row["parent"]],
         "took_s": took,
         "expected_s": None,
@@ -169,10 +154,11 @@ def claim(desk: Desk, given: dict[str, Any]) -> Any:
         return desk.task_view(row["id"])
     if row["holder"] is not None:
         raise _held(desk, row)
-    waits, _ = _waits(desk, row)
-    # Whoever names a task that has failed lately wants to try it now, and a mark claims nothing.
-    if waits is not None and waits.reason not in {WaitReason.DEFERRED, WaitReason.MARKED}:
-        raise Precondition(f"{row['id'][:8]} {waits.why}", hint="take another: ready()")
+    waits = obstacle(desk, row)
+    if waits is not None and waits.is_marked and (names := assigned_to_others(desk, row)):
+        raise Conflict(f"{row['id'][:8]} {waits.why}, by {', '.join(names)}", hint="release() it")
+    if waits is not None and not waits.may_claim:
+        raise Precondition(f"{row['id'][:8]} {describe(waits)}", hint="take another: ready()")
     return _take(desk, row["id"])
 
 
@@ -210,6 +196,11 @@ def _end(desk: Desk, row: sqlite3.Row, fate: str, status: str, *, not_before: in
     )
 
 
+def _requeued(row: sqlite3.Row) -> str:
+    """Return the status of a task whose claim ends without a result."""
+    return "blocked" if row["status"] == "blocked" else "pending"
+
+
 def release(desk: Desk, given: dict[str, Any]) -> Any:
     """Give a task back, so that others are offered it."""
     row, own = desk.find(given["node"]), _own(desk, given["node"])
@@ -219,7 +210,7 @@ def release(desk: Desk, given: dict[str, Any]) -> Any:
     is_own = row["holder"] is None or (own is not None and own["number"] == row["holder"])
     if not given["force"] and not is_own:
         raise _held(desk, row)
-    _end(desk, row, "released", "pending")
+    _end(desk, row, "released", _requeued(row))
     desk.tell("task.released", row["id"], [])
     node = WorknodeId(bytes(NONCE_BYTES))
     writes = _note(node, given)
@@ -239,6 +230,8 @@ def done(desk: Desk, given: dict[str, Any]) -> Any:
     if given["claim_next"]:
         raise UsageError("a file of tasks has no claim_next", hint="ask for it: ready(claim=True)")
     row = desk.find(given["node"])
+    if row["status"] == "blocked":
+        raise Precondition(f"{row['id'][:8]} is blocked", hint="release it, or change its status")
     own = _own(desk, row["id"])
     if own is None or own["is_delivered"]:
         claim(desk, given)
@@ -269,7 +262,13 @@ def fail(desk: Desk, given: dict[str, Any]) -> Any:
     tries = json.loads(row["fields"]).get("max_retries", RETRIES_DEFAULT)
     pause_ms = min(1000 * failures**4, RETRY_MS_MAX)
     is_over = failures > tries
-    _end(desk, row, "failed", "failed" if is_over else "pending", not_before=desk.now_ms + pause_ms)
+    _end(
+        desk,
+        row,
+        "failed",
+        "failed" if is_over else _requeued(row),
+        not_before=desk.now_ms + pause_ms,
+    )
     desk.database.execute("UPDATE worknodes SET failures = ? WHERE id = ?", (failures, row["id"]))
     desk.database.execute(
         "UPDATE claims SET result = ? WHERE number = ?", (given["reason"], own["number"])
@@ -310,6 +309,7 @@ def agents(desk: Desk, _: dict[str, Any]) -> Any:
 
 def give_back(desk: Desk) -> None:
     """Free what processes held that have ended. Cost: a look at each process that holds a task."""
+    refresh_urgency(desk)
     living: dict[str, bool] = {}
     desk.database.execute("INSERT OR REPLACE INTO notes VALUES ('looked', ?)", (desk.now_ms,))
     for claim_ in desk.ask(_HELD):
@@ -318,5 +318,6 @@ def give_back(desk: Desk) -> None:
             continue
         if living.setdefault(claim_["process"], lives(process)):
             continue
-        _end(desk, desk.find(claim_["node"]), "released", "pending")
+        task = desk.find(claim_["node"])
+        _end(desk, task, "released", _requeued(task))
         desk.tell("task.released", claim_["node"], [])

@@ -19,12 +19,14 @@ from mesh.worknode.fuzzy_match import choice_of, searchable
 from mesh.worknode.kinds import SHIPPED, KindRegistry
 from mesh.worknode.parsing import Door
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.task import PRIORITY_DEFAULT, SETTLED, urgency_of
+from mesh.worknode.task import SETTLED
 from mesh.worknode.task_state import ENDED, FREE
 from mesh.worknode.text import id_bytes, id_text, iso, node_of, parse_nanoseconds, to_json
+from mesh.worknode.urgency import PRIORITY_DEFAULT, urgency_of
 
 #: Fields that a node looks after, and a file cannot.
 _UNKEPT: Final = frozenset({"max_duration", "region", "tasks_max", "agents_max", "depth_max"})
+_RANK_MS: Final = 60_000
 _LINKS: Final = ("depends_on", "blocks", "waived")
 _NOBODY: Final = NodeKey(bytes(32))
 _MESH_OF_FILE: Final = WorknodeId(bytes(16))
@@ -182,8 +184,7 @@ def _keep(desk: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str |
     is_task = row["kind"] in CLAIMABLE
     born_ms = _instant(fields.get("created_at")) or row["created"]
     life_s, wait = fields.get("expires_after"), _instant(fields.get("not_before"))
-    priority, due_ms = fields.get("priority", PRIORITY_DEFAULT), _instant(fields.get("due"))
-    urgency = urgency_of(born_ms, priority, due_ms) if is_task else None
+    urgency = _urgency(desk, row, fields) if is_task else None
     desk.database.execute(
         "UPDATE worknodes SET fields = ?, status = ?, is_open = ?, urgency = ?, expires = ?,"
         " not_before = coalesce(?, not_before), updated = ?, updated_by = ? WHERE number = ?",
@@ -199,6 +200,23 @@ def _keep(desk: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str |
             row["number"],
         ),
     )
+
+
+def _urgency(desk: Desk, row: sqlite3.Row, fields: Mapping[str, Any]) -> int:
+    since_ms = _instant(fields.get("created_at")) or row["created"]
+    priority = fields.get("priority", PRIORITY_DEFAULT)
+    return urgency_of(since_ms, priority, _instant(fields.get("due")), desk.now_ms)
+
+
+def refresh_urgency(desk: Desk) -> None:
+    """Update the stored order of open tasks, which changes with time, at most once a minute."""
+    if desk.now_ms - (desk.one("SELECT at FROM notes WHERE name = 'ranked'") or 0) < _RANK_MS:
+        return
+    desk.database.execute("INSERT OR REPLACE INTO notes VALUES ('ranked', ?)", (desk.now_ms,))
+    for row in desk.ask("SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"):
+        if (urgency := _urgency(desk, row, json.loads(row["fields"]))) != row["urgency"]:
+            update = "UPDATE worknodes SET urgency = ? WHERE number = ?"
+            desk.database.execute(update, (urgency, row["number"]))
 
 
 def is_open(kind: str, status: str | None) -> bool:

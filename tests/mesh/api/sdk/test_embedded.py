@@ -80,7 +80,7 @@ async def test_leaving_the_block_completes_and_an_exception_fails(
         }
         assert found["good"]["result"]["text"] == "as planned"
         assert found["data"]["result"]["text"] == '{"lines": 3}'
-        assert "is put off" in found["later"]["why"]
+        assert "is deferred" in found["later"]["why"]
         assert "no such file" in caplog.text
         assert (await node.backlog())["later"] == 1
 

@@ -171,7 +171,7 @@ async def test_what_failed_waits_and_is_given_up_at_last(
         assert (await mesh.fail(task, reason="no network")).status == "pending"
         assert await mesh.ready() == []
         assert (await mesh.backlog())["later"] == 1
-        assert "is put off" in (await mesh.show(task))["why"]
+        assert "is deferred" in (await mesh.show(task))["why"]
         await mesh.ask("claim", node=task.id)
         assert (await mesh.fail(task)).status == "failed"
         assert (await mesh.backlog())["stuck"] == 1
@@ -327,3 +327,68 @@ async def test_the_rest_is_refused_with_the_way_to_it(tmp_path: Path) -> None:
     for words in ("sqlite:", "sqlite:x"):
         with pytest.raises(UsageError):
             connect(words, home=None if words == "sqlite:" else tmp_path)
+
+
+async def test_task_marked_as_started_by_another_assignee_is_refused(both):
+    async with both as join, join("anna") as anna, join("bob") as bob:
+        task = await anna.create("x", set={"status": "in_progress", "assignees": ["anna"]})
+        with pytest.raises(Conflict):
+            await bob.claim(task)
+        assert (await anna.claim(task)).stage == "running"
+
+
+async def test_ancestors_hold_back_their_subtasks(both):
+    async with both as join, join("anna") as anna:
+
+        async def ready():
+            return [task.title for task in await anna.ready()]
+
+        project = await anna.create("project", kind="project")
+        backup = await anna.create("backup")
+        epic = await anna.create("epic", under=project, after=[backup])
+        step = await anna.create("step", under=epic)
+        assert await ready() == ["backup"]
+        await anna.done(backup)
+        assert await ready() == ["step"]
+        await anna.update(project, set={"status": "paused"})
+        assert await ready() == [] and (await anna.show(step)).stage == "paused"
+        await anna.update(project, set={"status": "active"})
+        # The epic waits for the review, which waits for the epic's own step.
+        review = await anna.create("review", after=[step])
+        await anna.update(epic, add={"depends_on": [review.id]})
+        assert await ready() == ["step"]
+
+
+async def test_priority_comes_before_age(both):
+    old = {"created_at": "2020-01-01T00:00:00Z"}
+    async with both as join, join("anna") as anna:
+        for title, priority, fields in [
+            ("new 2", 2, {}),
+            ("new 1", 1, {}),
+            ("old 4", 4, old),
+            ("old 2", 2, old),
+            ("old 1", 1, old),
+            ("new 0", 0, {}),
+        ]:
+            await anna.create(title, priority=priority, set=fields)
+        order = ["new 0", "old 1", "old 2", "new 1", "new 2", "old 4"]
+        assert [task.title for task in await anna.ready()] == order
+
+
+async def test_task_that_its_holder_blocked_stays_blocked(both):
+    async with both as join, join("anna") as anna:
+        task = await anna.claim(await anna.create("x"))
+        await anna.update(task, set={"status": "blocked"})
+        with pytest.raises(Precondition):
+            await anna.done(task, result="Which store?")
+        assert (await anna.release(task)).status == "blocked"
+
+
+async def test_subtree_can_respect_assignees(both):
+    async with both as join, join("anna") as anna, join("bob") as bob:
+        project = await anna.create("p", kind="project")
+        task = await anna.create("x", under=project, set={"assignees": ["anna"]})
+        assert len(await bob.ready()) == 1
+        await anna.update(project, set={"respect_assignees": True})
+        assert (len(await anna.ready()), len(await bob.ready())) == (1, 0)
+        assert (await bob.claim(task)).stage == "running"

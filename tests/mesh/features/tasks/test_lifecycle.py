@@ -112,7 +112,7 @@ async def test_what_failed_waits_and_is_given_up_at_last(tmp_path: Path) -> None
         failed = await mesh.do("fail", node=task, reason="no network")
         assert failed["status"] == "pending"
         assert await mesh.ready() == []
-        assert "is put off" in (await mesh.do("show", node=task))["why"]
+        assert "is deferred" in (await mesh.do("show", node=task))["why"]
         await mesh.do("claim", node=task)
         assert (await mesh.do("fail", node=task))["status"] == "failed"
         with pytest.raises(Precondition, match="is failed"):

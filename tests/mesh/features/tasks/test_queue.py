@@ -117,7 +117,7 @@ async def test_a_swarm_takes_so_much_and_no_more(tmp_path: Path) -> None:
             await mesh.new("note", kind="document", under=first)
         await mesh.do("claim", node=first)
         assert await mesh.ready() == []
-        with pytest.raises(BackPressure, match="fewer tasks"):
+        with pytest.raises(BackPressure, match="free slot"):
             await mesh.do("claim", "b", node=second)
         await mesh.do("done", node=first)
         assert await mesh.ready() == ["2"]

@@ -23,7 +23,7 @@ async def test_what_could_not_be_finished_is_free_for_others(tmp_path: Path) -> 
         await anna.do("voters_add", who=anna.node.node_key.hex())
         task = await anna.new("deploy", exclusive=True)
         await anna.do("gate_add", name="tests", run="true", on=task)
-        with pytest.raises(Precondition, match="has gates"):
+        with pytest.raises(Precondition, match="claim it before"):
             await anna.do("done", node=task)
         await mesh.agree(anna, bert)
         assert await claimed(bert, task)

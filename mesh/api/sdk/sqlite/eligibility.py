@@ -1,0 +1,139 @@
+"""Eligibility in a task file: the rules of `mesh.worknode.obstacles`, applied to its tables."""
+
+from __future__ import annotations
+
+import getpass
+import json
+import sqlite3
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from capability.ids import WorknodeId
+from crdt.classes import frozen
+from mesh.core import sessions
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.obstacles import (
+    WaitReason,
+    Waits,
+    inherited_needs,
+    inherited_obstacle,
+    own_obstacle,
+)
+from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
+from mesh.worknode.task_state import ENDED
+from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
+
+if TYPE_CHECKING:
+    from mesh.api.sdk.sqlite.views import Desk
+
+_OPEN_NEEDS: Final = """
+SELECT o.id FROM waits JOIN worknodes AS o ON o.id = waits.other
+WHERE waits.node = ? AND o.is_open
+"""
+_OPEN_LINKS: Final = """
+SELECT o.id FROM links JOIN worknodes AS o ON o.id = links.other
+    WHERE links.node = :id AND name = 'depends_on' AND o.is_open
+UNION SELECT o.id FROM links JOIN worknodes AS o ON o.id = links.node
+    WHERE links.other = :id AND name = 'blocks' AND o.is_open
+EXCEPT SELECT other FROM links WHERE node = :id AND name = 'waived'
+"""
+_NEEDED_BY: Final = """
+SELECT node FROM links WHERE other = :id AND name = 'depends_on'
+UNION SELECT other FROM links WHERE node = :id AND name = 'blocks'
+"""
+
+
+def _id(text: str) -> WorknodeId:
+    found = id_bytes(text)
+    assert found is not None, "the file stores whole ids"
+    return found
+
+
+@frozen
+class _Graph:
+    desk: Desk
+
+    def parent(self, node: WorknodeId) -> WorknodeId | None:
+        parent = self.desk.one("SELECT parent FROM worknodes WHERE id = ?", id_text(node))
+        return _id(parent) if parent else None
+
+    def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
+        return [
+            _id(row[0]) for row in self.desk.database.execute(_NEEDED_BY, {"id": id_text(node)})
+        ]
+
+    def subtree(self, node: WorknodeId) -> Iterator[WorknodeId]:
+        return map(_id, self.desk.below(id_text(node)))
+
+
+def obstacle(desk: Desk, task: sqlite3.Row) -> Waits | None:
+    """Return why nobody is offered the task now; None if it is ready."""
+    needs = () if task["status"] in ENDED else desk.ask(_OPEN_NEEDS, task["id"])
+    if needs:
+        return Waits(WaitReason.DEPENDENCIES, "waits for", tuple(_id(one["id"]) for one in needs))
+    own = own_obstacle(
+        task["status"],
+        is_claimed=task["holder"] is not None,
+        expires_ms=task["expires"],
+        retry_ms=task["not_before"],
+        now_ms=desk.now_ms,
+    )
+    return own or next(filter(None, _inherited(desk, task)), None)
+
+
+def _inherited(desk: Desk, task: sqlite3.Row) -> Iterator[Waits | None]:
+    for ancestor in _ancestors(desk, task):
+        ancestor_id, status = _id(ancestor["id"]), ancestor["status"]
+        not_before = json.loads(ancestor["fields"]).get("not_before")
+        yield inherited_obstacle(
+            ancestor_id,
+            status,
+            is_paused=status == "paused",
+            not_before_ms=parse_nanoseconds(not_before) // 1_000_000 if not_before else 0,
+            now_ms=desk.now_ms,
+        )
+        if ancestor["is_open"] or ancestor["urgency"] is None:
+            rows = desk.database.execute(_OPEN_LINKS, {"id": ancestor["id"]})
+            needs = [_id(row[0]) for row in rows]
+            yield inherited_needs(_Graph(desk), _id(task["id"]), ancestor_id, needs)
+
+
+def _ancestors(desk: Desk, row: sqlite3.Row) -> Iterator[sqlite3.Row]:
+    while row["parent"]:
+        [row] = desk.ask("SELECT * FROM worknodes WHERE id = ?", row["parent"])
+        yield row
+
+
+def stage(desk: Desk, row: sqlite3.Row) -> Stage | None:
+    """Return the stage of a task; None for any other Worknode."""
+    if row["urgency"] is None:
+        return None
+    if row["holder"] is not None:
+        return Stage.RUNNING
+    return END_STAGES.get(row["status"]) or stage_by_obstacle(obstacle(desk, row))
+
+
+def assigned_to_others(desk: Desk, task: sqlite3.Row) -> list[str]:
+    """Return the task's assignees, unless the caller is one of them."""
+    assignees: list[str] = json.loads(task["fields"]).get("assignees", [])
+    names = {sessions.label(desk.session)}
+    with suppress(OSError, KeyError):
+        names.add(getpass.getuser())
+    return assignees if {*map(searchable, names)}.isdisjoint(map(searchable, assignees)) else []
+
+
+def is_offered(desk: Desk, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
+    """Return whether the caller is offered the task."""
+    if obstacle(desk, task) is not None:
+        return False
+    if not assigned_to_others(desk, task):
+        return True
+    lineage = (json.loads(row["fields"]) for row in (task, *_ancestors(desk, task)))
+    settings = (fields["respect_assignees"] for fields in lineage if "respect_assignees" in fields)
+    return not next(settings, respect_assignees)
+
+
+def describe(waits: Waits) -> str:
+    """Return the obstacle as a phrase, with the ids that it names."""
+    return f"{waits.why} {', '.join(map(id_text, waits.on[:3]))}".rstrip()

@@ -1,0 +1,242 @@
+"""
+The guard on task transitions: every write that changes a task's state passes these checks.
+
+It looks at what a batch of writes does, not at the operation that made it, so `update`, `move`,
+REST, MCP, imports and the bridge obey the same rules as `done`. A task without gates, plan, landing
+target or exclusivity is not restricted.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final
+
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN
+from capability.permissions import APPROVE, PLAN
+from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.core.writes import (
+    AddToSet,
+    Create,
+    FinishTask,
+    Move,
+    RemoveFromSet,
+    SetRegister,
+    Write,
+)
+from mesh.features.agents.authority import is_agent, permitted
+from mesh.features.agents.claim_views import Caller, current_delivery, who_holds
+from mesh.features.memory.handlers import who_says
+from mesh.features.policy.gates import gates_of, matching, missing_verdicts
+from mesh.features.policy.plans import plan_at, plans_over
+from mesh.operations.context import Context
+from mesh.worknode.delivery import (
+    ATTESTED,
+    DELIVERED,
+    DELIVERED_ATTEMPTS,
+    LAND,
+    LANDED,
+    OVERRIDE,
+)
+from mesh.worknode.gates import checked_task, gates_at, gates_over, lineage
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import COMPLETED, ENDED, FREE
+from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.view import kind_of, walk
+
+#: The register that records who took open work out from under a gate or plan.
+EXEMPTED: Final = "exempted"
+#: A namespace and a field name.
+_Register = tuple[int, str]
+
+
+async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
+    """Refuse writes that bypass a gate, plan, landing or claim; return the audit records."""
+    store = context.node.replica.store
+    by_target: defaultdict[WorknodeId, list[Write]] = defaultdict(list)
+    for write in writes:
+        if not isinstance(write, Create) and store.exists(write.node):
+            by_target[write.node].append(write)
+    ended = {write.node for write in writes if isinstance(write, FinishTask)}
+    records: list[Write] = []
+    for target, batch in by_target.items():
+        if kind_of(store, target) in CLAIMABLE:
+            _check_task(context, target, batch, ended)
+        if escaped := _escaped(context, target, batch):
+            records.append(_exemption(context, target, escaped))
+    return records
+
+
+def _check_task(
+    context: Context, task_id: WorknodeId, batch: Sequence[Write], ended: set[WorknodeId]
+) -> None:
+    """Check the writes to one task; *ended* are all tasks that the batch writes a result for."""
+    registers = {(w.ns, w.name): w.value for w in batch if isinstance(w, SetRegister)}
+    is_finished = any(isinstance(write, FinishTask) and write.ok for write in batch)
+    is_delivery = any(isinstance(w, AddToSet) and w.name == DELIVERED_ATTEMPTS for w in batch)
+    if (NS_PLAIN, DELIVERED) in registers and not is_delivery and _is_reviewed(context, task_id):
+        short = short_id(context.node.replica, task_id)
+        raise Precondition(
+            f"the field {DELIVERED} of {short} is written by `mesh done`",
+            hint=f"deliver the work: mesh done {short}",
+        )
+    if is_finished or registers.get(STATUS) == COMPLETED:
+        _refuse_new_gates(context, task_id, batch)
+        _check_completion(context, task_id, set(registers), ended)
+    elif STATUS in registers and (registers[STATUS] or "") in FREE | ENDED:
+        _check_holder(context, task_id)
+
+
+def _refuse_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
+    """Refuse to complete a task with the same writes that bring it under a gate."""
+    replica = context.node.replica
+    edits = [w for w in batch if isinstance(w, SetRegister | AddToSet | RemoveFromSet)]
+    gates = [gate for gate in gates_over(replica.store, task_id) if gate.rules.get("where")]
+    if not gates or not edits or not _is_open(context, task_id):
+        return
+    before = gates_of(context, task_id)
+    for gate in matching(context, gates, _edited(context, task_id, edits)):
+        if gate not in before and checked_task(replica.store, task_id) is None:
+            short = short_id(replica, task_id)
+            raise Precondition(
+                f"this change brings {short} under gate {gate.name}, so it cannot also complete it",
+                hint=f"make the change, then claim the task and deliver it: mesh done {short}",
+            )
+
+
+def _is_reviewed(context: Context, task_id: WorknodeId) -> bool:
+    target = look(context.node.replica, task_id).register(NS_PLAIN, LAND)
+    return bool(target or gates_of(context, task_id))
+
+
+def _check_completion(
+    context: Context, task_id: WorknodeId, written: set[_Register], ended: set[WorknodeId]
+) -> None:
+    """Check a result or a status `completed` that is written together with these registers."""
+    replica = context.node.replica
+    store, short = replica.store, short_id(replica, task_id)
+    course = store.course(task_id)
+    # A late result is kept as an alternate, and changes nothing.
+    if course.status == COMPLETED:
+        return
+    if (checked := checked_task(store, task_id)) is not None:
+        delivery = current_delivery(replica, checked)
+        is_due = delivery is not None and ATTESTED in delivery.missing
+        if is_due and not store.course(checked).is_ended and checked not in ended:
+            raise Precondition(f"{short} was not checked", hint=f"mesh gate check {short}")
+        return
+    if (NS_APPROVAL, OVERRIDE) not in written:
+        _check_approved(context, task_id, written)
+    if task_id in ended:
+        return
+    if next(plans_over(replica, task_id), None) is not None:
+        raise Precondition(
+            f"{short} is under a plan, so its commits must be checked",
+            hint=f"run `mesh done {short}` in the repository",
+        )
+    is_holder = course.holder is not None and Caller.of(context).has_made(replica, course.holder)
+    if store.worknodes[task_id].is_exclusive and not is_holder:
+        raise Precondition(
+            f"{short} is exclusive, so only its holder can complete it", hint=f"mesh done {short}"
+        )
+
+
+def _check_approved(context: Context, task_id: WorknodeId, written: set[_Register]) -> None:
+    replica = context.node.replica
+    short, delivery = short_id(replica, task_id), current_delivery(replica, task_id)
+    # An agent that is told about overrides would use them.
+    override = f", or skip it: mesh done {short} --override REASON"
+    override = "" if is_agent(context) else override
+    if delivery is None:
+        if _is_reviewed(context, task_id):
+            raise Precondition(
+                f"{short} is completed only after its review or landing",
+                hint=f"claim it and deliver it with `mesh done {short}`{override}",
+            )
+    elif {(NS_APPROVAL, one) for one in missing_verdicts(context, task_id, delivery)} - written:
+        raise Precondition(f"{short} is in review", hint=f"see `mesh review {short}`{override}")
+    elif delivery.target and (NS_PLAIN, LANDED) not in written:
+        raise Precondition(f"{short} has not landed yet", hint=f"run `mesh land`{override}")
+
+
+def _check_holder(context: Context, task_id: WorknodeId) -> None:
+    """Taking a restricted task from its holder needs APPROVE, as `release --force` does."""
+    replica = context.node.replica
+    holder = replica.store.course(task_id).holder
+    if holder is None or Caller.of(context).has_made(replica, holder):
+        return
+    is_restricted = (
+        replica.store.worknodes[task_id].is_exclusive
+        or _is_reviewed(context, task_id)
+        or next(plans_over(replica, task_id), None) is not None
+    )
+    if is_restricted and not permitted(context, APPROVE)(task_id):
+        raise Conflict(
+            f"{short_id(replica, task_id)} is held by {who_holds(context, holder)}",
+            hint="taking it from its holder needs the permission APPROVE",
+        )
+
+
+def _escaped(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:
+    """Name the gates and plans that would stop applying to open tasks at or below *target*."""
+    replica = context.node.replica
+    store = replica.store
+    moves = [write for write in batch if isinstance(write, Move) and write.parent != TRASH]
+    edits = [w for w in batch if isinstance(w, SetRegister | AddToSet | RemoveFromSet)]
+    gates = gates_over(store, target) if moves or edits else []
+    if not moves and not any(gate.rules.get("where") for gate in gates):
+        return []
+    left = set(lineage(store, target)[1:]) - set(lineage(store, moves[-1].parent)) if moves else ()
+    escaped: set[str] = set()
+    if _is_open(context, target) and checked_task(store, target) is None:
+        kept = matching(context, gates, _edited(context, target, edits))
+        escaped = {f"gate {gate.name}" for gate in gates_of(context, target) if gate not in kept}
+    plans = [plan for one in left if (plan := plan_at(replica, one)) is not None]
+    if plans or any(gates_at(store, one) for one in left):
+        for task_id in (target, *(below for _, below in walk(store, target))):
+            if _is_open(context, task_id):
+                applying = gates_of(context, task_id)
+                escaped |= {f"gate {gate.name}" for gate in applying if gate.defined_on in left}
+                escaped |= {"its plan"} if plans else set()
+    return sorted(escaped)
+
+
+def _is_open(context: Context, task_id: WorknodeId) -> bool:
+    backlog = context.node.tasks
+    backlog.refresh()
+    row = backlog.row(task_id)
+    return row is not None and row.is_task and row.is_open
+
+
+def _edited(
+    context: Context, task_id: WorknodeId, edits: Sequence[SetRegister | AddToSet | RemoveFromSet]
+) -> dict[str, Json]:
+    """Return the task's view as it would be after the edits. A change of status sheds no gate."""
+    view = context.view(task_id)
+    fields = dict(view["fields"])
+    for edit in edits:
+        value, members = to_json(edit.value), fields.get(edit.name)
+        if isinstance(edit, SetRegister):
+            fields[edit.name] = value
+        else:
+            others = [one for one in members if one != value] if isinstance(members, list) else []
+            fields[edit.name] = [*others, value] if isinstance(edit, AddToSet) else others
+    return {**view, "fields": fields, "title": fields.get("title") or ""}
+
+
+def _exemption(context: Context, target: WorknodeId, escaped: Sequence[str]) -> Write:
+    """Return the record of a deliberate escape. Raises Denied unless the caller may make one."""
+    spaces = {NS_APPROVAL: APPROVE, NS_PLAN: PLAN}
+    space = next((ns for ns, perms in spaces.items() if permitted(context, perms)(target)), None)
+    short, names = short_id(context.node.replica, target), ", ".join(escaped)
+    if space is None or is_agent(context):
+        raise Denied(
+            f"this change would take {short} out from under {names}",
+            hint="ask a person with the permission APPROVE or PLAN to make it",
+        )
+    context.warn(f"{short} is no longer under {names}; the audit records this")
+    return SetRegister(target, space, EXEMPTED, from_json({"by": who_says(context), "from": names}))

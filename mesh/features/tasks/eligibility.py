@@ -1,0 +1,150 @@
+"""
+The eligibility rule: may this caller start this task now, and if not, why?
+
+The backlog knows what keeps a task from everyone. This module adds what depends on the caller:
+permissions, assignment, and the separation of workers from validators. Every offer goes through it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.permissions import APPROVE, CLAIM
+from crdt.classes import define, field, frozen
+from mesh.features.agents.assignment import assignees, mine
+from mesh.features.agents.authority import permitted
+from mesh.features.agents.claim_views import is_silent
+from mesh.features.policy.gates import is_own_delivery
+from mesh.features.policy.spending import spending_on
+from mesh.operations.context import Context
+from mesh.operations.specs import OPERATIONS
+from mesh.worknode.gates import VALIDATE, checked_task
+from mesh.worknode.names import above
+from mesh.worknode.obstacles import WaitReason, Waits
+from mesh.worknode.resolve import resolve
+
+
+@frozen(kw_only=True)
+class TaskFilter:
+    """
+    The tasks that a caller wants to be offered.
+
+    Attributes:
+        under: A reference to the root of a subtree; None for the whole mesh.
+        skills: The caller's skills, separated by commas; None to ignore required skills.
+        checks: Whether the caller is a validator that takes nothing but checks.
+        respect_assignees: Whether to skip tasks assigned to others, where no subtree says so.
+    """
+
+    under: str | None = None
+    skills: str | None = None
+    checks: bool = False
+    respect_assignees: bool = False
+
+    @classmethod
+    def of(cls, args: Mapping[str, object]) -> TaskFilter:
+        """Build the filter from whichever of its options an operation has."""
+        under, skills = args.get("under"), args.get("skills")
+        return cls(
+            under=under if isinstance(under, str) else None,
+            skills=skills if isinstance(skills, str) else None,
+            checks=args.get("checks") is True,
+            respect_assignees=args.get("respect_assignees") is True,
+        )
+
+
+ALL_TASKS: Final = TaskFilter()
+_Test = Callable[[WorknodeId], bool]
+
+
+def over_budget(context: Context, task_id: WorknodeId) -> Waits | None:
+    """Return the obstacle of a spent budget. Checks are exempt: their work is paid for."""
+    if checked_task(context.node.replica.store, task_id) is not None:
+        return None
+    spent = tuple(one.place for one in spending_on(context.node, task_id) if one.is_exhausted)
+    return Waits(WaitReason.BUDGET, "waits for the budget of", spent) if spent else None
+
+
+@define(eq=False)
+class Eligibility:
+    """The rule for one caller at one moment. Do not keep it across an await."""
+
+    context: Context
+    task_filter: TaskFilter = ALL_TASKS
+    _under: WorknodeId | None = field(init=False)
+    _skills: frozenset[str] | None = field(init=False)
+    _may_claim: _Test = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        under, skills = self.task_filter.under, self.task_filter.skills
+        self._under = resolve(self.context.node.replica, under) if under else None
+        self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
+        token = self.context.token
+        may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
+        self._may_claim = permitted(self.context, CLAIM) if may_work else lambda _: False
+
+    def obstacle(self, task_id: WorknodeId) -> Waits | None:
+        """Return why the caller is not offered the task; None if it is."""
+        node = self.context.node
+        waits = node.tasks.waits(task_id, node.now().wall_ms)
+        if waits and not (waits.reason is WaitReason.CLAIMED and is_silent(self.context, task_id)):
+            return waits
+        return self._for_caller(task_id)
+
+    def accepts(self, task_id: WorknodeId) -> bool:
+        """Return whether to offer a task that is free, or whose holder is unresponsive."""
+        if not self.selects(task_id):
+            return False
+        node = self.context.node
+        row = node.tasks.row(task_id)
+        if row is not None and row.holder is not None:
+            return self.obstacle(task_id) is None
+        return self._for_caller(task_id) is None
+
+    def selects(self, task_id: WorknodeId) -> bool:
+        """Return whether the task is in the subtree that the caller asks for, with its skills."""
+        node, skills = self.context.node, self._skills
+        if skills is not None and (row := node.tasks.row(task_id)) is not None:
+            extra = {VALIDATE} if self.task_filter.checks else set()
+            if not row.skills <= skills | extra:
+                return False
+        is_below = self._under is None or self._under in above(node.replica.store, task_id)
+        return is_below and self.context.can_see(task_id)
+
+    def _for_caller(self, task_id: WorknodeId) -> Waits | None:
+        node = self.context.node
+        if not self._may_claim(task_id):
+            return Waits(WaitReason.NO_PERMISSION, "is outside what you may claim")
+        row = node.tasks.row(task_id)
+        is_takeover = row is not None and row.holder is not None
+        if is_takeover and (waits := node.tasks.held_back(task_id, node.now().wall_ms)):
+            return waits
+        return (
+            self._role(task_id) or self._assignment(task_id) or over_budget(self.context, task_id)
+        )
+
+    def _role(self, task_id: WorknodeId) -> Waits | None:
+        context, only_checks = self.context, self.task_filter.checks
+        checked = checked_task(context.node.replica.store, task_id)
+        if checked is None:
+            return Waits(WaitReason.ROLE, "is not a check") if only_checks else None
+        is_validator = only_checks or VALIDATE in (self._skills or ())
+        if not is_validator or not permitted(context, APPROVE)(checked):
+            return Waits(WaitReason.ROLE, "is a check, for validators only")
+        if is_own_delivery(context, checked):
+            return Waits(WaitReason.OWN_DELIVERY, "checks your own delivery")
+        return None
+
+    def _assignment(self, task_id: WorknodeId) -> Waits | None:
+        node = self.context.node
+        rows = map(node.tasks.row, (task_id, *above(node.replica.store, task_id)))
+        settings = (row.respects_assignees for row in rows if row is not None)
+        setting = next((one for one in settings if one is not None), None)
+        if not (self.task_filter.respect_assignees if setting is None else setting):
+            return None
+        names = assignees(node.replica, task_id)
+        if not names or mine(self.context)(task_id):
+            return None
+        return Waits(WaitReason.ASSIGNED, f"is assigned to {', '.join(names)}")

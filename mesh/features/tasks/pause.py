@@ -1,0 +1,87 @@
+"""Pausing a subtree: its tasks are no longer offered, and those that are running finish."""
+
+from __future__ import annotations
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Precondition
+from mesh.core.writes import SetRegister, Write
+from mesh.operations.args import PauseArgs, ResumeArgs
+from mesh.operations.context import Context
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.names import above, short_id
+from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.task import PAUSE
+from mesh.worknode.text import from_json, to_json
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+_LIMIT = "agents_max"
+
+
+class Paused(WorknodeSummary):
+    """A paused Worknode, and how many tasks in its subtree are still claimed."""
+
+    running: int
+
+
+async def pause(context: Context, args: PauseArgs) -> Paused:
+    """Stop offering the tasks at and below a Worknode."""
+    replica = context.node.replica
+    store, target = replica.store, resolve(replica, args["node"])
+    kind = kind_of(store, target)
+    if kind == "trigger":
+        short = short_id(replica, target)
+        raise Precondition(f"{short} is a trigger", hint=f"mesh trigger pause {short}")
+    if not _is_paused(context, target):
+        fields = look(replica, target)
+        by_status = "paused" in KindRegistry.from_store(store).statuses(kind)
+        record = {
+            "by_status": by_status,
+            "status": to_json(fields.register(*STATUS)),
+            _LIMIT: context.node.tasks.limit(target),
+        }
+        # Version 0.1.0 knows no pause, but it does obey a limit of no claims.
+        writes: list[Write] = [
+            SetRegister(target, NS_PLAIN, PAUSE, from_json(record)),
+            SetRegister(target, NS_PLAIN, _LIMIT, 0),
+        ]
+        if by_status:
+            writes.append(SetRegister(target, *STATUS, "paused"))
+        await context.submit(writes)
+    claimed = context.node.tasks.claimed()
+    running = sum(target == task or target in above(store, task) for task in claimed)
+    return {**context.response(target), "running": running}
+
+
+async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
+    """Undo `pause`, or the status `paused`."""
+    replica = context.node.replica
+    target = resolve(replica, args["node"])
+    fields = look(replica, target)
+    record = to_json(fields.register(NS_PLAIN, PAUSE))
+    writes: list[Write] = []
+    if isinstance(record, dict):
+        limit = context.node.tasks.limit(target)
+        writes += [
+            SetRegister(target, NS_PLAIN, PAUSE, None),
+            SetRegister(target, NS_PLAIN, _LIMIT, limit),
+        ]
+    if fields.register(*STATUS) == "paused":
+        before = record.get("status") if isinstance(record, dict) else "active"
+        writes.append(SetRegister(target, *STATUS, from_json(before)))
+    if writes:
+        await context.submit(writes)
+    for ancestor in above(replica.store, target):
+        if _is_paused(context, ancestor) and context.can_see(ancestor):
+            short = short_id(replica, ancestor)
+            context.warn(f"it stays paused, because {short} above it is: mesh resume {short}")
+    return context.response(target)
+
+
+def _is_paused(context: Context, target: WorknodeId) -> bool:
+    backlog = context.node.tasks
+    backlog.refresh()
+    row = backlog.row(target)
+    return row is not None and row.is_paused

@@ -1,0 +1,431 @@
+"""
+Review: from a delivery to a completed or a rejected task.
+
+Finishing a task that has gates or a landing target *delivers* it and releases the claim. Validators
+and people then record verdicts. The last approval completes the task, unless it must still land.
+A rejection is a failed attempt: it backs off, is bounded by `max_retries`, and its text is the
+failure reason that the next attempt sees.
+
+Only a holder can write a result, so a reviewer or lander claims the delivery in order to end it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, TypedDict
+
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN
+from capability.permissions import APPROVE, WRITE
+from capability.values import TAG_PAIRS, Value
+from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.writes import (
+    AddToSet,
+    Append,
+    ClaimTask,
+    Create,
+    FinishTask,
+    ReleaseTask,
+    SetRegister,
+    Write,
+)
+from mesh.features.agents.authority import is_agent, permitted
+from mesh.features.agents.claim_views import (
+    Caller,
+    WorkView,
+    current_delivery,
+    is_silent,
+    work_view,
+)
+from mesh.features.memory.handlers import who_says
+from mesh.features.policy.gates import (
+    NamedGate,
+    gates_of,
+    is_own_delivery,
+    missing_verdicts,
+    needs,
+)
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.claims import held_error, lease_ms, submit_claim
+from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
+from mesh.operations.context import Context
+from mesh.worknode.delivery import (
+    ATTESTED,
+    DELIVERED,
+    DELIVERED_ATTEMPTS,
+    LAND,
+    LANDED,
+    OVERRIDE,
+    RESULT,
+    REVIEWED,
+    Delivery,
+    Verdict,
+)
+from mesh.worknode.gates import CHECK_KEY, VALIDATE, checked_task, lineage
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import COMPLETED, Step
+from mesh.worknode.text import Json, from_json, id_text, node_of, node_value, to_json
+from mesh.worknode.view import WorknodeSummary
+
+#: The register by which validators of 0.1.0 find the task that a check verifies.
+CHECKS: Final = "_checks"
+#: Files listed per delivery, so that they fit in one field. A larger change is measured whole.
+FILES_MAX: Final = 200
+#: Of the findings of one verdict, so that four bytes each stay below a field's limit.
+FINDINGS_CHARACTERS_MAX: Final = 7_000
+_FINDING_CHARACTERS: Final = 1_000
+_CHECK_DESCRIPTION: Final = (
+    "In a clone of the repository, run `mesh gate check {check}` to measure the delivery and "
+    "record the verdict, then `mesh done {check}`. This needs the permission APPROVE."
+)
+_AWAITS: Final[Mapping[Verdict, str]] = {ATTESTED: "validator", REVIEWED: "person"}
+
+
+class GateCheck(TypedDict):
+    """The gates of a task, and the commit and files to measure."""
+
+    id: str
+    title: str
+    is_check: bool
+    gates: list[NamedGate]
+    commit: str | None
+    files: list[str]
+
+
+class ReviewItem(WorknodeRef):
+    """A task in review. `by` is None for a result that bypassed the gates."""
+
+    stage: Stage | None
+    awaits: list[str]
+    gates: list[str]
+    by: str | None
+    commit: str | None
+    files: list[str]
+    result: str | None
+    document: str | None
+
+
+# -- delivering -----------------------------------------------------------------------------------
+
+
+def needs_delivery(context: Context, task_id: WorknodeId) -> bool:
+    """Return whether finishing the task delivers it instead of completing it."""
+    replica = context.node.replica
+    if replica.store.course(task_id).is_ended:
+        return False
+    return bool(look(replica, task_id).register(NS_PLAIN, LAND) or gates_of(context, task_id))
+
+
+async def deliver(
+    context: Context,
+    task_id: WorknodeId,
+    claim: Step,
+    result: Value,
+    *,
+    commit: str | None,
+    files: Sequence[str],
+) -> WorknodeId | None:
+    """Deliver the work done under the caller's *claim*; return the check, if one is needed."""
+    replica, required = context.node.replica, needs(gates_of(context, task_id))
+    document = {
+        "attempt": claim.attempt,
+        "by": who_says(context),
+        "commit": commit,
+        "files": list(files) if len(files) <= FILES_MAX else [],
+        "needs": sorted(required),
+    }
+    writes: list[Write] = [
+        SetRegister(task_id, NS_PLAIN, DELIVERED, from_json(document)),
+        SetRegister(task_id, NS_PLAIN, RESULT, result),
+        AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, claim.attempt),
+    ]
+    if claim is replica.store.course(task_id).holder:
+        writes.append(ReleaseTask(task_id))
+    if REVIEWED in required or look(replica, task_id).register(NS_PLAIN, LAND):
+        # Older nodes offer a pending task as soon as it has no open check.
+        writes.append(SetRegister(task_id, *STATUS, "in_progress"))
+    check = None
+    if ATTESTED in required:
+        key = CHECK_KEY + str(claim.attempt).encode()
+        check = worknode_id(task_id, CLASS_SHARED, key)
+        description = _CHECK_DESCRIPTION.format(check=id_text(check)[:12])
+        writes += [
+            Create(task_id, "task", shared_key=key),
+            SetRegister(check, NS_PLAIN, "title", f"Check: {title_of(replica, task_id)}"[:250]),
+            SetRegister(check, NS_PLAIN, "description", description),
+            SetRegister(check, NS_PLAIN, CHECKS, node_value(task_id)),
+            AddToSet(check, NS_PLAIN, "skills", VALIDATE),
+        ]
+    await context.submit(writes)
+    return check
+
+
+# -- ending a delivery ----------------------------------------------------------------------------
+
+
+async def claim_delivery(context: Context, task_id: WorknodeId, *more: Write) -> Delivery:
+    """Claim a delivery in order to land it. Its stage does not change."""
+    delivery = _pending_delivery(context, task_id)
+    await submit_claim(context, _claim(context, task_id), *more)
+    return delivery
+
+
+async def release_delivery(context: Context, task_id: WorknodeId, *more: Write) -> None:
+    """Give up the claim on a delivery without a decision. This costs no attempt."""
+    writes: list[Write] = [ReleaseTask(task_id), *more]
+    if permitted(context, WRITE)(task_id):
+        writes.append(SetRegister(task_id, *STATUS, "in_progress"))
+    await context.submit(writes)
+
+
+async def accept_delivery(
+    context: Context, task_id: WorknodeId, *more: Write, landed: Json = None
+) -> None:
+    """Complete the task with its delivered result. *landed* records the merge, if it had one."""
+    if landed is not None:
+        more = (*more, SetRegister(task_id, NS_PLAIN, LANDED, from_json(landed)))
+    result = look(context.node.replica, task_id).register(NS_PLAIN, RESULT)
+    await _finish(context, FinishTask(task_id, ok=True, account=result), more)
+
+
+async def reject_delivery(context: Context, task_id: WorknodeId, reason: str, *more: Write) -> None:
+    """Return the task to the queue as a failed attempt, with *reason* for the next one."""
+    _pending_delivery(context, task_id)
+    await _finish(context, FinishTask(task_id, ok=False, account=reason), more)
+
+
+async def _finish(context: Context, finish: FinishTask, more: Sequence[Write]) -> None:
+    claim, closing = _claim(context, finish.node), _closing_checks(context, finish.node)
+    await submit_claim(context, claim, *more, finish, *closing)
+
+
+def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
+    """End the unclaimed checks of a delivery that is decided, since they would block its task."""
+    store, backlog = context.node.replica.store, context.node.tasks
+    for child in store.tree.family(task_id):
+        row = backlog.row(child)
+        is_idle = row is not None and row.status in {"", "pending"} and row.holder is None
+        if is_idle and checked_task(store, child) and child not in backlog.taking:
+            yield ClaimTask(child, 0)
+            yield FinishTask(child, ok=True, account="closed: the delivery has been decided")
+
+
+def _claim(context: Context, task_id: WorknodeId) -> ClaimTask:
+    replica = context.node.replica
+    holder = replica.store.course(task_id).holder
+    if holder is None or Caller.of(context).has_made(replica, holder):
+        return ClaimTask(task_id, lease_ms(context, None))
+    if not is_silent(context, task_id):
+        raise held_error(context, task_id)
+    return ClaimTask(task_id, lease_ms(context, None), over=holder.at)
+
+
+def _pending_delivery(context: Context, task_id: WorknodeId) -> Delivery:
+    replica = context.node.replica
+    delivery = current_delivery(replica, task_id)
+    if delivery is None or replica.store.course(task_id).is_ended:
+        raise Precondition(
+            f"{short_id(replica, task_id)} has no delivery to decide on",
+            hint="`mesh review` lists the tasks in review",
+        )
+    return delivery
+
+
+async def _record(
+    context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str]
+) -> None:
+    """Record a verdict on the pending delivery, and make the transition that follows from it."""
+    delivery = _pending_delivery(context, task_id)
+    verdict = _verdict(context, task_id, name, findings)
+    if findings:
+        reason = _rejection(context, findings)
+        await reject_delivery(context, task_id, reason, verdict, _comment(task_id, reason))
+    elif missing_verdicts(context, task_id, delivery) - {name} or delivery.target:
+        await context.submit([verdict])
+    else:
+        await accept_delivery(context, task_id, verdict)
+
+
+def _verdict(
+    context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str], **more: str
+) -> Write:
+    delivered = to_json(look(context.node.replica, task_id).register(NS_PLAIN, DELIVERED))
+    verdict = {"by": who_says(context), "findings": list(findings), "delivered": delivered, **more}
+    return SetRegister(task_id, NS_APPROVAL, name, from_json(verdict))
+
+
+def _rejection(context: Context, findings: Sequence[str]) -> str:
+    return "\n".join([f"Rejected by {who_says(context)}:", *(f"- {one}" for one in findings)])
+
+
+def _comment(task_id: WorknodeId, text: str) -> Write:
+    return Append(task_id, NS_COMMENT, "comments", (TAG_PAIRS, ("text", text)))
+
+
+def _shortened(findings: Sequence[str]) -> list[str]:
+    """Return as many findings as fit, and a count of the rest."""
+    kept: list[str] = []
+    for one in findings:
+        if sum(map(len, kept)) > FINDINGS_CHARACTERS_MAX - _FINDING_CHARACTERS:
+            return [*kept, f"and {len(findings) - len(kept)} more"]
+        kept.append(one if len(one) <= _FINDING_CHARACTERS else one[:_FINDING_CHARACTERS] + "…")
+    return kept
+
+
+def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:
+    """Return the record that lets a task complete without its gates. Raises Denied."""
+    if not reason.strip():
+        raise UsageError("an override needs a reason", hint="--override 'why it is acceptable'")
+    _require_reviewer(context, task_id, "override the gates of")
+    return _verdict(context, task_id, OVERRIDE, (), reason=reason)
+
+
+def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> None:
+    short = short_id(context.node.replica, task_id)
+    if not permitted(context, APPROVE)(task_id):
+        raise Denied(
+            f"you need the permission APPROVE to {action} {short}",
+            hint="ask a member with the role coordinator or validation",
+        )
+    if is_agent(context) or (is_own_delivery(context, task_id) and not context.is_person):
+        raise Denied(
+            f"only a person can {action} {short}", hint="use a terminal or the web UI: mesh ui"
+        )
+
+
+# -- validators -----------------------------------------------------------------------------------
+
+
+async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
+    """Return what to measure for a task, or for the task that a check verifies."""
+    replica = context.node.replica
+    target = resolve(replica, args["node"] or "")
+    task_id = checked_task(replica.store, target) or target
+    delivery = current_delivery(replica, task_id)
+    document = delivery.document if delivery else {}
+    # The check of a delivery that is already decided has nothing to measure.
+    is_stale = task_id != target and not _is_due(context, target, task_id)
+    gates = [] if is_stale else gates_of(context, task_id)
+    return {
+        "id": id_text(task_id),
+        "title": title_of(replica, task_id),
+        "is_check": task_id != target,
+        "gates": [{"name": gate.name, **gate.rules} for gate in gates if gate.needs_check],
+        "commit": None if is_stale else document.get("commit"),
+        "files": document.get("files") or [],
+    }
+
+
+def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
+    """Return whether the task's current delivery still needs a validator's verdict."""
+    replica = context.node.replica
+    delivery = current_delivery(replica, task_id)
+    if delivery is None or replica.store.course(task_id).is_ended:
+        return False
+    own_check = worknode_id(task_id, CLASS_SHARED, CHECK_KEY + str(delivery.attempt).encode())
+    return check == own_check and ATTESTED in delivery.missing
+
+
+async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
+    """Record a validator's findings. The validator finishes the check itself afterwards."""
+    replica = context.node.replica
+    check = resolve(replica, args["node"])
+    task_id = checked_task(replica.store, check)
+    if task_id is None:
+        raise Precondition(
+            f"{short_id(replica, check)} checks nothing", hint="mesh ready --skills validate"
+        )
+    if not _is_due(context, check, task_id):
+        return context.response(task_id)
+    commit = _pending_delivery(context, task_id).document.get("commit")
+    _require_commit(context, task_id, args["commit"], commit)
+    if is_own_delivery(context, task_id):
+        raise Denied(
+            f"you delivered {short_id(replica, task_id)}, so you cannot check it",
+            hint="run a validator: mesh work -- mesh gate check",
+        )
+    context.node.tasks.taking.append(check)
+    try:
+        await _record(context, task_id, ATTESTED, _shortened(args["findings"]))
+    finally:
+        context.node.tasks.taking.remove(check)
+    return context.response(task_id)
+
+
+def _require_commit(context: Context, task_id: WorknodeId, seen: str | None, commit: Json) -> None:
+    if seen and not str(commit).startswith(seen):
+        short = short_id(context.node.replica, task_id)
+        raise Precondition(
+            f"the delivered commit of {short} is {commit}, not {seen}",
+            hint=f"look at the current delivery: mesh review {short}",
+        )
+
+
+# -- people ---------------------------------------------------------------------------------------
+
+
+async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkView:
+    """List the tasks in review, or approve or reject one."""
+    replica, backlog = context.node.replica, context.node.tasks
+    task_id = resolve(replica, args["node"]) if args["node"] else None
+    rejection = args["reject"]
+    if not args["approve"] and rejection is None:
+        tasks = filter(context.can_see, backlog.parked(Stage.REVIEW))
+        return [
+            _item(context, one)
+            for one in tasks
+            if task_id is None or task_id in lineage(replica.store, one)
+        ]
+    if task_id is None or args["approve"] == (rejection is not None):
+        raise UsageError(
+            "name one task and one decision", hint="mesh review TASK --approve, or --reject TEXT"
+        )
+    if rejection is not None and not rejection.strip():
+        raise UsageError("a rejection needs a reason", hint="the next attempt is given this text")
+    _require_reviewer(context, task_id, "review")
+    findings = [] if rejection is None else [rejection]
+    row = backlog.row(task_id) if backlog.refresh() else None
+    if row is not None and row.status == COMPLETED and row.parked:
+        await _decide_bypassed(context, task_id, findings)
+    else:
+        delivery = _pending_delivery(context, task_id)
+        _require_commit(context, task_id, args["commit"], delivery.document.get("commit"))
+        await _record(context, task_id, REVIEWED, findings)
+    return work_view(context, task_id)
+
+
+async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequence[str]) -> None:
+    """Accept or reopen a result that was signed without passing the gates."""
+    if findings:
+        reopen = SetRegister(task_id, *STATUS, "pending")
+        await context.submit([reopen, _comment(task_id, _rejection(context, findings))])
+    else:
+        reason = "approved in review without passing the gates"
+        await context.submit([_verdict(context, task_id, OVERRIDE, (), reason=reason)])
+
+
+def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
+    replica = context.node.replica
+    delivery, course = current_delivery(replica, task_id), replica.store.course(task_id)
+    document = delivery.document if delivery else {}
+    result = look(replica, task_id).register(NS_PLAIN, RESULT) if delivery else None
+    if course.result is not None and isinstance(course.result.value, tuple):
+        result = course.result.value[1]
+    is_pending = delivery is not None and not course.is_ended
+    missing = missing_verdicts(context, task_id, delivery) if delivery and is_pending else set()
+    long_result = node_of(result)
+    return {
+        **reference(replica, task_id),
+        "stage": context.node.tasks.stage(task_id, context.node.now().wall_ms),
+        "awaits": [_AWAITS[name] for name in sorted(missing)] or [_AWAITS[REVIEWED]],
+        "gates": [gate.name for gate in gates_of(context, task_id)],
+        "by": document.get("by"),
+        "commit": document.get("commit"),
+        "files": document.get("files") or [],
+        "result": result if isinstance(result, str) else None,
+        "document": None if long_result is None else id_text(long_result),
+    }

@@ -1,0 +1,77 @@
+"""Specs of human review, and of pausing a subtree."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Family, Operation
+
+_MISSING: Final = (3, "no such Worknode")
+_DENIED: Final = (6, "permission denied")
+_ITEM: Final = Argument(
+    "node", required=True, place="ITEM", help="A project, swarm or task; / for everything."
+)
+
+FAMILY: Final = Family(
+    "review",
+    "Review and control",
+    (
+        Operation(
+            "review",
+            "mesh.features.tasks.review:review",
+            (
+                Argument("node", place="TASK", help="The task. A listing also takes a project."),
+                Argument("approve", "flag", default=False, help="Approve the delivered work."),
+                Argument(
+                    "reject",
+                    value="TEXT",
+                    bytes_max=16_000,
+                    help="Send it back; the next attempt is given TEXT.",
+                ),
+                Argument(
+                    "commit",
+                    value="ID",
+                    bytes_max=64,
+                    help="Refuse if the delivered commit is not this one.",
+                ),
+                Argument("person", "flag", default=False, is_typed=False),
+            ),
+            effect="write",
+            acts=True,
+            help="List the tasks in review, or approve or reject one.",
+            text="An approval applies to the delivered commit only. A rejection counts as a failed "
+            "attempt. Example: `mesh review 4ozx --reject 'Handle the empty list'`.",
+            answer="a list of `id, short, title, stage, awaits, gates, by, commit, files, result, "
+            "document`; with a decision, the task",
+            needs="APPROVE and CLAIM for a decision",
+            errors=(_MISSING, (5, "it is not in review"), _DENIED),
+            may="work",
+            subtree=("node",),
+        ),
+        Operation(
+            "pause",
+            "mesh.features.tasks.pause:pause",
+            (_ITEM,),
+            effect="write",
+            help="Stop offering the tasks of a subtree.",
+            text="Running tasks finish. A task can still be claimed by its id.",
+            answer="the Worknode with `running`, the number of its tasks that are still claimed",
+            needs="WRITE",
+            errors=(_MISSING, _DENIED),
+            may="work",
+            subtree=("node",),
+        ),
+        Operation(
+            "resume",
+            "mesh.features.tasks.pause:resume",
+            (_ITEM,),
+            effect="write",
+            help="Offer the tasks of a paused subtree again.",
+            answer="the Worknode",
+            needs="WRITE",
+            errors=(_MISSING, _DENIED),
+            may="work",
+            subtree=("node",),
+        ),
+    ),
+)

@@ -1,0 +1,156 @@
+"""
+Gate enforcement on the replica: a result that bypassed a gate stays in review.
+
+Upgraded nodes refuse to write such a result, but an older node or a custom program can sign one.
+Every replica therefore derives the outcome from the log, as a function that converges:
+
+- Only gates marked `enforced` count, and only for work that causally follows the gate's definition.
+- The task's position is taken as of that work, so a later move changes nothing.
+- A gate's `where` counts only if the fields that it reads have not changed since. A later edit can
+  thus never reopen finished work.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from capability.data_body import parse_op
+from capability.ids import WorknodeId
+from capability.ops import NS_APPROVAL
+from crdt.cells import REGISTER, Dot, RegisterCell, dot_entry
+from crdt.classes import define, field
+from crdt.hlc import milliseconds
+from mesh.core.errors import LocalError, NotHereYet
+from mesh.replica.replica import Replica
+from mesh.replica.state.causality import seen_before
+from mesh.worknode.delivery import (
+    ATTESTED,
+    OVERRIDE,
+    REVIEWED,
+    Verdict,
+    delivery_of,
+    reopened_hlc,
+    verdict_on,
+)
+from mesh.worknode.gates import Gate, checked_task, gates_over
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.parsing import Door
+from mesh.worknode.predicate import Predicate
+from mesh.worknode.record import Worknode
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import Course
+from mesh.worknode.view import Glance, Views
+
+#: Names in a condition whose value can change without a write to the task's own field.
+_UNSTABLE = frozenset({"path", "short", "children", "updated", "updated_by", "status", "stage"})
+
+
+@define(eq=False)
+class Enforcement:
+    """Decides which completed tasks of one replica lack a required approval."""
+
+    replica: Replica
+    #: Tasks whose answer depends on entries that have not arrived, and the log's size at the time.
+    _undecided: dict[WorknodeId, int] = field(factory=dict)
+
+    def is_unapproved(self, task_id: WorknodeId) -> bool:
+        """Return whether a task whose status is `completed` is still in review."""
+        store = self.replica.store
+        record = store.worknodes.get(task_id)
+        if record is None or checked_task(store, task_id) is not None:
+            return False
+        course = record.course(store.order)
+        delivery = delivery_of(record, course)
+        document = delivery.document if delivery and delivery.is_current else None
+        work = (
+            (delivery.hlc, delivery.dot) if delivery and document else _completion(record, course)
+        )
+        if work is None:
+            return False
+        gates = [
+            gate
+            for gate in gates_over(store, task_id, at_hlc=work[0])
+            if gate.rules.get("enforced") and gate.hlc < work[0]
+        ]
+        if not gates or _is_overridden(record, course):
+            return False
+        return any(
+            not all(document and verdict_on(record, name, document) for name in needs_of(gate))
+            and self._applies(gate, task_id, *work)
+            for gate in gates
+        )
+
+    def stale(self) -> list[WorknodeId]:
+        """Return the undecided tasks to ask about again, because the log has grown."""
+        if not self._undecided:
+            return []
+        size = self._log_size()
+        tasks = [task for task, asked_at in self._undecided.items() if asked_at != size]
+        for task in tasks:
+            del self._undecided[task]
+        return tasks
+
+    def _log_size(self) -> int:
+        return -1 if self.replica.held.is_behind else len(self.replica.table.hlcs)
+
+    def _applies(self, gate: Gate, task_id: WorknodeId, hlc: int, dot: Dot) -> bool:
+        try:
+            applies = self._matches(gate, task_id, hlc) and seen_before(
+                self.replica.held, dot_entry(dot), dot_entry(gate.dot)
+            )
+        except NotHereYet:
+            applies = None
+        if applies is None:
+            self._undecided[task_id] = self._log_size()
+        # Until the log decides, do not free dependants on a result that may lack approval.
+        return applies is not False
+
+    def _matches(self, gate: Gate, task_id: WorknodeId, hlc: int) -> bool:
+        where, replica = gate.rules.get("where"), self.replica
+        if not where:
+            return True
+        registry = KindRegistry.from_store(replica.store)
+        try:
+            parsing = Door(registry, milliseconds(hlc), find=partial(resolve, replica))
+            predicate = Predicate(str(where), parsing)
+        except LocalError:
+            return False
+        return (
+            _UNSTABLE.isdisjoint(predicate.names)
+            and predicate(Glance(Views(replica, registry), task_id))
+            and predicate.names.isdisjoint(self._written_after(task_id, hlc))
+        )
+
+    def _written_after(self, task_id: WorknodeId, hlc: int) -> set[str]:
+        """Return the fields written after *hlc*. Cells keep no trace of a removal from a set."""
+        held, names = self.replica.held, set[str]()
+        for n in held.touching(task_id):
+            data = held.data_at(n) if held.table.hlcs[n] > hlc and held.table.counts(n) else None
+            for index in range(len(data.ops)) if data else ():
+                op = data and parse_op(data, index)
+                if op and op.node == task_id:
+                    names.add(getattr(op.payload, "name", ""))
+        return names
+
+
+def needs_of(gate: Gate) -> list[Verdict]:
+    """Return the verdicts that a gate requires."""
+    needs: dict[Verdict, bool] = {ATTESTED: gate.needs_check, REVIEWED: gate.needs_person}
+    return [name for name, is_needed in needs.items() if is_needed]
+
+
+def _completion(record: Worknode, course: Course) -> tuple[int, Dot] | None:
+    """Return the write that completed the task; None if it was created completed, as by imports."""
+    if course.result is not None:
+        return course.result.hlc, course.result.at
+    cell = record.cells.get((*STATUS, REGISTER))
+    if not isinstance(cell, RegisterCell):
+        return None
+    is_history = any(cell.hlc <= creation.hlc for creation in record.creates.values())
+    return None if is_history else (cell.hlc, cell.dot)
+
+
+def _is_overridden(record: Worknode, course: Course) -> bool:
+    cell = record.cells.get((NS_APPROVAL, OVERRIDE, REGISTER))
+    return isinstance(cell, RegisterCell) and bool(cell.value) and cell.hlc > reopened_hlc(course)

@@ -1,0 +1,117 @@
+"""
+Deliveries: finished work that must be approved or merged before its task is completed.
+
+A delivery is a register on the task. Each verdict copies the delivery that it judges, so an
+approval never carries over to another attempt or commit. Verdicts are in the approval namespace,
+which only members with APPROVE can write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal, TypeAlias
+
+from capability.ops import NS_APPROVAL, NS_PLAIN
+from crdt.cells import REGISTER, Dot, RegisterCell
+from crdt.classes import frozen
+from mesh.worknode.record import Worknode
+from mesh.worknode.stage import Stage
+from mesh.worknode.task_state import FREE, Course, is_word
+from mesh.worknode.text import Json, to_json
+
+#: Plain registers: the delivery, its result, the landing target, and the merge that landed it.
+DELIVERED: Final = "delivered"
+RESULT: Final = "_result"
+LAND: Final = "_land"
+LANDED: Final = "_landed"
+#: A plain set with the number of every attempt that ended in a delivery.
+DELIVERED_ATTEMPTS: Final = "_delivered_attempts"
+
+#: The approval registers: a validator's verdict, a person's, and a decision to skip both.
+Verdict: TypeAlias = Literal["attested", "reviewed", "override"]
+ATTESTED: Final = "attested"
+REVIEWED: Final = "reviewed"
+OVERRIDE: Final = "override"
+
+
+@frozen
+class Delivery:
+    """
+    The latest delivery of a task.
+
+    Attributes:
+        document: The register's value: `attempt`, `by`, `commit`, `files` and `needs`.
+        is_current: False once it is rejected, or the task has failed or been requeued since.
+        missing: The verdicts that it still needs.
+        target: Where it is to be merged, if anywhere.
+    """
+
+    document: Mapping[str, Json]
+    hlc: int
+    dot: Dot
+    is_current: bool
+    missing: frozenset[Verdict]
+    target: Json
+
+    @property
+    def attempt(self) -> int:
+        return int(self.document["attempt"])
+
+    @property
+    def stage(self) -> Stage:
+        return Stage.LANDING if self.target and not self.missing else Stage.REVIEW
+
+
+def delivery_of(record: Worknode, course: Course) -> Delivery | None:
+    """Return the task's latest delivery, or None if there has been none."""
+    cell = record.cells.get((NS_PLAIN, DELIVERED, REGISTER))
+    if not isinstance(cell, RegisterCell):
+        return None
+    document = to_json(cell.value)
+    # Users may have a field of this name, so require an attempt that was really claimed.
+    if not isinstance(document, dict) or not any(
+        type(document.get("attempt")) is int and attempt == document["attempt"]
+        for _, attempt in course.claims
+    ):
+        return None
+    # Version 0.1.0 knows only validators, and writes no `needs`.
+    needs = document.get("needs")
+    needs = needs if isinstance(needs, list) else [ATTESTED]
+    verdicts: dict[Verdict, bool | None] = {
+        name: verdict_on(record, name, document) for name in (ATTESTED, REVIEWED)
+    }
+    is_waived = verdict_on(record, OVERRIDE, document)
+    is_superseded = max(course.failed_hlc, _requeued_hlc(record, course)) > cell.hlc
+    return Delivery(
+        document=document,
+        hlc=cell.hlc,
+        dot=cell.dot,
+        is_current=not is_superseded and False not in verdicts.values(),
+        missing=frozenset(
+            name for name, ok in verdicts.items() if name in needs and not (ok or is_waived)
+        ),
+        target=_register(record, NS_PLAIN, LAND),
+    )
+
+
+def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:
+    """Return whether the verdict approves that delivery, or None if it is not about it."""
+    verdict = _register(record, NS_APPROVAL, name)
+    if not isinstance(verdict, dict) or verdict.get("delivered") != document:
+        return None
+    return not verdict.get("findings")
+
+
+def reopened_hlc(course: Course) -> int:
+    """Return when a result of the task was last taken back; 0 if never."""
+    return course.reopened[0] if course.reopened and isinstance(course.reopened[0], int) else 0
+
+
+def _requeued_hlc(record: Worknode, course: Course) -> int:
+    requeues = (step.hlc for step in record.steps if is_word(step) and (step.value or "") in FREE)
+    return max((reopened_hlc(course), *requeues))
+
+
+def _register(record: Worknode, ns: int, name: str) -> Json:
+    cell = record.cells.get((ns, name, REGISTER))
+    return to_json(cell.value) if isinstance(cell, RegisterCell) else None

@@ -1,0 +1,46 @@
+"""
+Duplicate work: tasks on which two agents worked at the same time, as far as the log shows it.
+
+Ordinary tasks run at least once. Across a partition, or after a takeover, two attempts can overlap.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from capability.ops import OP_RELEASE
+from crdt.hlc import milliseconds
+from mesh.worknode.record import Worknode
+from mesh.worknode.task_state import ALTERNATE, COMPLETED, LOST, TAKEN_OVER, Course, Step
+
+#: A claim that lost a race and was released this soon never started its work. A guess: workers wait
+#: for their competitors to see a claim, for well under a second, before they start.
+_RACE_MS: Final = 2_000
+
+
+class Duplication(StrEnum):
+    """The evidence that work was duplicated, strongest first."""
+
+    FINISHED_TWICE = "finished twice"
+    CLAIMED_TWICE = "claimed concurrently"
+    TAKEN_OVER = "taken over"
+
+
+def duplication(record: Worknode, course: Course) -> Duplication | None:
+    """Return why the task is thought to have run more than once; None for plain retries."""
+    fates = course.fates
+    if ALTERNATE in fates.values():
+        return Duplication.FINISHED_TWICE
+    for claim in course.claims.values():
+        is_winner = course.result is not None and claim.attempt == course.result.attempt
+        has_lost = fates[claim.at] == LOST or (fates[claim.at] == COMPLETED and not is_winner)
+        if has_lost and claim.at not in course.late and _lasted_ms(record, claim) > _RACE_MS:
+            return Duplication.CLAIMED_TWICE
+    return Duplication.TAKEN_OVER if TAKEN_OVER in fates.values() else None
+
+
+def _lasted_ms(record: Worknode, claim: Step) -> int:
+    """Return how long a lost claim lasted. Its node releases it on learning of the loss."""
+    ends = (step.hlc for step in record.steps if step.code == OP_RELEASE and claim.at in step.cites)
+    return milliseconds(min(ends, default=claim.hlc)) - milliseconds(claim.hlc)

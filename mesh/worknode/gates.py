@@ -1,0 +1,128 @@
+"""
+Gates as stored in the tree: conditions that a task must meet before it is completed.
+
+A gate is a register in the PLAN namespace of a Worknode and applies to the tasks at and below it.
+Validators receive their work as a *check*: a subtask with a reserved origin key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, TypedDict
+
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId
+from capability.ops import NS_PLAN
+from crdt.cells import REGISTER, Dot, RegisterCell
+from crdt.classes import frozen
+from mesh.worknode.record import Worknode
+from mesh.worknode.store import Store
+from mesh.worknode.text import to_json
+
+#: The prefix of the registers that define gates.
+PREFIX: Final = "_gate:"
+#: The prefix of a check's origin key. It is not valid UTF-8, so no `--key` can produce it.
+CHECK_KEY: Final = b"\xffcheck "
+#: The skill that checks require.
+VALIDATE: Final = "validate"
+
+
+class GateRules(TypedDict, total=False):
+    """The conditions of a gate, as stored in its register."""
+
+    run: str
+    coverage: int
+    report: str
+    complexity: int
+    lines: int
+    documented: bool
+    human: bool
+    where: str
+    #: Replicas keep a later unapproved result in review. Gates written by 0.1.0 lack this key.
+    enforced: bool
+
+
+_MEASURED: Final = ("run", "coverage", "complexity", "lines", "documented")
+
+
+@frozen
+class Gate:
+    """A gate, the Worknode that defines it, and the timestamp and dot of the definition."""
+
+    name: str
+    defined_on: WorknodeId
+    rules: GateRules
+    hlc: int = 0
+    dot: Dot = 0
+
+    @property
+    def needs_check(self) -> bool:
+        """Whether a validator must run it."""
+        return any(self.rules.get(name) for name in _MEASURED)
+
+    @property
+    def needs_person(self) -> bool:
+        return bool(self.rules.get("human"))
+
+
+def gate_cells(record: Worknode) -> Iterator[tuple[str, RegisterCell]]:
+    """Yield the name and register of each gate that the record defines or has defined."""
+    for (ns, name, type_code), cell in record.cells.items():
+        if ns == NS_PLAN and type_code == REGISTER and name.startswith(PREFIX):
+            assert isinstance(cell, RegisterCell)
+            yield name.removeprefix(PREFIX), cell
+
+
+def gates_at(store: Store, worknode_id: WorknodeId) -> list[Gate]:
+    """Return the gates that one Worknode defines, by name."""
+    record = store.worknodes.get(worknode_id)
+    gates = []
+    for name, cell in gate_cells(record) if record else ():
+        rules: GateRules | None = to_json(cell.value)
+        if isinstance(rules, dict):
+            gates.append(Gate(name, worknode_id, rules, cell.hlc, cell.dot))
+    return sorted(gates, key=lambda gate: gate.name)
+
+
+def gates_over(store: Store, worknode_id: WorknodeId, *, at_hlc: int | None = None) -> list[Gate]:
+    """Return the gates along the Worknode's `lineage`, nearest first, ignoring their `where`."""
+    return [gate for one in lineage(store, worknode_id, at_hlc) for gate in gates_at(store, one)]
+
+
+def lineage(store: Store, worknode_id: WorknodeId, at_hlc: int | None = None) -> list[WorknodeId]:
+    """
+    Return the Worknode and its ancestors, now or as of *at_hlc*.
+
+    Archiving is ignored, so that a trip through the trash sheds no gates.
+    """
+    path: dict[WorknodeId, None] = {}
+    here: WorknodeId | None = worknode_id
+    while here is not None and here not in path:
+        path[here] = None
+        parent = store.parent(here)
+        here = parent if at_hlc is None and parent != TRASH else _parent_at(store, here, at_hlc)
+    # Concurrent moves that the tree skipped can close a cycle before the root is reached.
+    return list({**path, store.root: None})
+
+
+def _parent_at(store: Store, worknode_id: WorknodeId, hlc: int | None) -> WorknodeId | None:
+    record = store.worknodes.get(worknode_id)
+    moves = [
+        move
+        for move in (record.moves.values() if record else ())
+        if move.parent != TRASH and (hlc is None or move.key[0] <= hlc)
+    ]
+    if moves:
+        return max(moves, key=lambda move: move.key).parent
+    origin = store.births.get(worknode_id)
+    return None if origin is None else origin.parent
+
+
+def checked_task(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
+    """
+    Return the task that a check verifies, or None if the Worknode is not a check.
+
+    This goes by the immutable origin. If a field decided it, setting that field would skip gates.
+    """
+    origin = store.births.get(worknode_id)
+    is_check = origin and origin.key_class == CLASS_SHARED and origin.key.startswith(CHECK_KEY)
+    return origin.parent if origin and is_check else None

@@ -1,0 +1,187 @@
+"""
+Why a task cannot be started: the typed reasons, and the rules that both backends share.
+
+The backlog adds what follows from other Worknodes, and `mesh.features.tasks.eligibility` what
+depends on the caller.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import Enum, auto
+from typing import Final, Literal, Protocol, TypeAlias
+
+from capability.ids import WorknodeId
+from crdt.classes import frozen
+from mesh.worknode.task_state import ENDED, FREE, MARKS
+
+#: Worknodes that a search of the dependency graph visits. A guess: more than people link by hand.
+SEARCH_MAX: Final = 4_096
+Column: TypeAlias = Literal["ready", "claimed", "later", "waiting", "stuck"]
+
+
+class WaitReason(Enum):
+    """Why a task is not offered."""
+
+    NOT_A_TASK = auto()
+    ENDED = auto()
+    ARCHIVED = auto()
+    #: It depends, directly or indirectly, on itself.
+    CYCLE = auto()
+    DEPENDENCIES = auto()
+    SUBTASKS = auto()
+    CLAIMED = auto()
+    #: Its status says that work has started, but there is no claim.
+    MARKED = auto()
+    #: Any other status that keeps a task out of the queue.
+    STATUS = auto()
+    EXPIRED = auto()
+    #: Its retry or snooze time, or that of an ancestor, is still in the future.
+    DEFERRED = auto()
+    #: A swarm above it is at its limit of concurrent claims.
+    SWARM_FULL = auto()
+    #: It is delivered, and awaits approval or landing.
+    DELIVERED = auto()
+    NEEDS_ANSWER = auto()
+    #: It or an ancestor is paused.
+    PAUSED = auto()
+    #: An ancestor waits for a dependency or is cancelled.
+    ANCESTOR = auto()
+
+    # These depend on the caller.
+    NO_PERMISSION = auto()
+    ASSIGNED = auto()
+    #: It is a check and the caller is not a validator, or the reverse.
+    ROLE = auto()
+    OWN_DELIVERY = auto()
+    #: A budget that covers it is used up.
+    BUDGET = auto()
+
+
+#: These only keep a task from being offered; it can still be claimed by id.
+_ADVISORY: Final = frozenset(
+    {
+        WaitReason.DEFERRED,
+        WaitReason.PAUSED,
+        WaitReason.ANCESTOR,
+        WaitReason.MARKED,
+        WaitReason.ASSIGNED,
+        WaitReason.ROLE,
+        WaitReason.OWN_DELIVERY,
+    }
+)
+
+
+@frozen
+class Waits:
+    """
+    The obstacle that keeps a task from being offered.
+
+    Attributes:
+        reason: The cause, for code to branch on.
+        why: The cause as a phrase that follows the task's name and precedes those in *on*.
+        on: The Worknodes that block the task, if any.
+    """
+
+    reason: WaitReason
+    why: str
+    on: tuple[WorknodeId, ...] = ()
+
+    @property
+    def may_claim(self) -> bool:
+        """Whether the task can still be claimed by id."""
+        return self.reason in _ADVISORY
+
+    @property
+    def is_marked(self) -> bool:
+        return self.reason is WaitReason.MARKED
+
+
+def own_obstacle(
+    status: str, *, is_claimed: bool, expires_ms: int | None, retry_ms: int, now_ms: int
+) -> Waits | None:
+    """Return the obstacle that lies in the task itself, if any."""
+    if status in ENDED:
+        return Waits(WaitReason.ENDED, f"is {status}")
+    if is_claimed:
+        return Waits(WaitReason.CLAIMED, "is claimed")
+    if status not in FREE:
+        return Waits(WaitReason.MARKED if status in MARKS else WaitReason.STATUS, f"is {status}")
+    if expires_ms is not None and expires_ms <= now_ms:
+        return Waits(WaitReason.EXPIRED, "is expired")
+    if retry_ms > now_ms:
+        return Waits(WaitReason.DEFERRED, f"is deferred for {_span(retry_ms - now_ms)}")
+    return None
+
+
+def inherited_obstacle(
+    ancestor: WorknodeId, status: str, *, is_paused: bool, not_before_ms: int, now_ms: int
+) -> Waits | None:
+    """Return the obstacle that an ancestor puts on its subtree, apart from its dependencies."""
+    if status == "cancelled":
+        return Waits(WaitReason.ANCESTOR, "is part of cancelled work:", (ancestor,))
+    if is_paused:
+        return Waits(WaitReason.PAUSED, "is paused with", (ancestor,))
+    if not_before_ms > now_ms:
+        why = f"is deferred for {_span(not_before_ms - now_ms)} with"
+        return Waits(WaitReason.DEFERRED, why, (ancestor,))
+    return None
+
+
+def _span(ms: int) -> str:
+    for unit, unit_ms in (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000)):
+        if ms >= 2 * unit_ms:
+            return f"{round(ms / unit_ms)} {unit}"
+    return f"{ms / 1000:.0f} s"
+
+
+def column_of(waits: Waits | None) -> Column:
+    """
+    Classify an open task by its obstacle.
+
+    `later` is deferred, `waiting` depends on other work or on a review, and `stuck` needs a person.
+    """
+    if waits is None or waits.reason is WaitReason.CLAIMED:
+        return "claimed"
+    if waits.reason is WaitReason.DEFERRED:
+        return "later"
+    is_waiting = waits.on or waits.reason in {WaitReason.DELIVERED, WaitReason.PAUSED}
+    return "waiting" if is_waiting else "stuck"
+
+
+class TaskGraph(Protocol):
+    """The tree and the dependencies, as either backend stores them."""
+
+    def parent(self, node: WorknodeId) -> WorknodeId | None: ...
+    def needed_by(self, node: WorknodeId) -> Iterable[WorknodeId]: ...
+    def subtree(self, node: WorknodeId) -> Iterable[WorknodeId]: ...
+
+
+def inherited_needs(
+    graph: TaskGraph, task: WorknodeId, ancestor: WorknodeId, needs: Iterable[WorknodeId]
+) -> Waits | None:
+    """
+    Return the obstacle that an ancestor's open dependencies put on *task*.
+
+    Two kinds are left out, because waiting for them would deadlock: those in the ancestor's own
+    subtree, and those that wait for *task* themselves.
+    """
+    outside = [need for need in needs if not _is_below(graph, need, ancestor)]
+    waiters: set[WorknodeId] = set()
+    todo: list[WorknodeId | None] = [task] if outside else []
+    while todo and len(waiters) < SEARCH_MAX:
+        here = todo.pop()
+        if here is not None and here != ancestor and here not in waiters:
+            waiters.add(here)
+            dependants = [one for one in graph.needed_by(here) if one != ancestor]
+            todo += [graph.parent(here), *dependants]
+            todo += [below for one in dependants for below in graph.subtree(one)]
+    blocking = tuple(need for need in outside if need not in waiters)
+    return Waits(WaitReason.ANCESTOR, "has a parent that waits for", blocking) if blocking else None
+
+
+def _is_below(graph: TaskGraph, node: WorknodeId, ancestor: WorknodeId) -> bool:
+    here = graph.parent(node)
+    while here is not None and here != ancestor:
+        here = graph.parent(here)
+    return here is not None

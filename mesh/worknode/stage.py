@@ -1,0 +1,49 @@
+"""
+The stage of a task: where it is in its lifecycle, for people and for dependants.
+
+    waiting → ready → running → review → landing → done
+
+A stage is derived on read from replicated state and the time; nothing stores it. It is finer than
+the `status` field, whose values are fixed by released versions.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from mesh.worknode.obstacles import WaitReason, Waits
+
+
+class Stage(StrEnum):
+    """The values of the `stage` key."""
+
+    WAITING = "waiting"
+    READY = "ready"
+    RUNNING = "running"
+    REVIEW = "review"
+    LANDING = "landing"
+    DONE = "done"
+    NEEDS_ANSWER = "needs_answer"
+    PAUSED = "paused"
+    FAILED = "failed"
+    CANCELLED = "cancelled"
+
+
+#: The stage that follows from each status that ends a task.
+END_STAGES: Final = {
+    "completed": Stage.DONE,
+    "cancelled": Stage.CANCELLED,
+    "failed": Stage.FAILED,
+    "expired": Stage.FAILED,
+}
+_BY_REASON: Final = {
+    WaitReason.PAUSED: Stage.PAUSED,
+    WaitReason.EXPIRED: Stage.FAILED,
+    WaitReason.MARKED: Stage.RUNNING,
+}
+
+
+def stage_by_obstacle(waits: Waits | None) -> Stage:
+    """Return the stage of an open task that is neither claimed nor delivered."""
+    return Stage.READY if waits is None else _BY_REASON.get(waits.reason, Stage.WAITING)
