@@ -16,12 +16,24 @@ from typing import TYPE_CHECKING, Final, assert_never
 from attrs import define, field, frozen
 
 from capability.keys import Signer
-from mesh.core.effects import Connect, Disconnect, Effect, Emit, Log, Persist, Reply, Send
+from mesh.core.effects import (
+    Connect,
+    Disconnect,
+    Effect,
+    Emit,
+    Log,
+    Persist,
+    ReadRange,
+    Reply,
+    Send,
+    StoreRange,
+)
 from mesh.core.errors import MeshError, RemoteError, StorageError
 from mesh.core.inputs import Address, Found, Input, Now, Submit, Tick
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
 from mesh.core.records import Record
 from mesh.engine.engine import Engine, EngineConfig
+from simulations.blobs import JOB_US, Blobs
 from simulations.clock import HostClock
 from simulations.disk import Disk
 
@@ -63,6 +75,7 @@ class Host:
     disk: Disk
     rng: Random
     clock: HostClock = field(factory=HostClock)
+    blobs: Blobs = field(factory=Blobs, kw_only=True)
     #: Tells its peers where it listens, so that they tell others. A silent host keeps the links
     #: that it was given.
     is_open: bool = True
@@ -347,9 +360,7 @@ class Host:
         for effect in effects:
             match effect:
                 case Send(link, data):
-                    said = data if self.liar is None else self.liar.outlet(link, data)
-                    if said is not None:
-                        network.send(self, link, said)
+                    self._send(link, data)
                 case Persist():
                     pass
                 case Emit(events):
@@ -362,8 +373,19 @@ class Host:
                     network.disconnect(self, link, reason)
                 case Log():
                     self.lines.append(effect)
+                case ReadRange() | StoreRange():
+                    self.world.after(JOB_US, self._run_file_job, self.incarnation, effect)
                 case _:
                     assert_never(effect)
+
+    def _send(self, link: int, data: bytes) -> None:
+        said = data if self.liar is None else self.liar.outlet(link, data)
+        if said is not None:
+            self.world.network.send(self, link, said)
+
+    def _run_file_job(self, incarnation: int, job: ReadRange | StoreRange) -> None:
+        if incarnation == self.incarnation:
+            self.put(self.blobs.run(job, is_full=self.disk.is_full))
 
     # -- time -----------------------------------------------------------------------------------
 

@@ -27,6 +27,7 @@ PURE_PACKAGES = (
     "mesh.swarm",
     "mesh.consensus",
     "mesh.triggers",
+    "mesh.transfer",
     "mesh.engine",
 )
 SIMULATIONS = "simulations"

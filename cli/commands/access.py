@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -15,6 +16,7 @@ from cli.parsing.from_spec import by_hand
 from mesh.core.errors import LocalError, Unknown, UsageError
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
+from mesh.storage import blobs
 
 #: The answer may take so much longer than the wait for a member.
 _SLACK_S: Final = 10.0
@@ -92,6 +94,7 @@ def leave(app: App, operation: Operation, given: dict[str, Any]) -> int:
                 "the node has not stopped, so its key is still here",
                 hint="`mesh down`, and then again: mesh leave --force",
             )
+        shutil.rmtree(app.home.path / blobs.FOLDER, ignore_errors=True)
         undo(app.home)
 
     return agreed(

@@ -30,6 +30,7 @@ FILE: Final = "config.toml"
 FORMER: Final = "up.json"
 #: Of the file. A guess: a thousand times what people write.
 _CHARACTERS_MAX: Final = 262_144
+FILES_QUOTA_MB: Final = 10 * 1024
 _NOTHING: Final = "none"
 _HEAD: Final = "How this node starts: `mesh config get` lists what may stand here."
 
@@ -152,6 +153,13 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         str,
         "localhost",
         "Who takes mail: smtp://USER:PASSWORD@HOST:587.",
+        is_of_up=False,
+        is_live=True,
+    ),
+    "files_quota_mb": Setting(
+        lambda value: click.IntRange(min=0).convert(value, None, None),
+        FILES_QUOTA_MB,
+        "Disk space for attached files and logs, in MiB.",
         is_of_up=False,
         is_live=True,
     ),

@@ -33,11 +33,13 @@ def rename(data: dict[str, Any]) -> str:
 def leaving(data: dict[str, Any]) -> str:
     """What leaving means, before it is done."""
     keep = "1 member keeps" if data["members"] == 1 else f"{data['members']} members keep"
+    # A node that still runs an earlier version does not send this key.
+    sole = data.get("sole_copies")
     return (
         f"{one_line(data['name'])} leaves {one_line(data['mesh'])} for good\n"
         f"  deleted: its key and its copy in {data['home']}\n"
         f"  {keep if data['members'] else 'nobody keeps'} what was written here"
-    )
+    ) + (f"\n  files that only this node stores: {sole} (lost with --force)" if sole else "")
 
 
 def leave(data: dict[str, Any]) -> str:

@@ -76,4 +76,30 @@ class Log:
     fields: tuple[tuple[str, object], ...] = ()
 
 
-Effect = Persist | Send | Connect | Disconnect | Emit | Reply | Log
+@frozen
+class ReadRange:
+    """Read from a file for a peer, and answer with `RangeRead`."""
+
+    job: int
+    subject: bytes
+    offset: int
+    length: int
+
+
+@frozen
+class StoreRange:
+    """
+    Append to a download if it ends at *offset*, and answer with `RangeStored`.
+
+    Once it has *size* bytes, it is checked against *digest* and either stored or discarded.
+    """
+
+    job: int
+    digest: bytes
+    size: int
+    offset: int
+    data: bytes
+
+
+FileJob = ReadRange | StoreRange
+Effect = Persist | Send | Connect | Disconnect | Emit | Reply | Log | FileJob

@@ -253,6 +253,59 @@ class Stands:
 
 
 @frozen
+class FetchFile:
+    """Download *subject* into the blob store. *holders* are known to have it; others may, too."""
+
+    request: int
+    subject: bytes
+    holders: tuple[NodeKey, ...]
+    digest: bytes
+    size: int
+
+
+@frozen
+class ReadRemote:
+    """Read a range of *subject* from another node. The reply is (total size, bytes)."""
+
+    request: int
+    subject: bytes
+    holders: tuple[NodeKey, ...]
+    offset: int
+    length: int
+
+
+@frozen
+class RangeRead:
+    """The result of a `ReadRange` job. *size* is None if the subject is not here."""
+
+    job: int
+    size: int | None
+    data: bytes
+
+
+@frozen
+class RangeStored:
+    """
+    The result of a `StoreRange` job.
+
+    Attributes:
+        stored: How many bytes of the file are on disk.
+        is_complete: The file matches its hash and is durable.
+        is_corrupt: The file was whole but did not match, and has been discarded.
+        error: Why the disk failed; empty if it did not.
+    """
+
+    job: int
+    stored: int
+    is_complete: bool = False
+    is_corrupt: bool = False
+    error: str = ""
+
+
+FileInput = FetchFile | ReadRemote | RangeRead | RangeStored
+
+
+@frozen
 class Tick:
     """A deadline has passed."""
 
@@ -270,6 +323,7 @@ Requested = (
     | Decide
     | DecideValue
     | PassOn
+    | FileInput
 )
 
 Input = (

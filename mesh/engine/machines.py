@@ -21,7 +21,7 @@ from mesh.consensus.messages import Ask, AskChange, AskSuccession
 from mesh.consensus.registers import check_change
 from mesh.consensus.voting import Voting
 from mesh.core.effects import Effect
-from mesh.core.inputs import Decide, DecideValue, Idle, Leave, Now, PassOn
+from mesh.core.inputs import Decide, DecideValue, FileInput, Idle, Leave, Now, PassOn
 from mesh.core.ports import LinkMachine, LogReader, Peer
 from mesh.engine.hello import EngineConfig, is_member
 from mesh.engine.peer_exchange import Introductions
@@ -33,8 +33,9 @@ from mesh.gossip.views import Views
 from mesh.replica.bootstrap.backfill import Following
 from mesh.replica.bootstrap.sender import Lending
 from mesh.replica.replica import Replica
-from mesh.replica.state.authorize import COUNTS, judge
+from mesh.replica.rights import would_count
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
+from mesh.transfer.machine import FileTransfer
 from mesh.worknode.levels import level_of, seen
 from mesh.worknode.voters import named
 
@@ -47,6 +48,7 @@ class Machines:
     beats: Beats
     voting: Voting
     lending: Lending
+    files: FileTransfer
 
     @classmethod
     def of(
@@ -94,11 +96,16 @@ class Machines:
             random=membership.random,
             reach=partial(need, membership),
         )
-        machines = (introductions, *chosen, beats, lending, following, voting)
-        return cls(machines, beats, voting, lending)
+        files = FileTransfer.create(replica.author, encode_message, partial(need, membership))
+        machines = (introductions, *chosen, beats, lending, following, voting, files)
+        return cls(machines, beats, voting, lending, files)
 
-    def do(self, item: Idle | Leave | Decide | DecideValue | PassOn, now: Now) -> list[Effect]:
+    def do(
+        self, item: Idle | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
+    ) -> list[Effect]:
         """What this node itself wants of one of them."""
+        if isinstance(item, FileInput):
+            return self.files.local(item, now)
         match item:
             case Idle():
                 return self.beats.agents(item)
@@ -153,7 +160,7 @@ def _is_over(replica: Replica, held: Held) -> bool:
 def _may_claim(replica: Replica, author: NodeKey, ask: Ask) -> bool:
     """Whether a claim of *author* would count, and the lot is that of the task which he names."""
     claim = Op(OP_CLAIM, 0, ask.node, (), Claim(1, 0))
-    return _is_its_lot(replica, ask) and _would_count(replica, author, claim)
+    return _is_its_lot(replica, ask) and would_count(replica, author, claim)
 
 
 def _is_its_lot(replica: Replica, ask: Ask | AskSuccession) -> bool:
@@ -182,7 +189,7 @@ def _may_change(replica: Replica, author: NodeKey, ask: AskChange) -> bool:
     voters = None if level is None else level.voters
     if voters is None or voters.lot != ask.lot:
         return False
-    return _would_count(
+    return would_count(
         replica, author, Op(OP_REGISTER, 0, ask.node, (), Register(ask.ns, name, None))
     )
 
@@ -194,15 +201,3 @@ def _decided(replica: Replica, ask: AskChange) -> int:
     if level is None or level.voters is None or level.voters.lot != ask.lot:
         return INT_MAX
     return seen(store, ask.node, level, ask.ns, name)
-
-
-def _would_count(replica: Replica, author: NodeKey, op: Op) -> bool:
-    births, ledger = replica.store.judging_births(), replica.held.ledger
-    # Who has founded the mesh has no grant.
-    root = ledger.authority(b"", author) if ledger.leads(author) else None
-    held = [root, *(each for _, each in ledger.grants_to(author))]
-    return any(
-        judge(op, authority=one, author=author, session=b"", seq=1, births=births) == COUNTS
-        for one in held
-        if one is not None
-    )

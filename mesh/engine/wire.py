@@ -78,11 +78,20 @@ from mesh.replica.bootstrap.sender import (
 )
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay, read_relay
+from mesh.transfer.messages import (
+    Chunk,
+    Locate,
+    Read,
+    TransferMessage,
+    read_chunk,
+    read_locate,
+    read_read,
+)
 
 __all__ = ["TAGS", "Message", "Unknown", "decode_message", "encode_message"]
 
 #: All that peers say to each other.
-Message = GossipMessage | Beat | Borrow | BorrowPart | Lent | Relay | Ballot
+Message = GossipMessage | Beat | Borrow | BorrowPart | Lent | Relay | Ballot | TransferMessage
 
 
 @frozen
@@ -376,6 +385,9 @@ _TABLE: Final[
     (22, Relay, _plain, read_relay),
     (23, Ballot, write_ballot, read_ballot),
     (24, BorrowPart, _plain, read_part),
+    (25, Locate, _plain, read_locate),
+    (26, Read, _plain, read_read),
+    (27, Chunk, _plain, read_chunk),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}

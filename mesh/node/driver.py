@@ -23,7 +23,19 @@ import trio
 
 from capability.ids import NodeKey
 from crdt.classes import define, field
-from mesh.core.effects import Connect, Disconnect, Effect, Emit, Log, Persist, Reply, Send
+from mesh.core.effects import (
+    Connect,
+    Disconnect,
+    Effect,
+    Emit,
+    FileJob,
+    Log,
+    Persist,
+    ReadRange,
+    Reply,
+    Send,
+    StoreRange,
+)
 from mesh.core.errors import UNREADABLE, MeshError, StorageError, Unavailable, Unknown
 from mesh.core.events import Event
 from mesh.core.inputs import (
@@ -116,6 +128,7 @@ class Driver(Generic[E]):
     _recorder: Recorder | None = None
     # Replaced in tests on a virtual clock, which does not wait for threads.
     _in_thread: Callable[..., Awaitable[Any]] = field(factory=Worker)
+    _run_file_job: Callable[[FileJob], None] = lambda _: None
     failure: MeshError | None = None
     inbox: Inbox = field(factory=Inbox)
     requests: Requests = field(factory=Requests)
@@ -313,6 +326,8 @@ class Driver(Generic[E]):
                 reach("after_reply")
             case Log():
                 self._log(effect)
+            case ReadRange() | StoreRange():
+                self._run_file_job(effect)
             case _:
                 assert_never(effect)
 

@@ -29,6 +29,7 @@ from mesh.engine.engine import Engine, EngineConfig
 from mesh.node.bootstrap_verify import check_loan, load_lent
 from mesh.node.clock import system_now
 from mesh.node.driver import Driver
+from mesh.node.file_jobs import FileJobs
 from mesh.node.handshake import ChannelKeys
 from mesh.node.inbox import Inbox
 from mesh.node.links import Links
@@ -75,6 +76,7 @@ class Parts:
     discovery: Discovery | None
     recorder: Recorder | None
     store: SqliteStore
+    file_jobs: FileJobs
     #: What others are told to dial, if somebody has said so; else it is where this listens.
     advertise: Sequence[Address] | None = None
     scope: trio.CancelScope = field(factory=trio.CancelScope)
@@ -99,6 +101,7 @@ class Parts:
                 # What arrives before the engine has started waits in the inbox.
                 await nursery.start(self.links.run, listeners)
                 await nursery.start(self.driver.run)
+                nursery.start_soon(self.file_jobs.run)
                 if self.discovery is not None:
                     nursery.start_soon(self.discovery.run)
                 nursery.start_soon(partial(check_loan, self.store, self.driver, self.log))
@@ -129,11 +132,7 @@ async def assemble(
         Precondition: The home has no mesh yet.
         StorageError: The disk refused or is damaged.
     """
-    mesh_id = store.meta(META_MESH)
-    if mesh_id is None:
-        raise Precondition(
-            f"{home.path} has an identity, but no mesh", hint="run `mesh init` or `mesh join`"
-        )
+    mesh_id = _mesh_id(home, store)
     signer = SeedSigner(home.seed())
     config = await _config(store, bound, options)
     # Below 2**63, so that a recording can hold it. Jitter needs no better source than this.
@@ -148,7 +147,8 @@ async def assemble(
     keys = ChannelKeys.create(signer, mesh_id)
     listening = partial(_listening, tuple(bound), options.advertise)
     links = Links(keys, inbox.put, log, is_offline=options.is_offline, listening=listening)
-    driver = Driver(
+    file_jobs = FileJobs(home.path, lambda: driver.engine.replica, inbox.put)
+    driver: Driver[Engine] = Driver(
         engine,
         load=load,
         store=store,
@@ -157,6 +157,7 @@ async def assemble(
         log=log,
         recorder=recorder,
         inbox=inbox,
+        run_file_job=file_jobs.submit,
     )
     mesh_name = (store.meta(META_MESH_NAME) or b"").decode(errors="ignore")
     describe = partial(_announcement, mesh_id, signer.public, tuple(bound), mesh_name)
@@ -173,8 +174,18 @@ async def assemble(
         discovery=Discovery(describe, inbox.put, log) if options.mdns else None,
         recorder=recorder,
         store=store,
+        file_jobs=file_jobs,
         advertise=options.advertise,
     )
+
+
+def _mesh_id(home: Home, store: SqliteStore) -> bytes:
+    mesh_id = store.meta(META_MESH)
+    if mesh_id is None:
+        raise Precondition(
+            f"{home.path} has an identity, but no mesh", hint="run `mesh init` or `mesh join`"
+        )
+    return mesh_id
 
 
 def _announcement(

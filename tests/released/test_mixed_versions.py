@@ -46,8 +46,11 @@ def test_old_and_new_node_share_a_backlog(machines):
     design = founder.ok("create", "Design")["id"]
     member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *APART)
     for machine, peer in (machines, reversed(machines)):
-        [row] = machine.ok("upgrade", "--check")["members"]
+        [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         assert row["version"] == VERSIONS[type(peer)]
+        # The only difference is that the release does not transfer files.
+        [problem] = row["problems"]
+        assert ("files" if type(peer) is ReleasedMachine else "upgrade this one") in problem
 
     build = member.ok("create", "Build", "--after", design)["id"]
     member.ok("claim", design, "--session", "designer")

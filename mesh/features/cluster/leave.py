@@ -16,6 +16,7 @@ from mesh.features.access.references import MemberRef
 from mesh.features.agents.principals import nodes_of
 from mesh.features.agents.registry import agent_of, agent_writes, session_name
 from mesh.features.cluster.handlers import status_of, unsent
+from mesh.features.files.replication import sole_copies
 from mesh.node.node import Node
 from mesh.operations.args import LeaveArgs, RenameArgs
 from mesh.operations.context import Context
@@ -23,6 +24,7 @@ from mesh.worknode.node_profile import LEFT, NAME, card_of, has_left
 from mesh.worknode.text import instant_value
 
 _POLL_S: Final = 0.05
+_FILES_POLL_S: Final = 0.25
 
 
 class RenameResult(MemberRef):
@@ -37,6 +39,7 @@ class LeaveResult(MemberRef):
     mesh: str
     members: int
     home: str
+    sole_copies: int
     done: bool
 
 
@@ -89,6 +92,7 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
         "mesh": node.replica.name,
         "members": len(others),
         "home": str(node.home.path),
+        "sole_copies": len(await sole_copies(node)),
         "done": False,
     }
     if args["yes"]:
@@ -97,13 +101,31 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
             await _give_back(node)
             await _say(node, LEFT, instant_value(node.now().wall_ms))
         if not args["force"]:
+            deadline_s = trio.current_time() + args["timeout"]
             try:
                 await _spread(context, args["timeout"])
+                await _hand_over_files(node, deadline_s)
             except Unavailable:
                 await _say(node, LEFT, None)
                 raise
+            answer["sole_copies"] = 0
         answer["done"] = True
     return answer
+
+
+async def _hand_over_files(node: Node, deadline_s: float) -> None:
+    """Wait until every file stored here is confirmed by another member. Raises Unavailable."""
+    if node.replica.writer.standing.why_revoked():
+        return
+    while waiting := await sole_copies(node):
+        if trio.current_time() >= deadline_s:
+            names = ", ".join(f"{record.name!r:.80}" for record in waiting[:3])
+            raise Unavailable(
+                f"no other member has a copy of {len(waiting)} file(s) yet, such as {names}",
+                hint="keep an upgraded member with free quota online and raise --timeout, "
+                "or give the files up with --force",
+            )
+        await trio.sleep(_FILES_POLL_S)
 
 
 async def _give_back(node: Node) -> None:

@@ -1,21 +1,105 @@
-"""Reading files: obtain a verified local copy, and save it under a path."""
+"""Fetching on demand: obtain a verified local copy of a file, from a peer if necessary."""
 
 from __future__ import annotations
 
-from mesh.core.errors import NotFound, Unavailable
+import math
+from typing import Final
+
+import trio
+
+from mesh.core.effects import Log
+from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown
+from mesh.core.inputs import FetchFile
 from mesh.features.files.retention import is_live
 from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import holders
+from mesh.node.file_subjects import file_subject
 from mesh.operations.context import Context
-from mesh.worknode.files import FileRecord
+from mesh.worknode.files import FileRecord, file_record
+
+#: The interval of progress reports, and the pause between two searches for a holder.
+_POLL_S: Final = 0.5
 
 
-async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) -> None:  # noqa: ARG001
-    """Ensure that this node has a verified copy."""
+async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) -> None:
+    """
+    Return when this node has a copy that matches the file's hash.
+
+    A corrupted copy is removed and fetched again. An interrupted download is resumed.
+
+    Args:
+        context: Receives progress reports.
+        record: The file.
+        wait_s: How long to keep searching while no holder is reachable.
+
+    Raises:
+        NotFound: The file was deleted or has expired.
+        Unavailable: No holder is reachable; the message names them.
+        Precondition: There is no room for it.
+    """
     node, storage = context.node, FileStorage.of(context.node)
-    if not is_live(node, record):
-        state = "was deleted" if record.is_deleted else "has expired"
+    record = _still_live(context, record)
+    if storage.blobs.has(record.digest):
+        if await storage.run(storage.blobs.verify, record.digest):
+            return
+        node.log(Log("warning", "file.corrupted", (("sha256", record.digest.hex()),)))
+        (await storage.index()).changed.add(record.digest)
+    if not context.is_running:
+        raise _unreachable(context, record, "this node is not running", "run `mesh up`")
+    await storage.make_room(record.size)
+    give_up_s = trio.current_time() + wait_s
+    while (error := await _download(context, record)) is not None:
+        if not isinstance(error, Unavailable | Unknown):
+            raise error
+        record = _still_live(context, record)
+        if trio.current_time() >= give_up_s:
+            hint = "start one of those nodes, or try again later; `mesh peers` shows who is online"
+            raise _unreachable(context, record, error.message, hint)
+        await trio.sleep(_POLL_S)
+    # It may have been deleted meanwhile.
+    (await storage.index()).changed.add(record.digest)
+    _still_live(context, record)
+
+
+async def _download(context: Context, record: FileRecord) -> MeshError | None:
+    node, blobs = context.node, FileStorage.of(context.node).blobs
+    others = tuple(sorted(record.holders - {node.node_key}))
+
+    async def report() -> None:
+        while True:
+            await trio.sleep(_POLL_S)
+            stored = blobs.partial_size(record.digest)
+            await context.emit({"name": record.name, "bytes": stored, "size": record.size})
+
+    def request(number: int) -> FetchFile:
+        return FetchFile(number, file_subject(record.id), others, record.digest, record.size)
+
+    failure = None
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(report)
+        try:
+            # The state machine gives up when a download stalls.
+            await node.request(request, timeout_s=math.inf)
+        except MeshError as error:
+            failure = error
+        nursery.cancel_scope.cancel()
+    return failure
+
+
+def _still_live(context: Context, record: FileRecord) -> FileRecord:
+    """Return the current state of *record*. Raises NotFound if its bytes should be gone."""
+    current = file_record(context.node.replica.store, record.id)
+    if current is None or not is_live(context.node, current):
+        state = "has expired" if current and not current.is_deleted else "was deleted"
         raise NotFound(f"the file {record.name!r:.200} {state}", hint="attach it again")
-    if not await storage.run(storage.blobs.verify, record.digest):
-        names = ", ".join(map(context.views().who, holders(node, record)))
-        raise Unavailable(f"{record.name!r:.200} is stored on {names}, not on this node")
+    return current
+
+
+def _unreachable(context: Context, record: FileRecord, cause: str, hint: str) -> Unavailable:
+    node = context.node
+    names = [context.views().who(key) for key in holders(node, record) if key != node.node_key]
+    where = f"it is stored on {', '.join(names)}" if names else "no other member has a copy"
+    return Unavailable(
+        f"cannot fetch {record.name!r:.200}: {cause}; {where}",
+        hint=hint if names else "attach it again, or restore a backup that contains it",
+    )

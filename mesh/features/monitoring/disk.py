@@ -12,6 +12,7 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
 from mesh.core.errors import StorageError
 from mesh.node.node import Node
+from mesh.storage import blobs
 from mesh.storage.sizes import sizes
 
 #: What is in the database is measured anew after this time: it has to be read whole.
@@ -82,7 +83,7 @@ def _database(path: Path) -> dict[str, int]:
 
 def _files(home: Path) -> dict[str, int]:
     """The sizes of all files, by what they are."""
-    found = {"database": 0, "logs": 0, "processes": 0, "old": 0}
+    found = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0}
     for path in home.rglob("*"):
         try:
             size = path.lstat().st_size if path.is_file() else 0
@@ -91,6 +92,8 @@ def _files(home: Path) -> dict[str, int]:
         first = path.relative_to(home).parts[0]
         if ".old-" in first:
             found["old"] += size
+        elif first == blobs.FOLDER:
+            found["files"] += size
         elif first.startswith("node.log"):
             found["logs"] += size
         else:

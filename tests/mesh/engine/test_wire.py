@@ -24,6 +24,7 @@ from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import Borrow, BorrowPart, Lent
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay
+from mesh.transfer.messages import Chunk, Locate, Read
 from tests.vectors.naive import pack
 
 VECTORS = Path(__file__).resolve().parents[2] / "vectors" / "wire.json"
@@ -163,6 +164,10 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "borrow": (Borrow(), [20]),
     "borrow_part": (BorrowPart(300, 1_000), [24, 300, 1_000]),
     "lent": (Lent(b"part", done=False), [21, b"part", False]),
+    "locate": (Locate((A,), 300, b"\x00f", 8), [25, [A], 300, b"\x00f", 8]),
+    "read": (Read((A, B), 300, b"\x00f", 70_000, 9), [26, [A, B], 300, b"\x00f", 70_000, 9]),
+    "chunk": (Chunk((A, B), 300, 70_000, b"data"), [27, [A, B], 300, 70_000, b"data"]),
+    "chunk_missing": (Chunk((A, B), 300, None, b""), [27, [A, B], 300, None, b""]),
     "clock": (m.Clock(300), [18, 300]),
     "beat": (Beat(*BEAT), [19, *BEAT]),
     "relay": (Relay(wanted=True, authors=(A, B)), [22, True, [A, B]]),
@@ -200,7 +205,7 @@ def test_a_message_survives_its_bytes(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 25)]
+    assert sorted(TAGS.values()) == [*range(1, 28)]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])

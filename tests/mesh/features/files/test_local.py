@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -13,30 +12,10 @@ from hypothesis import strategies as st
 
 from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
 from mesh.core.file_names import NAME_BYTES_MAX, safe_file_name
-from mesh.core.inputs import Now
 from mesh.features.files.storage import FileStorage
-from mesh.node.node import Node
 from mesh.worknode.files import FILE_BYTES_MAX
-from tests.mesh.features.members import Member, mesh_of
-
-DAY_MS = 86_400_000
-
-
-async def attach(
-    member: Member, task: str, data: bytes, name: str = "report.txt", **args: Any
-) -> Any:
-    path = member.node.home.path.parent / name
-    path.write_bytes(data)
-    (file,) = await member.do("attach", node=task, files=[str(path)], **args)
-    path.unlink()
-    return file
-
-
-def advance(monkeypatch: pytest.MonkeyPatch, node: Node, days: float) -> None:
-    """Move the clock that features read; the engine keeps the real one."""
-    now = node.now()
-    later = Now(now.mono_ms, now.wall_ms + int(days * DAY_MS))
-    monkeypatch.setattr(Node, "now", lambda _: later)
+from tests.mesh.features.files.helpers import advance, attach
+from tests.mesh.features.members import mesh_of
 
 
 @pytest.mark.parametrize("data", [b"", b"hello", os.urandom(5_000_000)], ids=len)
@@ -117,7 +96,7 @@ async def test_a_corrupted_copy_is_never_saved(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         file = await attach(mesh.anna, "/", b"good")
         (tmp_path / "anna" / "blobs" / file["sha256"]).write_bytes(b"evil")
-        with pytest.raises(Unavailable):
+        with pytest.raises(Unavailable, match="no other member has a copy"):
             await mesh.anna.do("file_get", file=file["id"], to=str(tmp_path / "out"))
         assert not (tmp_path / "out").exists()
 

@@ -1,0 +1,222 @@
+"""
+The replicator: a background service that keeps this node's blob store in line with the log.
+
+It fetches and confirms copies of files that have too few, withdraws confirmations whose bytes are
+gone, removes deleted and expired files, and verifies old blobs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import trio
+
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_COMMENT, OP_ADD, Op, SetAdd
+from crdt.classes import define, field
+from mesh.core.effects import Log
+from mesh.core.errors import MeshError
+from mesh.core.writes import AddToSet, RemoveFromSet
+from mesh.features.files.fetch import ensure_local
+from mesh.features.files.retention import DAY_S, is_live
+from mesh.features.files.storage import FileStorage
+from mesh.features.files.views import is_present
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns
+from mesh.replica.rights import would_count
+from mesh.storage.blobs import BlobInfo
+from mesh.transfer.messages import FEATURE_FILES
+from mesh.transfer.placement import copy_delay_s
+from mesh.worknode.files import COPIES, FileRecord, file_record
+
+#: How often changed records are looked at, and how often all of them.
+POLL_S: Final = 1.0
+SWEEP_S: Final = 600.0
+#: The copies on a member that has not been heard for this long are replaced. A guess: longer than
+#: a reboot.
+ABSENT_S: Final = 600.0
+#: The pause after a failed download. It doubles up to `SWEEP_S`.
+RETRY_S: Final = 5.0
+#: Blobs that no record names, and abandoned partial downloads, are removed after this long.
+ORPHAN_S: Final = DAY_S
+#: Each blob is verified again after this long, and about this much in one sweep.
+VERIFY_S: Final = 7 * DAY_S
+VERIFY_BYTES_MAX: Final = 256 * 1024 * 1024
+
+
+@define
+class _Wanted:
+    """A file that is short of copies."""
+
+    due_s: float
+    retry_s: float = RETRY_S
+
+
+@define(eq=False)
+class Replicator:
+    """The state of the service on one node."""
+
+    node: Node
+    storage: FileStorage
+    _wanted: dict[WorknodeId, _Wanted] = field(factory=dict)
+    _has_work: trio.Event = field(factory=trio.Event)
+    #: Every holder that a reviewed record named, and whether its copies counted then.
+    _counted: dict[NodeKey, bool] = field(factory=dict)
+    _sweep_due_s: float = 0.0
+
+    async def run(self) -> None:
+        """Run until cancelled. Downloads have their own task, so that they delay no deletion."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._copy_files)
+            while True:
+                await trio.sleep(POLL_S)
+                await self.review()
+
+    async def review(self) -> None:
+        """Act on the records that have changed, and on all of them if a sweep is due."""
+        index = await self.storage.index(is_patient=True)
+        if trio.current_time() >= self._sweep_due_s:
+            self._sweep_due_s = trio.current_time() + SWEEP_S
+            await self._sweep_disk()
+            index.changed.update(record.digest for record in index.records.values())
+        if any(self._counts(key) != counted for key, counted in self._counted.items()):
+            self._counted.clear()
+            index.changed.update(record.digest for record in index.records.values())
+        turns = Turns(self.node, is_patient=True)
+        while index.changed:
+            try:
+                await self._review(index.changed.pop())
+            except MeshError as error:
+                self.node.log(Log("warning", "file.review_failed", (("error", error.message),)))
+            await turns.next()
+
+    async def _review(self, digest: bytes) -> None:
+        node, storage = self.node, self.storage
+        async with storage.lock:
+            records = (await storage.index()).with_digest(digest)
+            live = [record for record in records if is_live(node, record)]
+            is_stored = storage.blobs.has(digest)
+            if records and not live and (is_stored or storage.blobs.partial_size(digest)):
+                await storage.run(storage.blobs.remove, digest)
+            for record in live:
+                if node.node_key not in record.holders:
+                    self._plan(record, is_stored=is_stored)
+                elif not is_stored:
+                    await node.submit([RemoveFromSet(record.id, NS_COMMENT, COPIES, node.node_key)])
+
+    def _plan(self, record: FileRecord, *, is_stored: bool) -> None:
+        delay_s = self._delay_s(record)
+        if delay_s is None or not self._may_confirm(record):
+            self._wanted.pop(record.id, None)
+            return
+        due_s = trio.current_time() + (0 if is_stored else delay_s)
+        wanted = self._wanted.setdefault(record.id, _Wanted(due_s))
+        wanted.due_s = min(wanted.due_s, due_s)
+        self._has_work.set()
+
+    def _delay_s(self, record: FileRecord) -> float | None:
+        """Return how long to wait before copying a file, or None if it has enough copies."""
+        copies = sum(self._counted.setdefault(key, self._counts(key)) for key in record.holders)
+        others = self._online() - record.holders
+        candidates = [key for key in others if is_present(self.node, key)]
+        own, digest = self.node.node_key, record.digest
+        return copy_delay_s(own, digest, record.size, copies=copies, candidates=candidates)
+
+    def _counts(self, holder: NodeKey) -> bool:
+        now = self.node.now()
+        silent_s = self.node.beats.last_heard_s(holder, now)
+        if silent_s is None:
+            silent_s = (now.mono_ms - self.node.began_ms) / 1000
+        is_heard = silent_s < ABSENT_S or holder in self.node.beats.alive(now)
+        return is_heard and is_present(self.node, holder)
+
+    def _online(self) -> set[NodeKey]:
+        """Return the other members that are online, except those known to lack file support."""
+        hellos = self.node.hellos()
+        online = {*self.node.beats.alive(self.node.now()), *hellos}
+        return {key for key in online if key not in hellos or hellos[key].features & FEATURE_FILES}
+
+    def _may_confirm(self, record: FileRecord) -> bool:
+        own = self.node.node_key
+        op = Op(OP_ADD, 0, record.id, (), SetAdd(NS_COMMENT, COPIES, own, ()))
+        return is_present(self.node, own) and would_count(self.node.replica, own, op)
+
+    async def _copy_files(self) -> None:
+        while True:
+            await self._has_work.wait()
+            self._has_work = trio.Event()
+            while self._wanted:
+                for file_id, wanted in list(self._wanted.items()):
+                    if wanted.due_s <= trio.current_time():
+                        await self._try_copy(file_id, wanted)
+                await trio.sleep(POLL_S)
+
+    async def _try_copy(self, file_id: WorknodeId, wanted: _Wanted) -> None:
+        node, blobs = self.node, self.storage.blobs
+        record = self._still_wanted(file_id)
+        if record is None or not (record.holders & self._online() or blobs.has(record.digest)):
+            return
+        try:
+            await ensure_local(Context(node, is_running=True), record)
+            async with self.storage.lock:
+                if self._still_wanted(file_id) and blobs.has(record.digest):
+                    await node.submit([AddToSet(file_id, NS_COMMENT, COPIES, node.node_key)])
+        except MeshError as error:
+            fields = (("sha256", record.digest.hex()), ("error", error.message))
+            node.log(Log("warning", "file.not_copied", fields))
+            wanted.due_s = trio.current_time() + wanted.retry_s
+            wanted.retry_s = min(2 * wanted.retry_s, SWEEP_S)
+
+    def _still_wanted(self, file_id: WorknodeId) -> FileRecord | None:
+        node = self.node
+        record = file_record(node.replica.store, file_id)
+        if (
+            record is None
+            or node.node_key in record.holders
+            or not is_live(node, record)
+            or self._delay_s(record) is None
+        ):
+            self._wanted.pop(file_id, None)
+            return None
+        return record
+
+    async def _sweep_disk(self) -> None:
+        """Remove what no record names, and verify the blobs that were checked longest ago."""
+        storage, now_ms = self.storage, self.node.now().wall_ms
+        stored = await storage.run(storage.blobs.scan)
+        await storage.run(storage.blobs.discard_partial, now_ms - ORPHAN_S * 1000)
+        budget = VERIFY_BYTES_MAX
+        for digest, info in sorted(stored.items(), key=lambda item: item[1].verified_ms):
+            async with storage.lock:
+                records = (await storage.index()).with_digest(digest)
+                if not records and now_ms - info.verified_ms > ORPHAN_S * 1000:
+                    await storage.run(storage.blobs.remove, digest)
+            if records and budget > 0 and _is_suspect(records[0], info, now_ms):
+                budget -= info.size
+                if not await storage.run(storage.blobs.verify, digest):
+                    self.node.log(Log("warning", "file.corrupted", (("sha256", digest.hex()),)))
+
+
+def _is_suspect(record: FileRecord, info: BlobInfo, now_ms: int) -> bool:
+    return info.size != record.size or now_ms - info.verified_ms > VERIFY_S * 1000
+
+
+async def replicate(node: Node, quota: Callable[[], int | None] = lambda: None) -> None:
+    """Run the replicator for as long as the node runs. *quota* returns the limit in bytes."""
+    storage = FileStorage.of(node)
+    storage.quota = quota
+    await Replicator(node, storage).run()
+
+
+async def sole_copies(node: Node) -> list[FileRecord]:
+    """Return the files that this node stores and no other current member has confirmed."""
+    storage = FileStorage.of(node)
+    return [
+        record
+        for record in (await storage.index()).records.values()
+        if not any(key != node.node_key and is_present(node, key) for key in record.holders)
+        and is_live(node, record)
+        and storage.blobs.has(record.digest)
+    ]

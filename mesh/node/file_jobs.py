@@ -1,0 +1,79 @@
+"""Runs the disk jobs of file transfer in threads, and returns their results to the engine."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import trio
+
+from mesh.core.effects import FileJob, ReadRange, StoreRange
+from mesh.core.errors import MeshError
+from mesh.core.inputs import Input, RangeRead, RangeStored
+from mesh.node.file_subjects import path_of
+from mesh.replica.replica import Replica
+from mesh.storage.blobs import BlobStore
+
+
+class FileJobs:
+    """
+    Two queues, so that hashing a finished download does not delay what peers read.
+
+    The state machine limits the number of jobs. *replica* returns the current replica.
+    """
+
+    def __init__(
+        self, home: Path, replica: Callable[[], Replica], put: Callable[[Input], Awaitable[None]]
+    ) -> None:
+        self._home, self._replica, self._put = home, replica, put
+        self._reads = trio.open_memory_channel[ReadRange](math.inf)
+        self._stores = trio.open_memory_channel[StoreRange](math.inf)
+
+    def submit(self, job: FileJob) -> None:
+        if isinstance(job, ReadRange):
+            self._reads[0].send_nowait(job)
+        else:
+            self._stores[0].send_nowait(job)
+
+    async def run(self) -> None:
+        """Run jobs until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._run_stores)
+            async for job in self._reads[1]:
+                try:
+                    path = path_of(self._home, self._replica(), job.subject)
+                except MeshError:
+                    path = None  # The record is damaged; the engine rebuilds it when it notices.
+                await self._put(await trio.to_thread.run_sync(_read, path, job))
+
+    async def _run_stores(self) -> None:
+        async for job in self._stores[1]:
+            await self._put(await trio.to_thread.run_sync(_store, BlobStore.of(self._home), job))
+
+
+def _read(path: Path | None, job: ReadRange) -> RangeRead:
+    if path is None:
+        return RangeRead(job.job, None, b"")
+    try:
+        with path.open("rb", buffering=0) as file:
+            size = os.fstat(file.fileno()).st_size
+            length = min(job.length, size - job.offset)
+            data = os.pread(file.fileno(), length, job.offset) if length > 0 else b""
+    except OSError:
+        return RangeRead(job.job, None, b"")
+    return RangeRead(job.job, size, data)
+
+
+def _store(blobs: BlobStore, job: StoreRange) -> RangeStored:
+    try:
+        if blobs.has(job.digest):
+            return RangeStored(job.job, job.size, is_complete=True)
+        stored = blobs.extend(job.digest, job.offset, job.data)
+        if stored < job.size:
+            return RangeStored(job.job, stored)
+        is_intact = blobs.finish(job.digest)
+    except OSError as error:
+        return RangeStored(job.job, 0, error=f"cannot write to {blobs.folder}: {error.strerror}")
+    return RangeStored(job.job, stored, is_complete=is_intact, is_corrupt=not is_intact)

@@ -1,0 +1,246 @@
+"""
+The active side of file transfer: find a holder, read from it, and fail over to another.
+
+    storing ──► locating ──► reading ──► storing ──► … ──► complete
+                   ▲            │           │
+                   └────────────┴───────────┘  no answer, route lost, wrong hash
+
+A download begins in `storing`, because the disk reports how much of the file is already there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Final
+
+from capability.ids import NodeKey
+from crdt.classes import define, field
+from mesh.core.effects import Effect, Log, Reply, StoreRange
+from mesh.core.errors import BackPressure, MeshError, StorageError, Unavailable
+from mesh.core.inputs import FetchFile, Now, RangeStored, ReadRemote
+from mesh.transfer.messages import CHUNK_BYTES, HOPS_MAX, Chunk, Locate, Read, Route
+from mesh.transfer.neighbours import Neighbours
+
+#: Downloads and remote reads in progress.
+TRANSFERS_MAX: Final = 16
+#: The rounds of one search: how many links it travels, and how long an answer is awaited in ms.
+SEARCH_ROUNDS: Final = ((1, 1_000), (HOPS_MAX, 2_000), (HOPS_MAX, 4_000))
+#: How long a chunk is awaited. A guess: it allows links down to 13 KiB/s.
+READ_MS_MAX: Final = 10_000
+#: Failed reads in a row, and complete downloads with a wrong hash, after which a transfer fails.
+FAILURES_MAX: Final = 5
+MISMATCHES_MAX: Final = 5
+#: Holders that are dialled for one search, and routes that are remembered for remote reads.
+DIALS_MAX: Final = 3
+ROUTES_MAX: Final = 64
+
+
+class Phase(Enum):
+    """What a transfer is waiting for."""
+
+    LOCATING = auto()
+    READING = auto()
+    STORING = auto()
+
+
+@define(eq=False)
+class Transfer:
+    """
+    One download or remote read.
+
+    Attributes:
+        awaited: The numbers of the queries, or of the disk job, whose response moves it on.
+        suppliers: Who sent the stored bytes. None stands for an earlier download.
+        corrupt: Holders whose copy is known to be wrong.
+    """
+
+    wanted: FetchFile | ReadRemote
+    requests: list[int]
+    offset: int = 0
+    phase: Phase = Phase.STORING
+    awaited: set[int] = field(factory=set)
+    due_ms: int | None = None
+    route: Route = ()
+    round: int = 0
+    failures: int = 0
+    mismatches: int = 0
+    suppliers: set[NodeKey | None] = field(factory=set)
+    corrupt: set[NodeKey] = field(factory=set)
+
+
+@define
+class Client:
+    """The transfers of this node. *dial* asks for a direct link to a member."""
+
+    neighbours: Neighbours
+    dial: Callable[[NodeKey, Now], list[Effect]]
+    transfers: list[Transfer] = field(factory=list)
+    routes: dict[bytes, Route] = field(factory=dict)
+
+    @property
+    def deadline(self) -> int | None:
+        return min((t.due_ms for t in self.transfers if t.due_ms is not None), default=None)
+
+    def start(self, wanted: FetchFile | ReadRemote, now: Now) -> list[Effect]:
+        """Begin a transfer. Requests for the same content share one download."""
+        digest = wanted.digest if isinstance(wanted, FetchFile) else None
+        for other in self.transfers:
+            if isinstance(other.wanted, FetchFile) and other.wanted.digest == digest:
+                other.requests.append(wanted.request)
+                return []
+        if len(self.transfers) >= TRANSFERS_MAX:
+            busy = BackPressure(f"{TRANSFERS_MAX} transfers are in progress", hint="try again")
+            return [Reply(wanted.request, error=busy)]
+        transfer = Transfer(wanted, [wanted.request])
+        self.transfers.append(transfer)
+        if isinstance(wanted, FetchFile):
+            return self._store(transfer, wanted, b"", now)
+        transfer.offset, transfer.route = wanted.offset, self.routes.pop(wanted.subject, ())
+        return self._read(transfer, now)
+
+    def linked(self, peer: NodeKey) -> list[Effect]:
+        """Include a new neighbour in the searches that are in progress."""
+        searching = (t for t in self.transfers if t.phase is Phase.LOCATING)
+        return [sent for t in searching for sent in self.neighbours.send(peer, self._query(t))]
+
+    def unlinked(self) -> None:
+        """Stop waiting for chunks whose first hop is gone."""
+        for transfer in self.transfers:
+            if transfer.phase is Phase.READING and not self.neighbours.has(transfer.route[1]):
+                transfer.due_ms = 0
+
+    def tick(self, now: Now) -> list[Effect]:
+        effects: list[Effect] = []
+        for transfer in list(self.transfers):
+            if transfer.due_ms is not None and transfer.due_ms <= now.mono_ms:
+                if transfer.phase is Phase.LOCATING:
+                    effects += self._search(transfer, transfer.round + 1, now)
+                else:
+                    effects += self._fail_over(transfer, now)
+        return effects
+
+    def chunk(self, message: Chunk, now: Now) -> list[Effect]:
+        """Handle a response. Late, repeated and unsolicited ones are ignored."""
+        transfer = self._awaiting(message.query)
+        if transfer is None or transfer.phase is Phase.STORING:
+            return []
+        if transfer.phase is Phase.LOCATING:
+            return self._located(transfer, message, now)
+        if message.route != transfer.route:
+            return []
+        wanted = transfer.wanted
+        if message.size is None:
+            return self._fail_over(transfer, now)
+        if isinstance(wanted, ReadRemote):
+            self.routes[wanted.subject] = transfer.route
+            if len(self.routes) > ROUTES_MAX:
+                del self.routes[next(iter(self.routes))]
+            return self._finish(transfer, value=(message.size, message.data[: wanted.length]))
+        if (message.size, len(message.data)) != (wanted.size, _length(transfer)):
+            return self._reject(transfer, message.route[-1]) + self._fail_over(transfer, now)
+        transfer.failures = 0
+        transfer.suppliers.add(message.route[-1])
+        return self._store(transfer, wanted, message.data, now)
+
+    def range_stored(self, result: RangeStored, now: Now) -> list[Effect]:
+        transfer = self._awaiting(result.job)
+        if transfer is None:
+            return []
+        if result.error:
+            hint = "check the free space on the disk of the node's home"
+            return self._finish(transfer, error=StorageError(result.error, hint=hint))
+        if result.is_complete:
+            return self._finish(transfer)
+        if result.is_corrupt:
+            return self._restart(transfer, now)
+        if result.stored and not transfer.suppliers:
+            transfer.suppliers.add(None)
+        transfer.offset = result.stored
+        return self._read(transfer, now)
+
+    def _awaiting(self, number: int) -> Transfer | None:
+        return next((transfer for transfer in self.transfers if number in transfer.awaited), None)
+
+    def _located(self, transfer: Transfer, offer: Chunk, now: Now) -> list[Effect]:
+        holder, wanted = offer.route[-1], transfer.wanted
+        if offer.size is None or holder in transfer.corrupt:
+            return []
+        if isinstance(wanted, FetchFile) and offer.size != wanted.size:
+            return self._reject(transfer, holder)
+        transfer.route = offer.route
+        return self._read(transfer, now)
+
+    def _restart(self, transfer: Transfer, now: Now) -> list[Effect]:
+        """The hash was wrong. A holder is blamed only if it sent every byte."""
+        suppliers, transfer.suppliers, transfer.offset = transfer.suppliers, set(), 0
+        culprit = suppliers.pop() if len(suppliers) == 1 else None
+        effects = [] if culprit is None else self._reject(transfer, culprit)
+        transfer.mismatches += 1
+        if transfer.mismatches >= MISMATCHES_MAX:
+            return effects + self._give_up(transfer)
+        return effects + self._search(transfer, 0, now)
+
+    def _reject(self, transfer: Transfer, holder: NodeKey) -> list[Effect]:
+        transfer.corrupt.add(holder)
+        fields = (("peer", holder), ("subject", transfer.wanted.subject))
+        return [Log("warning", "file.bad_copy", fields)]
+
+    def _fail_over(self, transfer: Transfer, now: Now) -> list[Effect]:
+        transfer.failures += 1
+        if transfer.failures >= FAILURES_MAX:
+            return self._give_up(transfer)
+        return self._search(transfer, 0, now)
+
+    def _search(self, transfer: Transfer, number: int, now: Now) -> list[Effect]:
+        if number == len(SEARCH_ROUNDS):
+            return self._give_up(transfer)
+        if number == 0:
+            # Within one search, a late answer to an earlier round is as good as any.
+            transfer.awaited.clear()
+        holders = [key for key in transfer.wanted.holders if key not in transfer.corrupt]
+        effects: list[Effect] = []
+        if not any(map(self.neighbours.has, holders)):
+            number = max(number, 1)
+            effects += [effect for key in holders[:DIALS_MAX] for effect in self.dial(key, now)]
+        transfer.phase, transfer.round = Phase.LOCATING, number
+        transfer.due_ms = now.mono_ms + SEARCH_ROUNDS[number][1]
+        transfer.awaited.add(self.neighbours.next_number(now))
+        return effects + self.neighbours.flood(self._query(transfer))
+
+    def _query(self, transfer: Transfer) -> Locate:
+        hops = SEARCH_ROUNDS[transfer.round][0]
+        return Locate((self.neighbours.own,), max(transfer.awaited), transfer.wanted.subject, hops)
+
+    def _read(self, transfer: Transfer, now: Now) -> list[Effect]:
+        route = transfer.route
+        if not route or not self.neighbours.has(route[1]):
+            return self._search(transfer, 0, now)
+        query = self.neighbours.next_number(now)
+        transfer.phase, transfer.awaited = Phase.READING, {query}
+        transfer.due_ms = now.mono_ms + READ_MS_MAX
+        read = Read(route, query, transfer.wanted.subject, transfer.offset, _length(transfer))
+        return self.neighbours.send(route[1], read)
+
+    def _store(self, transfer: Transfer, wanted: FetchFile, data: bytes, now: Now) -> list[Effect]:
+        job = self.neighbours.next_number(now)
+        transfer.phase, transfer.awaited, transfer.due_ms = Phase.STORING, {job}, None
+        return [StoreRange(job, wanted.digest, wanted.size, transfer.offset, data)]
+
+    def _give_up(self, transfer: Transfer) -> list[Effect]:
+        is_corrupt = bool(transfer.corrupt or transfer.mismatches)
+        cause = "no intact copy is reachable" if is_corrupt else "no copy is reachable"
+        return self._finish(transfer, error=Unavailable(cause))
+
+    def _finish(
+        self, transfer: Transfer, value: object = None, error: MeshError | None = None
+    ) -> list[Effect]:
+        self.transfers.remove(transfer)
+        return [Reply(request, value, error) for request in transfer.requests]
+
+
+def _length(transfer: Transfer) -> int:
+    """How many bytes the next read asks for."""
+    wanted = transfer.wanted
+    left = wanted.size - transfer.offset if isinstance(wanted, FetchFile) else wanted.length
+    return min(left, CHUNK_BYTES)

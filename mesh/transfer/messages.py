@@ -1,0 +1,103 @@
+"""
+The messages of file transfer, and their limits.
+
+A *subject* names what is read; the protocol does not interpret it. A *route* lists distinct nodes,
+beginning with the requester.
+"""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+from capability.errors import FormError
+from capability.form import array, binary, fixed, record, unsigned
+from capability.ids import NodeKey
+from capability.keys import PUBLIC_BYTES
+from crdt.classes import frozen
+from crdt.codec import Value
+
+#: The bit of the hello by which a node announces that it serves and relays files.
+FEATURE_FILES: Final = 8
+#: File contents in one message. Larger chunks are faster, and delay log entries for longer.
+CHUNK_BYTES: Final = 128 * 1024
+SUBJECT_BYTES_MAX: Final = 128
+#: Links between a requester and a holder. A guess: above the diameter of a thousand members.
+HOPS_MAX: Final = 8
+
+Route: TypeAlias = tuple[NodeKey, ...]
+
+
+@frozen
+class Locate:
+    """Who has *subject*? The route ends with the sender, and may grow to *hops* links."""
+
+    route: Route
+    query: int
+    subject: bytes
+    hops: int
+
+
+@frozen
+class Read:
+    """Asks the last node of the route for a range of *subject*."""
+
+    route: Route
+    query: int
+    subject: bytes
+    offset: int
+    length: int
+
+
+@frozen
+class Chunk:
+    """
+    The response to either request, which travels the route backwards.
+
+    *size* is that of the whole subject. None means that the holder does not have it, or that a
+    relay cannot reach the holder. The response to `Locate` has no data.
+    """
+
+    route: Route
+    query: int
+    size: int | None
+    data: bytes
+
+
+TransferMessage: TypeAlias = Locate | Read | Chunk
+
+
+def read_locate(fields: tuple[Value, ...]) -> Locate:
+    route, query, subject, hops = record(fields, 4, "locate")
+    keys = _route(route, least=1)
+    limit = unsigned(hops, "hops", least=len(keys), most=HOPS_MAX)
+    return Locate(keys, unsigned(query, "query"), _subject(subject), limit)
+
+
+def read_read(fields: tuple[Value, ...]) -> Read:
+    route, query, subject, offset, length = record(fields, 5, "read")
+    return Read(
+        _route(route, least=2),
+        unsigned(query, "query"),
+        _subject(subject),
+        unsigned(offset, "offset"),
+        unsigned(length, "length", most=CHUNK_BYTES),
+    )
+
+
+def read_chunk(fields: tuple[Value, ...]) -> Chunk:
+    route, query, size, data = record(fields, 4, "chunk")
+    total = None if size is None else unsigned(size, "size")
+    content = binary(data, "data", most=min(total or 0, CHUNK_BYTES))
+    return Chunk(_route(route, least=2), unsigned(query, "query"), total, content)
+
+
+def _route(value: Value, *, least: int) -> Route:
+    items = array(value, "route", least=least, most=HOPS_MAX + 1)
+    route = tuple(NodeKey(fixed(item, PUBLIC_BYTES, "route node")) for item in items)
+    if len(set(route)) < len(route):
+        raise FormError("route: a node appears twice")
+    return route
+
+
+def _subject(value: Value) -> bytes:
+    return binary(value, "subject", most=SUBJECT_BYTES_MAX)

@@ -1,0 +1,50 @@
+"""
+Placement: which members keep a copy of a file. Every node decides for itself, from the log.
+
+Members are ranked per file by rendezvous hashing. The first ones fetch a missing copy at once, and
+each further one waits a step longer. So a member that is full, too old or not allowed to confirm a
+copy only delays replication, and nobody has to know why it did not act.
+
+Source: Thaler and Ravishankar, "Using name-based mappings to increase hit rates", IEEE/ACM
+Transactions on Networking, 1998.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection
+from typing import Final
+
+from capability.ids import NodeKey
+
+#: Confirmed copies of each file, including the author's.
+COPIES: Final = 3
+#: How long a member waits for the one ranked before it: this, and the time that the file takes at
+#: the speed below. Both are guesses.
+STEP_S: Final = 10.0
+SLOW_BYTES_PER_S: Final = 1024 * 1024
+
+
+def copy_delay_s(
+    own: NodeKey, digest: bytes, size: int, *, copies: int, candidates: Collection[NodeKey]
+) -> float | None:
+    """
+    Return how long *own* waits before it fetches a copy, or None if there are enough.
+
+    Args:
+        own: This node, which has no copy.
+        digest: The file's hash.
+        size: The file's size.
+        copies: How many members have confirmed one.
+        candidates: The reachable members that have none.
+    """
+    missing = COPIES - copies
+    if missing <= 0:
+        return None
+    own_score = _score(digest, own)
+    rank = sum(_score(digest, other) < own_score for other in candidates)
+    return max(0, rank - missing + 1) * (STEP_S + size / SLOW_BYTES_PER_S)
+
+
+def _score(digest: bytes, node: NodeKey) -> bytes:
+    return hashlib.sha256(digest + node).digest()
