@@ -183,7 +183,7 @@ def decode_rotate(body: bytes) -> Rotate:
 
 @frozen
 class Rules:
-    """The rules version from here on; a node that does not know it stops folding."""
+    """Reserved for announcing a rules version. No release acts on it."""
 
     version: int
 

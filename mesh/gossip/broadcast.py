@@ -28,7 +28,7 @@ Differs: one tree for each author, not one for all: with every node a source it 
     and on a full mesh it is the star. A link that brings nothing is pruned for all authors to
     come. The author's own link is kept and the relay pruned. A graft is answered from the log, not
     from a cache. Where nobody is expected to push, an announcer is asked at once. See
-    docs/internals/decisions.md 16.
+    docs/internals/decisions.md.
 """
 
 from __future__ import annotations

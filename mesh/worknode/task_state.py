@@ -5,7 +5,7 @@ Claims, releases, results and statuses that were set by hand are steps. Replayed
 (hlc, author, seq, entry id, index) through `Course.take`, they give the same course on every
 replica, whatever order they came in. No clock, creation or other field plays a part.
 
-Source: docs/internals/formats/log.md §The course of a task.
+Source: docs/internals/formats/log.md §Task state.
 """
 
 from __future__ import annotations

@@ -243,7 +243,7 @@ class Exact(Checker):
         Whether a Worknode is gone with the log of somebody who is nobody's measure.
 
         What others wrote to it is in their logs, and shows nowhere; what they created beneath it
-        waits there for its birth (docs/internals/decisions.md, 21).
+        waits there for its birth (docs/internals/formats/log.md, rule 2).
         """
         exists = host.running.replica.store.exists
         if exists(node):

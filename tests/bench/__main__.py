@@ -1,4 +1,4 @@
-"""`python -m tests.bench [question …] [--write]`: measure, print, and keep in docs/ if asked to."""
+"""`python -m tests.bench [question …] [--write]`: run benchmarks; --write saves to reports/."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ QUESTIONS = (
 )
 #: Questions with a picture of their own, and what their sizes count.
 PICTURES = {"backends": "agents"}
-BEGIN, END = "<!-- figures: begin -->", "<!-- figures: end -->"
+REPORTS = REPOSITORY / "reports"
 
 
 def _ask(question: str) -> Answer:
@@ -80,6 +80,8 @@ def main(arguments: list[str]) -> None:
         _answer(arguments[1], Path(arguments[2]))
         return
     write = "--write" in arguments
+    if write:
+        REPORTS.mkdir(exist_ok=True)
     rows: list[Row] = []
     curves: list[Curve] = []
     for question in [name for name in arguments if name in QUESTIONS] or QUESTIONS:
@@ -89,17 +91,15 @@ def main(arguments: list[str]) -> None:
         if question not in PICTURES:
             curves += found.curves
         elif write:
-            picture = REPOSITORY / "docs/images" / f"{question}.svg"
+            picture = REPORTS / f"{question}.svg"
             picture.write_text(svg(found.curves, PICTURES[question]))
         print(table(found.rows), flush=True)
     text = _document(rows, curves)
     print(text)
     if write:
-        page = REPOSITORY / "docs/internals/benchmarks.md"
-        before, _, rest = page.read_text().partition(BEGIN)
-        page.write_text(f"{before}{BEGIN}\n{text}\n{END}{rest.partition(END)[2]}")
+        (REPORTS / "benchmarks.md").write_text(f"{text}\n")
         if curves:
-            (REPOSITORY / "docs/images/benchmarks.svg").write_text(svg(curves))
+            (REPORTS / "benchmarks.svg").write_text(svg(curves))
 
 
 if __name__ == "__main__":
