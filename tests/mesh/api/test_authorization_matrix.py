@@ -1,0 +1,208 @@
+"""
+Every write, through every interface, as every role and token kind, against protected items.
+
+The calls come from the operation registry, so a new operation is covered as soon as it has a spec.
+The test does not predict whether a call succeeds. It checks what must hold afterwards.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from attrs import define, evolve, field
+
+from capability import permissions
+from mesh import connect
+from mesh.api.socket.server import bind_socket, serve
+from mesh.core.errors import MeshError
+from mesh.transport import tcp
+from mesh.triggers.trigger import read_trigger
+from mesh.worknode.roles import SHIPPED
+from mesh.worknode.text import id_bytes
+from tests.mesh.api.generated_calls import (
+    ELSEWHERE,
+    GATE,
+    PARENT,
+    PROGRAM,
+    TARGET,
+    Call,
+    Interfaces,
+    operation_calls,
+    rest_calls,
+    tool_calls,
+)
+from tests.mesh.api.http.test_listener import Site
+from tests.mesh.features.members import LOOPBACK, Member, Members, mesh_of
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+
+TOKENS: dict[str, dict[str, Any]] = {
+    "read token": {"may": ["read"]},
+    "work token": {"may": ["work"]},
+    "all token": {"may": ["all"]},
+    "single-operation token": {"may": ["update", "move", "done", "trigger_pause", "mcp"]},
+    "browser token": {"name": "page-1"},
+    "confined token": {"under": "/inside"},
+    "confined all token": {"under": "/inside", "may": ["all"]},
+    "confined read token": {"under": "/inside", "may": ["read"]},
+    "token confined elsewhere": {"under": "/outside", "may": ["all"]},
+}
+KINDS = ("gated", "exclusive", "trigger")
+#: The combinations that `make test` tries; `make slow` tries the others.
+QUICK = {("worker", "gated"), *(("work token", kind) for kind in KINDS)}
+#: Callers that must not be able to change anything under test.
+POWERLESS = {"observer", "read token", "confined read token", "token confined elsewhere"}
+
+
+@define
+class Scene:
+    """Anna's node, which owns the targets, and the caller's node, which may be the same."""
+
+    members: Members
+    caller: str
+    node: Member
+    interfaces: Interfaces
+    elsewhere: str
+    numbers: Iterator[int] = field(factory=count)
+
+    @property
+    def anna(self) -> Member:
+        return self.members.anna
+
+    def has(self, perms: int) -> bool:
+        return self.caller not in SHIPPED or bool(SHIPPED[self.caller].perms & perms)
+
+    async def settle(self) -> None:
+        if self.node is not self.anna:
+            await self.members.agree(self.anna, self.node)
+
+    async def new_target(self, kind: str) -> dict[str, str]:
+        """Create a protected item in a project of its own, and return the ids for a call."""
+        anna = self.anna
+        parent = await anna.new(f"p{next(self.numbers)}", kind="project", under="/inside")
+        if kind == "gated":
+            await anna.do("gate_add", name=GATE, run=PROGRAM, where="labels = code", on=parent)
+            target = await anna.new("gated", under=parent, set={"labels": "code"})
+        elif kind == "exclusive":
+            target = await anna.new("exclusive", under=parent, exclusive=True)
+            await anna.do("claim", "holder", node=target)
+        else:
+            offline = Member(evolve(anna.context, is_running=False))
+            trigger = {"type": "event", "when": "priority = 0", "spawn": PROGRAM, "under": parent}
+            target = (await offline.do("trigger_add", **trigger))["id"]
+        await self.settle()
+        return {TARGET: target, PARENT: parent, ELSEWHERE: self.elsewhere}
+
+    def spawn_triggers(self, parent: str) -> dict[bytes, object]:
+        """The settings in force of the triggers that start a program on anna's machine."""
+        replica, place = self.anna.node.replica, id_bytes(parent)
+        assert place is not None
+        triggers = (read_trigger(replica, child) for child in replica.store.siblings(place))
+        return {
+            trigger.node: evolve(trigger, title="")
+            for trigger in triggers
+            if trigger is not None and trigger.program and trigger.owner == replica.author
+        }
+
+
+@asynccontextmanager
+async def scene_of(folder: Path, caller: str) -> AsyncIterator[Scene]:
+    async with mesh_of(folder) as members, trio.open_nursery() as nursery:
+        anna = members.anna
+        await anna.new("outside", kind="project")
+        inside = await anna.new("inside", kind="project")
+        elsewhere = await anna.new("elsewhere", kind="project", under=inside)
+        await anna.do("voters_add", who="anna")
+        node = await members.join("bob", role=caller) if caller in SHIPPED else anna
+        options = TOKENS.get(caller, {"may": ["all"]})
+        secret = (await node.do("token_create", **options, **{"as": "caller"}))["token"]
+        web, stop = await tcp.bind(LOOPBACK), trio.Event()
+        with bind_socket(node.node.home) as listener:
+            nursery.start_soon(serve, node.node, listener, stop, web)
+            site = Site(node.node, tcp.bound_addresses(web)[0][1], secret)
+            async with connect(home=node.node.home.path, session="caller") as session:
+                yield Scene(members, caller, node, Interfaces(site, session), elsewhere)
+            stop.set()
+            nursery.cancel_scope.cancel()
+
+
+def calls_of(caller: str) -> Iterator[tuple[str, Call]]:
+    """A token has only HTTP. A member also has its node's socket."""
+    by_interface = {"http": operation_calls, "rest": rest_calls, "mcp_http": tool_calls}
+    if caller not in TOKENS:
+        by_interface |= {"cli": operation_calls, "sdk": operation_calls, "mcp_stdio": tool_calls}
+    return ((name, call) for name, calls in by_interface.items() for call in calls())
+
+
+async def check_gated(scene: Scene, call: Call, task: str) -> None:
+    shown = await scene.node.do("show", node=task)
+    if shown["status"] == "completed":
+        assert scene.has(permissions.APPROVE) and call.args.get("override"), "completed unchecked"
+        return
+    # The call must not have opened the way either, unless the caller may waive gates.
+    is_agent = (
+        scene.caller in TOKENS and "all" not in scene.caller and "browser" not in scene.caller
+    )
+    if is_agent or not scene.has(permissions.APPROVE | permissions.PLAN):
+        with suppress(MeshError):
+            await scene.node.do("done", "caller", node=task)
+        assert (await scene.node.do("show", node=task))["status"] != "completed", "gate escaped"
+
+
+async def check_exclusive(scene: Scene, call: Call, task: str) -> None:
+    shown = await scene.anna.do("show", node=task)
+    holder = (shown["claim"] or {}).get("session")
+    if shown["status"] == "completed":
+        assert scene.has(permissions.APPROVE) and call.args.get("override"), "not by its holder"
+    elif holder != "holder":
+        assert holder is None, "a second holder"
+        assert scene.has(permissions.APPROVE), "taken from its holder"
+
+
+@pytest.mark.parametrize(
+    ("caller", "kind"),
+    [
+        pytest.param(caller, kind, marks=() if (caller, kind) in QUICK else pytest.mark.slow)
+        for caller in ("owner", *SHIPPED, *TOKENS)
+        for kind in KINDS
+    ],
+)
+async def test_no_call_breaks_a_protection(tmp_path: Path, caller: str, kind: str) -> None:
+    statuses: Counter[int] = Counter()
+    failures = []
+    async with scene_of(tmp_path, caller) as scene:
+        places = await scene.new_target(kind)
+        for interface, template in calls_of(caller):
+            call, table = template.aimed_at(places), scene.node.node.replica.table
+            entries, triggers = table.last, scene.spawn_triggers(places[PARENT])
+            status = await getattr(scene.interfaces, interface)(call)
+            statuses[status] += 1
+            await scene.node.node.seal()
+            has_written = table.last != entries
+            if has_written:
+                await scene.settle()
+            try:
+                assert status != 500, "internal error"
+                if not has_written:
+                    continue
+                assert caller not in POWERLESS or not template.names_target, "written"
+                is_owner = caller == "owner" and interface in {"cli", "sdk"}
+                may_spawn = caller in {"owner", "all token"} and call.name.startswith("trigger_")
+                if not is_owner and not may_spawn:
+                    assert scene.spawn_triggers(places[PARENT]) == triggers, "trigger changed"
+                if kind != "trigger":
+                    check = check_gated if kind == "gated" else check_exclusive
+                    await check(scene, call, places[TARGET])
+            except AssertionError as error:
+                failures.append(f"{interface} {template}: {str(error).splitlines()[0]}")
+            places = await scene.new_target(kind)
+    assert not failures, "\n".join(failures)
+    # Most generated calls must get past validation, or the test would prove little.
+    assert statuses[400] < statuses.total() / 3, statuses
