@@ -25,6 +25,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.worknode.gates import checked_task
 from mesh.worknode.names import above
 from mesh.worknode.obstacles import (
     SEARCH_MAX,
@@ -152,6 +153,8 @@ class Backlog:
     )
     #: Swarms that say how many tasks may be held in them.
     _limited: set[WorknodeId] = field(factory=set, repr=False)
+    #: Swarms that set `expires_after` for their tasks.
+    _expiring: set[WorknodeId] = field(factory=set, repr=False)
     _urgency: dict[WorknodeId, int] = field(factory=dict, repr=False)
     #: Region → what is ready there.
     _order: defaultdict[str, list[tuple[int, WorknodeId]]] = field(
@@ -209,7 +212,9 @@ class Backlog:
         blocked: dict[WorknodeId | None, bool] = {}
         for _, node in lasts[0] if len(lasts) == 1 else merge(*lasts, reverse=from_last):
             row = self._rows[node]
-            if node in self.promised or row.retry_ms > now_ms or row.has_expired(now_ms):
+            if node in self.promised or row.retry_ms > now_ms:
+                continue
+            if (row.expires_ms is not None or self._expiring) and self.has_expired(node, now_ms):
                 continue
             if (is_blocked := blocked.get(row.parent)) is None:
                 is_blocked = blocked[row.parent] = self._blocks_children(node, full, now_ms)
@@ -228,17 +233,37 @@ class Backlog:
         )
 
     def limit(self, node: WorknodeId) -> int | None:
-        """Return how many tasks below *node* may be claimed at once; None for no limit."""
+        """Return the `agents_max` of *node*, as it is when not paused; None if it has none."""
         self.refresh()
         row = self.row(node)
         return None if row is None else row.held_max
+
+    def has_expired(self, node: WorknodeId, now_ms: int) -> bool:
+        """Return whether a task is older than its own `expires_after`, or else its swarm's."""
+        row = self.row(node)
+        expires_ms = None if row is None else self._expires_ms(node, row)
+        return expires_ms is not None and expires_ms <= now_ms
+
+    def default_lifetime_s(self, node: WorknodeId) -> int | None:
+        """Return the `expires_after` of the nearest swarm above a task that sets one."""
+        # A check belongs to work that was delivered in time.
+        if not self._expiring or checked_task(self.store, node) is not None:
+            return None
+        swarm = next((at for at in above(self.store, node) if at in self._expiring), None)
+        return None if swarm is None else self._rows[swarm].task_lifetime_s
+
+    def _expires_ms(self, node: WorknodeId, row: Row) -> int | None:
+        if row.expires_ms is not None:
+            return row.expires_ms
+        lifetime_s = self.default_lifetime_s(node)
+        return None if lifetime_s is None else row.since_ms + 1_000 * lifetime_s
 
     def full(self) -> frozenset[WorknodeId]:
         """Swarms in which as many tasks are held as may be at once. Cost: O(held tasks)."""
         if not self._limited:
             return frozenset()
         held = Counter(place for task in self.claimed() for place in above(self.store, task))
-        return frozenset(at for at in self._limited if held[at] >= (self._rows[at].held_max or 0))
+        return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
         """Tasks in the tree that somebody holds, or one of these nodes, the most urgent first."""
@@ -310,7 +335,7 @@ class Backlog:
         own = own_obstacle(
             row.status,
             is_claimed=row.holder is not None,
-            expires_ms=row.expires_ms,
+            expires_ms=self._expires_ms(node, row),
             retry_ms=row.retry_ms,
             now_ms=now_ms,
         )
@@ -486,11 +511,13 @@ class Backlog:
         if new is None:
             self._rows.pop(node, None)
             self._limited.discard(node)
+            self._expiring.discard(node)
             self.held.change(node, old.holder if old else None, None)
             return
         self._rows[node] = new
         self._schedule_rises(node, old, new)
-        (self._limited.discard if new.held_max is None else self._limited.add)(node)
+        (self._limited.discard if new.slots is None else self._limited.add)(node)
+        (self._expiring.discard if new.task_lifetime_s is None else self._expiring.add)(node)
         for other in new.needs:
             self._waiting[other].add(node)
         for other in new.blocks:

@@ -31,6 +31,7 @@ from mesh.core.writes import (
 from mesh.worknode.fuzzy_match import alternatives, nearest
 from mesh.worknode.parsing import Door, integer, parse, text_of
 from mesh.worknode.reading import Sight
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.schema import Field, FieldType, Kind
 from mesh.worknode.text import Json, node_value, to_json
 from mesh.worknode.view import HIDDEN
@@ -40,6 +41,12 @@ TITLE_BYTES_MAX: Final = 1_024
 
 #: Stands before the name of a field that is meant to be new.
 NEW: Final = "new:"
+#: Fields that change behaviour, and the kinds on which they do.
+_SETTINGS: Final = {
+    **dict.fromkeys(("capacity", "agents_max", "tasks_max", "depth_max"), "a swarm"),
+    **dict.fromkeys(("max_retries", "max_duration", "skills"), "a task"),
+    "expires_after": "a task or a swarm",
+}
 _NOTHING: Final = Sight({}, ())
 
 
@@ -87,6 +94,11 @@ def field_of(
         UsageError: The kind is closed, the name is invalid, or it is a typo and *warn* is None.
     """
     known = kind.field(name)
+    if warn is not None and known is None and name in _SETTINGS:
+        warn(f"{name} is a setting of {_SETTINGS[name]}; on kind {kind.name!r} it is only stored")
+        name = NEW + name
+    if warn is not None and name == "exclusive" and kind.name in CLAIMABLE:
+        warn("this field does not make a task exclusive; only `mesh create --exclusive` does")
     if known is not None:
         return known
     given, name = name, name.removeprefix(NEW)

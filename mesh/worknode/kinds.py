@@ -163,7 +163,8 @@ _PROJECT: Final = (_status("planned", "active", "paused", "completed", "cancelle
 _SWARM: Final = (
     *_PLACE,
     *_registers("text", "region"),
-    Field("capacity", "register", "int"),
+    Field("capacity", "register", "int", least=0, help="like agents_max; the lower one applies"),
+    Field("expires_after", "register", "duration", help="the default for its tasks"),
     Field("tasks_max", "register", "int", least=0, help="open tasks; beyond, none is created"),
     Field("agents_max", "register", "int", least=0, help="tasks that are held at once"),
     Field("depth_max", "register", "int", least=1, help="levels below the swarm"),

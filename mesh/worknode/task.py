@@ -22,6 +22,7 @@ from crdt.cells import (
 from crdt.classes import frozen
 from crdt.codec import Value
 from crdt.hlc import milliseconds
+from mesh.core.errors import UsageError
 from mesh.worknode.delivery import delivery_of
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.gates import gate_cells
@@ -29,7 +30,7 @@ from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import ENDED, FREE, Course, Step
-from mesh.worknode.text import node_of, to_json
+from mesh.worknode.text import node_of, parse_duration, to_json
 from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
 
 #: A timestamp and an operation's index order all creations.
@@ -103,6 +104,9 @@ class Row:
     ended_ms: int
     #: Of a swarm: how many tasks below it may be held at once.
     held_max: int | None
+    #: Of a swarm: a second limit of that kind, and the default `expires_after` of its tasks.
+    capacity: int | None
+    task_lifetime_s: int | None
     #: The position of its creation in the log.
     creation: int
     not_before_ms: int
@@ -122,8 +126,12 @@ class Row:
             return self.status not in CLOSED or self.parked is not None
         return bool(self.status) and self.status not in SETTLED
 
-    def has_expired(self, now_ms: int) -> bool:
-        return self.expires_ms is not None and self.expires_ms <= now_ms
+    @property
+    def slots(self) -> int | None:
+        """How many tasks below it may be claimed at once; None for no limit."""
+        if self.capacity is None or self.held_max is None:
+            return self.held_max if self.capacity is None else self.capacity
+        return min(self.capacity, self.held_max)
 
     def urgency(self, now_ms: int) -> int:
         """Return its own sort key, in `ORDER_BITS` bits: the urgency, then the order in the log."""
@@ -165,6 +173,8 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
         ended_ms=ended_ms,
         held_max=held_max,
+        capacity=_number(cells, "capacity") if kind == "swarm" else None,
+        task_lifetime_s=_duration(cells, "expires_after") if kind == "swarm" else None,
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),
         not_before_ms=not_before_ms,
         is_paused=is_paused,
@@ -240,6 +250,15 @@ def _register(cells: dict[CellKey, Cell], name: str) -> Value:
 def _number(cells: dict[CellKey, Cell], name: str) -> int | None:
     value = _register(cells, name)
     return value if type(value) is int else None
+
+
+def _duration(cells: dict[CellKey, Cell], name: str) -> int | None:
+    """Return seconds. Version 0.1.0 stores the text of a field that the kind does not declare."""
+    value = _register(cells, name)
+    try:
+        return parse_duration(value) if isinstance(value, str) else _number(cells, name)
+    except UsageError:
+        return None
 
 
 def _region(cells: dict[CellKey, Cell]) -> str:

@@ -128,7 +128,7 @@ def _sorted_in(backlog: Backlog, now_ms: int, under: WorknodeId) -> dict[str, li
             columns["claimed"].append((milliseconds(row.holder.hlc), task_id))
         elif task_id in ready:
             columns["ready"].append((backlog.urgency(task_id), task_id))
-        elif row.status in FREE and not row.has_expired(now_ms):
+        elif row.status in FREE and not backlog.has_expired(task_id, now_ms):
             columns["waiting"].append((backlog.urgency(task_id), task_id))
         else:
             waits = backlog.waits(task_id, now_ms)

@@ -93,7 +93,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     found = []
     for task_id in backlog.open():
         row = backlog.rows[task_id]
-        has_expired = row.has_expired(now_ms) and row.holder is None
+        has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
         is_below = task_id == root or root in above(replica.store, task_id)
         if is_below and (has_expired or row.status in {"failed", "expired"}):
             found.append((task_id, has_expired))
@@ -102,7 +102,11 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
             f"{short_id(replica, root)} has neither failed nor expired", hint="mesh ready --explain"
         )
     for task_id, has_expired in found:
-        life = (("expires_after", ""),) if has_expired else ()
+        # The swarm's default counts from the creation, so the task needs a later time of its own.
+        lifetime_s = backlog.default_lifetime_s(task_id)
+        age_s = (now_ms - backlog.rows[task_id].since_ms) // 1_000 + 1
+        own = "" if lifetime_s is None else f"{age_s + lifetime_s}s"
+        life = (("expires_after", own),) if has_expired else ()
         await update_sets(context, task_id, set=(("status", "pending"), *life))
     return [context.response(task_id) for task_id, _ in found]
 

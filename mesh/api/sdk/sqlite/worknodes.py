@@ -25,7 +25,9 @@ from mesh.worknode.text import id_bytes, id_text, iso, node_of, parse_nanosecond
 from mesh.worknode.urgency import PRIORITY_DEFAULT, urgency_of
 
 #: Fields that a node looks after, and a file cannot.
-_UNKEPT: Final = frozenset({"max_duration", "region", "tasks_max", "agents_max", "depth_max"})
+_UNKEPT: Final = frozenset(
+    {"max_duration", "region", "tasks_max", "agents_max", "depth_max", "capacity"}
+)
 _RANK_MS: Final = 60_000
 _LINKS: Final = ("depends_on", "blocks", "waived")
 _NOBODY: Final = NodeKey(bytes(32))
@@ -113,7 +115,7 @@ def apply(desk: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[s
         assert not isinstance(write, Create), "it is made already"
         name = getattr(write, "name", "")
         names.append(name)
-        if name in _UNKEPT:
+        if name in _UNKEPT or (name == "expires_after" and row["kind"] == "swarm"):
             raise Precondition(
                 f"nobody looks after {name!r} in a file of tasks", hint="a mesh does: mesh migrate"
             )
