@@ -288,7 +288,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=evolve(_HELPING, stays_home=True),
     ),
     "borrowed_rights": Scenario(
-        "EU may claim only at home; US-East opts in to help, US-West not",
+        "idle regions obtain grants to help a swarm that opts in",
         nodes=6,
         minutes=6.0,
         strikes=lambda _hosts, _minutes: (),

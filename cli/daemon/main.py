@@ -191,6 +191,7 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
     from mesh.features.monitoring.monitor import watch_over  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
     from mesh.features.tasks.claim_reaper import keep  # noqa: PLC0415 - as above
+    from mesh.features.tasks.delegation import serve as delegate  # noqa: PLC0415 - as above
 
     now = partial(settings.now, node.home.path)
     found: dict[str, Callable[[], Awaitable[None]]] = {
@@ -200,6 +201,7 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
             replicate, node, lambda: now().get("files_quota_mb", settings.FILES_QUOTA_MB) << 20
         ),
         "triggers": partial(control, node),
+        "helpers": partial(delegate, node),
         "expiry": partial(watch_expiry, node),
         "processes": partial(supervise, node, lambda: now().get("programs", ())),
         "alerts": partial(watch_over, node, now, options.backup_folder),

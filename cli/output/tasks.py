@@ -23,6 +23,9 @@ def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
 
 
 def steal(data: dict[str, Any] | None) -> str:
+    if data is not None and "allowed" in data:
+        verb = "accepts" if data["allowed"] else "no longer accepts"
+        return f"✓ {one_line(data['swarm']['title'])} {verb} helpers from other regions"
     return "no other region has anything ready" if data is None else claim(data)
 
 

@@ -654,6 +654,8 @@ class StealArgs(TypedDict):
     skills: str | None
     offline: str | None
     branch: str | None
+    allow: str | None
+    deny: str | None
 
 
 class StopArgs(TypedDict):

@@ -17,7 +17,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM
 from crdt.classes import frozen
-from mesh.core.errors import BackPressure, Conflict, Denied, Precondition
+from mesh.core.errors import BackPressure, Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.features.agents.assignment import assignees, mine
 from mesh.features.agents.authority import has_anywhere
@@ -35,6 +35,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.registry import agent_writes, helped_write
 from mesh.features.memory.handlers import comment_on
+from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.ready import explain, list_ready, offers
 from mesh.features.voting.voters import claim_writes, deciders
@@ -111,6 +112,11 @@ async def claim_best(
         await node.settled()
         task, pause = _select(context, task_filter, will_retry=will_retry, is_stealing=is_stealing)
         if task is None:
+            now_ms = node.now().mono_ms
+            node.waiting.found_none(session, now_ms)
+            await node.idle(node.waiting.count(now_ms))
+            if (will_retry or is_stealing) and await wait_for_grant(context, task_filter.under):
+                continue
             break
         promised = node.tasks.promised
         promised.add(task)
@@ -128,9 +134,6 @@ async def claim_best(
                 refuse_lost(context, task)
             node.waiting.found(session)
             return work_view(context, task)
-    now_ms = node.now().mono_ms
-    node.waiting.found_none(session, now_ms)
-    await node.idle(node.waiting.count(now_ms))
     return None
 
 
@@ -151,8 +154,12 @@ def _is_elsewhere(context: Context, task_id: WorknodeId) -> bool:
     return bool(home) and context.node.tasks.region(task_id) not in {"", home}
 
 
-async def steal(context: Context, args: StealArgs) -> WorkView | None:
-    """Take a task of another region, whatever there is to do in the own one."""
+async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
+    """Claim a task of another region, or set whether a swarm accepts helpers."""
+    if args["allow"] is not None and args["deny"] is not None:
+        raise UsageError("--allow and --deny were both given", hint="give one of them")
+    if (swarm := args["deny"] if args["allow"] is None else args["allow"]) is not None:
+        return await set_opt_in(context, swarm, allowed=args["deny"] is None)
     if not context.node.beats.region:
         raise Precondition(
             "this node is in no region, so all tasks are its own",

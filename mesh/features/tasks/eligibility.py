@@ -18,6 +18,7 @@ from mesh.features.agents.authority import permitted
 from mesh.features.agents.claim_views import is_silent
 from mesh.features.policy.gates import is_own_delivery
 from mesh.features.policy.spending import spending_on
+from mesh.features.tasks.delegation import grant_lasts
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.worknode.gates import VALIDATE, checked_task
@@ -76,6 +77,7 @@ class Eligibility:
     _under: WorknodeId | None = field(init=False)
     _skills: frozenset[str] | None = field(init=False)
     _may_claim: _Test = field(init=False)
+    _grant_lasts: _Test = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         under, skills = self.task_filter.under, self.task_filter.skills
@@ -84,6 +86,7 @@ class Eligibility:
         token = self.context.token
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permitted(self.context, CLAIM) if may_work else lambda _: False
+        self._grant_lasts = grant_lasts(self.context.node)
 
     def obstacle(self, task_id: WorknodeId) -> Waits | None:
         """Return why the caller is not offered the task; None if it is."""
@@ -117,6 +120,8 @@ class Eligibility:
         node = self.context.node
         if not self._may_claim(task_id):
             return Waits(WaitReason.NO_PERMISSION, "is outside what you may claim")
+        if not self._grant_lasts(task_id):
+            return Waits(WaitReason.NO_PERMISSION, "would outlast your grant to help there")
         row = node.tasks.row(task_id)
         is_takeover = row is not None and row.holder is not None
         if is_takeover and (waits := node.tasks.held_back(task_id, node.now().wall_ms)):

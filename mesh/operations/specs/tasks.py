@@ -255,14 +255,22 @@ _BOARD: Final = Operation(
 _STEAL: Final = Operation(
     "steal",
     "mesh.features.tasks.claims:steal",
-    (_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
+    (
+        *(_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
+        Argument(
+            "allow", value="SWARM", help="Instead, let other regions obtain the right to help."
+        ),
+        Argument("deny", value="SWARM", help="Instead, stop accepting such helpers."),
+    ),
     effect="write",
     acts=True,
-    help="Take a task of another region now.",
-    text="Of the nearest that has more ready tasks than idle agents, if there is one. Agents whose "
-    "own region has nothing to do help by themselves.",
-    answer="the Worknode with `claim`, or null if no other region has anything ready",
-    needs="CLAIM",
+    help="Claim a task of another region now.",
+    text="It prefers the nearest region that has more ready tasks than idle agents. Idle workers "
+    "help by themselves. If this node lacks the right to claim in a swarm that has opted in with "
+    "`--allow`, it waits up to 10 s for a one-day grant.",
+    answer="the Worknode with `claim`, or null if no other region has anything ready; with "
+    "`allow` or `deny`: `swarm, allowed`",
+    needs="CLAIM; DELEGATE for `--allow` and `--deny`",
     errors=((5, "this node is in no region"), _DENIED),
     may="work",
     subtree=("under",),

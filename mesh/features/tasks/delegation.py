@@ -1,0 +1,155 @@
+"""The node's side of `mesh.swarm.delegation`: opting in, issuing grants, and waiting for one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, TypedDict
+
+import trio
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.permissions import CLAIM, DELEGATE
+from mesh.core.effects import Log
+from mesh.core.errors import Denied, MeshError, UsageError
+from mesh.core.writes import SetRegister
+from mesh.features.access.references import WorknodeRef, worknode_ref
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns, caught_up
+from mesh.swarm.delegation import (
+    OPT_IN,
+    TURN_MS,
+    TURNS_MAX,
+    Delegation,
+    Lend,
+    Rights,
+    Withdraw,
+    is_helper_grant,
+)
+from mesh.worknode.names import above, short_id
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
+from mesh.worknode.view import kind_of
+
+#: Between two steps of the controller.
+STEP_S: Final = 1.0
+#: How long an idle agent waits for a grant: an early heartbeat, a step, and the delegators' turns.
+GRANT_WAIT_MS: Final = 4_000 + TURNS_MAX * TURN_MS
+_POLL_S: Final = 0.1
+#: By how much a helper's grant must outlast a task's `max_duration`.
+_MARGIN_MS: Final = 60_000
+
+
+class OptIn(TypedDict):
+    """A swarm, and whether it now accepts helpers."""
+
+    swarm: WorknodeRef
+    allowed: bool
+
+
+def rights_of(node: Node) -> Rights:
+    """Return the members' rights at this moment."""
+    return Rights(node.replica.store, node.replica.held.ledger, node.now().wall_ms)
+
+
+def _controller(node: Node) -> Delegation:
+    found = node.services.find(Delegation)
+    if found is None or found.backlog is not node.tasks:
+        found = node.services.add(Delegation(node.tasks))
+    return found
+
+
+async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptIn:
+    """Let other regions obtain the right to work in a swarm, or stop that."""
+    node, replica = context.node, context.node.replica
+    swarm = resolve(replica, reference)
+    short = short_id(replica, swarm)
+    if kind_of(replica.store, swarm) in CLAIMABLE:
+        raise UsageError(f"{short} is a task, not a swarm", hint="mesh list --kind swarm")
+    if context.token is not None and "all" not in context.token.may:
+        raise Denied("this token may not change who can work in a swarm", hint="use --may all")
+    if not rights_of(node).on(node.node_key, swarm, DELEGATE):
+        raise Denied(
+            f"changing who can work in {short} needs DELEGATE, which this node does not have there",
+            hint="ask a member who may invite others",
+        )
+    await context.submit([SetRegister(swarm, NS_PLAIN, OPT_IN, allowed or None)])
+    return {"swarm": worknode_ref(node.replica, swarm), "allowed": allowed}
+
+
+def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
+    """
+    Return a test that is false for tasks which this node, as a helper, should not start.
+
+    That is so if the swarm has opted out, or if the grant may end before the result is written.
+    """
+    rights = rights_of(node)
+    if not any(map(is_helper_grant, rights.of(node.node_key))):
+        return lambda _: True
+
+    def test(task: WorknodeId) -> bool:
+        limit_s = look(node.replica, task).register(NS_PLAIN, "max_duration")
+        end_ms = rights.wall_ms + _MARGIN_MS + (1000 * limit_s if isinstance(limit_s, int) else 0)
+        return any(
+            not is_helper_grant(one) or (one.exp_ms > end_ms and rights.opt_in(one.scopes[0]))
+            for one in rights.on(node.node_key, task, CLAIM)
+        )
+
+    return test
+
+
+async def wait_for_grant(context: Context, reference: str | None) -> bool:
+    """
+    Wait for a grant that the caller's idleness has requested. Return whether one was expected.
+
+    The wait ends `GRANT_WAIT_MS` after the session became idle, so an unanswered request delays
+    only the first of its calls.
+    """
+    node = context.node
+    under = resolve(node.replica, reference) if reference else None
+
+    def expected() -> set[WorknodeId]:
+        store = node.replica.store
+        swarms = _controller(node).expected(node.replica.held.ledger, node.beats, node.now())
+        return {
+            swarm
+            for swarm in swarms
+            if under in {None, swarm, *above(store, swarm)}
+            or (under is not None and swarm in above(store, under))
+        }
+
+    left_ms = GRANT_WAIT_MS - node.waiting.waited_ms(context.session, node.now().mono_ms)
+    if left_ms <= 0 or not node.beats.region or not (swarms := expected()):
+        return False
+    with trio.move_on_after(left_ms / 1000):
+        while expected() == swarms:  # noqa: ASYNC110 - grants and heartbeats raise no event
+            await trio.sleep(_POLL_S)
+    return True
+
+
+async def serve(node: Node) -> None:
+    """Answer the requests of idle helpers for as long as the node runs."""
+    while True:
+        await trio.sleep(STEP_S)
+        await node.settled()
+        if node.replica.held.is_behind or node.replica.writer.blocked or not node.beats.heard:
+            continue
+        await caught_up(node, Turns(node, is_patient=True))
+        for act in _controller(node).decide(node.replica.held.ledger, node.beats, node.now()):
+            await _carry_out(node, act)
+
+
+async def _carry_out(node: Node, act: Lend | Withdraw) -> None:
+    fields = (("helper", act.helper.hex()), ("swarm", id_text(act.swarm)))
+    try:
+        if isinstance(act, Lend):
+            await node.request(lambda number: act.request(number, node.replica.label(act.helper)))
+        else:
+            await node.request(act.request)
+    except MeshError as error:
+        node.log(Log("warning", "steal.failed", (*fields, ("error", error.message))))
+    else:
+        node.log(Log("info", "steal.granted" if isinstance(act, Lend) else "steal.revoked", fields))

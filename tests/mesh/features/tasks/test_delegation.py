@@ -1,0 +1,127 @@
+"""Work stealing with capability transfer: a confined region obtains the right to help."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+from attrs import evolve, frozen
+
+from capability.permissions import CLAIM, DELEGATE
+from mesh.core.errors import Denied, UsageError
+from mesh.core.writes import SetRegister
+from mesh.features.tasks import delegation
+from mesh.swarm.delegation import GRANT_MS, OPT_IN, Rights
+from mesh.worknode.text import id_bytes
+from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of, until
+
+pytestmark = pytest.mark.integration
+
+
+@frozen
+class Regions:
+    """Anna's swarm has two tasks; the helper may work only in its own, empty swarm."""
+
+    mesh: Members
+    helper: Member
+    swarm: str
+
+    def rights(self) -> Rights:
+        return delegation.rights_of(self.mesh.anna.node)
+
+    def can_claim(self) -> bool:
+        node = self.helper.node
+        return bool(delegation.rights_of(node).on(node.node_key, id_bytes(self.swarm), CLAIM))
+
+    def is_offered(self, member: Member, rights: Rights | None = None) -> bool:
+        keys = self.mesh.anna.node.node_key, member.node.node_key
+        return (rights or self.rights()).offer(*keys, id_bytes(self.swarm)) is not None
+
+    async def allow(self) -> None:
+        await self.mesh.anna.do("steal", allow=self.swarm)
+        await self.mesh.agree(self.mesh.anna, self.helper)
+
+    async def steal(self) -> str:
+        with trio.fail_after(WAIT_S_MAX):
+            while (task := await self.helper.do("steal")) is None:  # noqa: ASYNC110
+                await trio.sleep(0.1)
+        return str(task["id"])
+
+
+@asynccontextmanager
+async def regions(folder: Path) -> AsyncIterator[Regions]:
+    async with mesh_of(folder) as mesh:
+        anna = mesh.anna
+        swarm = await anna.new("US", kind="swarm", set=[["region", "us"]])
+        home = await anna.new("EU", kind="swarm", set=[["region", "eu"]])
+        for title in ("one", "two"):
+            await anna.new(title, under=swarm)
+        helper = await mesh.join("eve", role="worker", under=home)
+        helper.node.beats.region = "eu"
+        mesh.nursery.start_soon(delegation.serve, anna.node)
+        yield Regions(mesh, helper, swarm)
+
+
+@pytest.fixture(autouse=True)
+def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(delegation, "STEP_S", 0.05)
+
+
+async def test_a_worker_waits_for_its_grant_and_finishes_after_an_opt_out(tmp_path: Path) -> None:
+    async with regions(tmp_path) as at:
+        anna, helper = at.mesh.anna, at.helper
+        await at.allow()
+        task = await helper.do("ready", claim=True, waits=True)
+        assert task["claim"]["won"]
+        (grant,) = at.rights().on(helper.node.node_key, id_bytes(at.swarm), CLAIM)
+        assert not grant.perms & DELEGATE
+        assert grant.exp_ms <= anna.node.now().wall_ms + GRANT_MS
+        await at.mesh.agree(anna, helper)
+
+        await anna.do("steal", deny=at.swarm)
+        await at.mesh.agree(anna, helper)
+        assert await helper.do("ready") == []
+        await helper.do("done", node=task["id"], result="long " * 1_000)
+        await until(lambda: not at.can_claim())
+        await at.mesh.agree(anna, helper)
+        assert (await anna.do("show", node=task["id"]))["status"] == "completed"
+        # The helper is still a member, and can be invited back.
+        await at.allow()
+        assert await at.steal() != task["id"]
+
+
+async def test_only_a_delegator_can_opt_in_and_only_workers_are_granted(tmp_path: Path) -> None:
+    async with regions(tmp_path) as at:
+        anna = at.mesh.anna
+        worker = await at.mesh.join("walt", role="worker")
+        observer = await at.mesh.join("olga", role="observer")
+        assert not at.is_offered(at.helper)
+        with pytest.raises(Denied, match="DELEGATE"):
+            await worker.do("steal", allow=at.swarm)
+        await worker.node.submit([SetRegister(id_bytes(at.swarm), 0, OPT_IN, value=True)])
+        await at.mesh.agree(anna, worker)
+        assert not at.is_offered(at.helper)
+        with pytest.raises(UsageError):
+            await anna.do("steal", allow=at.swarm, deny=at.swarm)
+
+        await at.allow()
+        assert at.is_offered(at.helper)
+        assert not at.is_offered(observer)
+        assert not at.is_offered(worker), "it has the right already"
+
+
+async def test_a_grant_is_renewed_unless_a_person_has_revoked_it(tmp_path: Path) -> None:
+    async with regions(tmp_path) as at:
+        await at.allow()
+        await at.steal()
+        assert not at.is_offered(at.helper)
+        later = evolve(at.rights(), wall_ms=at.rights().wall_ms + GRANT_MS * 3 // 4)
+        assert at.is_offered(at.helper, later)
+
+        await at.mesh.anna.do("revoke", who="eve", on=at.swarm, yes=True)
+        assert not at.is_offered(at.helper)
+        await at.allow()
+        await until(at.can_claim)
