@@ -49,6 +49,7 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Work": {
         "agents": ("cli.commands.status:agents", OPERATIONS["agents"].help),
         "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
+        "drain": ("cli.commands.work:drain", "Let this machine's workers finish and exit."),
     },
     "Queue": {
         "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 #: of another command: all of them are over soon.
 BUSY_S_MAX: Final = 10.0
 _POLL_S: Final = 0.05
+_REPORTED: Final = frozenset({"result", "reason", "note", "text"})
 
 OFFLINE_NOTE: Final = "the node is not running: written here, it spreads after `mesh up`"
 
@@ -30,6 +32,8 @@ def call(
     told: Callable[[Any], None] | None,
 ) -> Any:
     """See `App.call`."""
+    if is_write and "MESH_TASK_ID" in os.environ:
+        arguments = _masked(arguments)
     home = app.home.open(app.home.path)
     give_up_s = time.monotonic() + BUSY_S_MAX
     while True:
@@ -59,6 +63,17 @@ def call(
         if is_write:
             app.note(OFFLINE_NOTE)
         return result
+
+
+def _masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Mask secrets in what a worker's command reports itself, as the worker does with output."""
+    from mesh.observe.masking import Masker  # noqa: PLC0415 - only under `mesh work`
+
+    masker = Masker(os.environ)
+    return {
+        name: masker.mask(value) if name in _REPORTED and isinstance(value, str) else value
+        for name, value in arguments.items()
+    }
 
 
 def _direct(

@@ -8,6 +8,7 @@ but for a node of an earlier version.
 from __future__ import annotations
 
 import json
+import time
 
 # What `socket` is made of: that itself takes a tenth of the whole command to load.
 from _socket import AF_UNIX, SOCK_STREAM, socket
@@ -16,7 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from cli import exit_codes
-from mesh.core.errors import MeshError, Unknown
+from mesh.core.errors import MeshError, Unavailable, Unknown
 from mesh.operations.version import VERSION
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 #: How long a command waits for its answer; a little longer than the node waits for its disk.
 ANSWER_S: Final = 35.0
+_CONNECT_RETRY_S: Final = 0.05
 _READ_BYTES: Final = 256 * 1024
 #: Milliseconds in a C `int`.
 _POLL_S_MAX: Final = (2**31 - 1) / 1_000
@@ -55,26 +57,43 @@ class Interrupted(Unknown):
 
 
 def connect(path: Path | str, timeout_s: float) -> socket:
-    """A connection to the node at *path*. Raises NotRunning."""
-    connection = socket(AF_UNIX, SOCK_STREAM)
-    # More milliseconds than `poll` takes would wrap round, and a year become 18 days.
-    connection.settimeout(timeout_s if timeout_s <= _POLL_S_MAX else None)
-    try:
-        connection.connect(str(path))
-    except OSError as error:
-        connection.close()
-        raise NotRunning from error
-    return connection
+    """
+    Connect to the node at *path*, waiting while its queue of connections is full.
+
+    Raises:
+        NotRunning: Nothing listens there.
+        Unavailable: The queue stayed full for *timeout_s*.
+    """
+    give_up_s = time.monotonic() + min(timeout_s, ANSWER_S)
+    while True:
+        connection = socket(AF_UNIX, SOCK_STREAM)
+        # More milliseconds than `poll` takes would wrap round, and a year become 18 days.
+        connection.settimeout(timeout_s if timeout_s <= _POLL_S_MAX else None)
+        try:
+            connection.connect(str(path))
+        except OSError as error:
+            connection.close()
+            if not isinstance(error, BlockingIOError):
+                raise NotRunning from error
+            if time.monotonic() >= give_up_s:
+                raise Unavailable(
+                    "the node is busy and accepts no connections", hint="try again in a moment"
+                ) from error
+            time.sleep(_CONNECT_RETRY_S)
+        else:
+            return connection
 
 
 def is_served(path: Path | None) -> bool:
-    """Whether a node listens at *path*."""
+    """Whether a node listens at *path*, even if it is busy."""
     if path is None:
         return False
     try:
         connect(path, 1.0).close()
     except NotRunning:
         return False
+    except Unavailable:
+        return True
     return True
 
 

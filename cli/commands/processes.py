@@ -59,5 +59,7 @@ def logs(app: App, operation: Operation, given: dict[str, Any]) -> int:
                 app.line(found, found["text"].rstrip("\n"))
             if found["over"]:
                 return 0
-            time.sleep(_FOLLOW_S)
-            found = app.call(operation.name, {**given, "after": found["place"]})
+            if not found["text"]:
+                time.sleep(_FOLLOW_S)
+            position = {"after": found["place"], "attempt": found.get("attempt")}
+            found = app.call(operation.name, {**given, **position})

@@ -1,27 +1,39 @@
-"""`mesh work`: any command becomes a worker."""
+"""`mesh work` and `mesh drain`."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import Final
 
 import click
 
-from cli import interrupts
-from cli.app import App
-from cli.client import socket as client
+from cli.app import App, OutputClosed, discard
 from cli.parsing.options import command
+from cli.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
+from cli.worker.connection import Connection, NodeDown, is_transient
+from cli.worker.execution import Toolkit
+from cli.worker.plain import PlainDriver
 from cli.worker.programs import find_program
-from cli.worker.runner import Crew, Job, Plan, begin, wait
+from cli.worker.protocols import Driver, Workspace
+from cli.worker.runner import Worker
+from cli.worker.workspaces import SharedFolder, Worktrees
 from cli.worker.worktree import Repository
 from mesh.core import sessions
-from mesh.core.errors import Precondition, UsageError
-from mesh.observe.processes import look
+from mesh.core.errors import MeshError, Precondition, UsageError
+from mesh.observe.processes import identity, lives
+from mesh.storage.worker_registry import registrations
 
-#: Commands at once. Each waits in a thread of its own.
-JOBS_MAX = 64
+#: Commands that one worker runs at once. Each has a thread.
+JOBS_MAX: Final = 64
+_STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 
 @command("work")
@@ -30,13 +42,16 @@ JOBS_MAX = 64
     type=click.IntRange(1, JOBS_MAX),
     default=1,
     show_default=True,
-    help="So many at once.",
+    help="Run this many tasks at once.",
 )
-@click.option("--skills", metavar="S,…", help="Only what asks for no other skills.")
-@click.option("--under", metavar="NODE", help="Only tasks below this one.")
-@click.option("--role", metavar="ROLE", help="Of `mesh roles`: COMMAND is told its model.")
-@click.option("--worktree", is_flag=True, help="Each task gets a git work tree and branch.")
-@click.option("--until-empty", is_flag=True, help="End when nothing is ready, claimed or put off.")
+@click.option("--skills", metavar="S,…", help="Take only tasks that need no other skills.")
+@click.option("--under", metavar="ITEM", help="Take only tasks below this item.")
+@click.option("--checks", is_flag=True, help="Take only checks. Implied by `-- mesh gate check`.")
+@click.option("--role", metavar="ROLE", help="Work in a role of `mesh roles`, with its model.")
+@click.option("--worktree", is_flag=True, help="Give each task a git worktree and branch.")
+@click.option(
+    "--until-empty", is_flag=True, help="Exit when nothing is ready, claimed or deferred."
+)
 @click.argument("words", nargs=-1, required=True, metavar="-- COMMAND…", type=click.UNPROCESSED)
 def work(
     app: App,
@@ -44,81 +59,131 @@ def work(
     jobs: int,
     skills: str | None,
     under: str | None,
+    checks: bool,
     role: str | None,
     worktree: bool,
     until_empty: bool,
     words: tuple[str, ...],
 ) -> int:
     """
-    Take one task after the other, and run COMMAND for each.
+    Claim tasks one after another, and run COMMAND for each.
 
     COMMAND gets the task as JSON on standard input, and MESH_TASK_ID, _SHORT, _TITLE, _PRIORITY,
-    _ATTEMPT, _TOKEN and _BRANCH; with --role also MESH_ROLE and MESH_MODEL. What it prints becomes
-    the result; a line that begins with a percentage (`40% reading`) is progress. It ends with 0:
-    done; 75: later, offered again after 5 minutes; anything else: failed, tried again with growing
-    pauses. Ctrl-C gives the tasks back.
+    _ATTEMPT, _TOKEN and _BRANCH; with --role also MESH_ROLE and MESH_MODEL. Its standard output
+    becomes the result, and a line that starts with a percentage (`40% reading`) is progress. Exit
+    code 0 completes the task, 75 defers it for 5 minutes, and any other fails the attempt. Ctrl-C
+    ends the commands and releases their tasks; `mesh drain` lets them finish.
     """
     find_program(words[0])
-    plan = Plan(
-        command=words,
-        under=under,
-        skills=skills,
-        repository=Repository(Path.cwd()) if worktree else None,
-        until_empty=until_empty,
+    is_validator = checks or ("gate", "check") in pairwise(words)
+    driver: Driver = PlainDriver(words, {"checks": True} if is_validator else {})
+    workspace: Workspace = (
+        Worktrees(Repository(Path.cwd())) if worktree else SharedFolder(Path.cwd())
     )
-    crew = Crew(plan, ask=_asking(app), say=lambda line: app.line({"said": line}, line))
-    crew.ask("", "backlog", plan.chosen())  # A mistake in an option is said before any work.
-    team = [_job(crew, number) for number in range(1, jobs + 1)]
-    if role is not None:
-        _assume(crew, team, role)
-    with interrupts.raising():
-        try:
-            begin(crew, team)
-            wait(team)
-        except KeyboardInterrupt:
-            app.note("giving the tasks back …")
-            crew.stop()
-            wait(team)
-    if crew.failure is not None:
-        raise crew.failure
-    app.done(crew.ended, ", ".join(f"{n} {name}" for name, n in crew.ended.items() if n))
+    task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
+    connection = _connect(app)
+    connection.call("backlog", task_filter)  # Report a mistake in an option before any work.
+    model = None if role is None else _model_of(connection, role)
+    environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
+    breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
+    toolkit = Toolkit(driver, workspace, environment)
+    worker = Worker(toolkit, connection, task_filter, until_empty, breaker)
+    for job in worker.job_connections(jobs) if role else ():
+        job.call("agent_register", {"role": role, "model": model})
+    return _run(app, worker, jobs)
+
+
+def _connect(app: App) -> Connection:
+    """Connect to a node that is running, though perhaps busy."""
+    process, lock = identity(os.getpid()), threading.Lock()
+
+    def printer(show: Callable[[str], None]) -> Callable[[str], None]:
+        def print_line(line: str) -> None:
+            # A closed terminal or a full disk must not end the worker.
+            with lock, suppress(MeshError):
+                try:
+                    show(line)
+                except OutputClosed:
+                    discard(sys.stdout)
+
+        return print_line
+
+    connection = Connection(
+        app.home.open(app.home.path),
+        process,
+        sessions.of_process("worker", process),
+        stopping=threading.Event(),
+        say=printer(lambda line: app.line({"said": line}, line)),
+        note=printer(app.note),
+    )
+    try:
+        connection.call_once("backlog", {})
+    except NodeDown as error:
+        raise Precondition(error.message, hint=error.hint) from None
+    except MeshError as error:
+        if not is_transient(error):
+            raise
+    return connection
+
+
+def _model_of(connection: Connection, role: str) -> str | None:
+    models: dict[str, str | None] = {r["name"]: r["model"] for r in connection.call("roles", {})}
+    if role not in models:
+        raise UsageError(f"no role {role!r:.60}", hint=f"choose one of {', '.join(models)}")
+    return models[role] or None
+
+
+def _run(app: App, worker: Worker, jobs: int) -> int:
+    with _stop_signals(worker.connection.stopping) as received:
+        worker.run(jobs)
+    if worker.failure is not None:
+        raise worker.failure
+    summary = ", ".join(f"{count} {name}" for name, count in worker.counts.items() if count)
+    try:
+        app.done(worker.counts, summary)
+    finally:
+        if received and received[0] != signal.SIGINT:
+            # The parent should see that the worker was ended by this signal.
+            signal.raise_signal(received[0])
     return 0
 
 
-def _asking(app: App) -> Callable[..., Any]:
-    """One operation on the running node, under a session."""
-    home = app.home.open(app.home.path)
+@contextmanager
+def _stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
+    """Set *stopping* on a termination signal, unless it is ignored, as under `nohup`."""
+    received: list[int] = []
 
-    def ask(session: str, name: str, given: Mapping[str, Any], **more: Any) -> Any:
-        path = home.find_socket()
-        if path is None:
-            raise client.NotRunning
-        arguments = {key: value for key, value in given.items() if value is not None}
-        if session:
-            arguments["session"] = session
-        return client.call(path, name, arguments, warn=app.note, **more)
+    def handle(number: int, _: object) -> None:
+        received.append(number)
+        if len(received) == 1:
+            stopping.set()
 
+    heeded = [number for number in _STOP_SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
+    previous = {number: signal.signal(number, handle) for number in heeded}
     try:
-        ask("", "status", {})
-    except client.NotRunning:
-        raise Precondition("the node is not running", hint="start it: mesh up") from None
-    return ask
+        yield received
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
 
 
-def _assume(crew: Crew, team: Sequence[Job], name: str) -> None:
-    """Have all of the team be agents of a role, on its model."""
-    roles = {one["name"]: one for one in crew.ask("", "roles", {})}
-    if name not in roles:
-        raise UsageError(f"no role {name!r:.60}", hint=f"there are {', '.join(roles)}")
-    model = roles[name]["model"] or ""
-    crew.environment = {"MESH_ROLE": name, "MESH_MODEL": model}
-    for job in team:
-        crew.ask(job.session, "agent_register", {"role": name, "model": model or None})
+@command("drain")
+@click.option("--wait", is_flag=True, help="Return when the workers have exited.")
+def drain(app: App, *, wait: bool) -> int:
+    """
+    Let this machine's workers finish their running tasks and exit.
 
-
-def _job(crew: Crew, number: int) -> Job:
-    """Its session ends with this very process, whatever kills it."""
-    here = look(os.getpid())
-    assert here is not None, "this process runs"
-    name = sessions.of_process(f"worker-{number}", here.process)
-    return Job(crew, name, here.process.text())
+    Workers that are started later are not affected. The node need not be running.
+    """
+    home = app.home.open(app.home.path)
+    workers = [each for each in registrations(home.path) if lives(each.process)]
+    for worker in workers:
+        worker.drain()
+    while wait and (left := sum(lives(worker.process) for worker in workers)):
+        app.progress(f"waiting for {left} of {len(workers)} workers")
+        time.sleep(0.2)
+    subject = f"{len(workers)} worker{'' if len(workers) == 1 else 's'}"
+    text = f"{subject} exited" if wait else f"{subject} will exit after the running tasks"
+    data = {"workers": [worker.process.pid for worker in workers]}
+    app.done(data, text if workers else "no worker is running")
+    return 0

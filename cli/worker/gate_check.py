@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Final
 from cli.client.session import find_session
 from cli.output.gates import gate_check
 from cli.worker.code_metrics import findings, is_measured
+from cli.worker.plain import LATER
 from cli.worker.programs import git
-from cli.worker.runner import LATER
 from mesh.core.errors import Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX
 

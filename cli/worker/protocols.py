@@ -70,6 +70,8 @@ class Report:
     Attributes:
         text: The result if the task is done, otherwise the reason. The worker masks secrets in it.
         reset_at_s: When a quota resets, in Unix seconds, if known.
+        skip_s: How long this worker alone passes over the task. With DEFERRED and a
+            `retry_after_s` of 0, other workers are offered it at once.
         done_arguments: Further arguments for the `done` operation.
         records: Operations to perform first, whatever the outcome, such as recording the usage and
             the agent's session id. They are spooled with the result and may be sent twice, so they
@@ -81,6 +83,7 @@ class Report:
     fault: Fault | None = None
     reset_at_s: float | None = None
     retry_after_s: int = 300
+    skip_s: float = 0.0
     done_arguments: Mapping[str, Any] = field(factory=dict)
     records: tuple[Call, ...] = ()
 

@@ -1,344 +1,296 @@
 """
-`mesh work`: takes tasks and runs a command for each, until it is told to stop.
+The worker of `mesh work`: its jobs, its circuit breaker and its shutdown.
 
-Each job is a thread with a session of its own, so that every task has one holder. One more thread
-follows the events: it wakes who waits for work, and stops a command whose task is lost.
+Each job is a thread with its own session. It waits in the node for a claim, executes the attempt
+and delivers the report. The main thread handles signals and `mesh drain`.
 """
 
 from __future__ import annotations
 
-import json
 import os
-import random
-import re
-import shutil
-import signal
-import subprocess
-import tempfile
 import threading
 import time
-from collections import deque
-from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
-from typing import IO, Any, Final
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field
 
-from cli.client.socket import Answered, NotRunning
-from cli.worker.worktree import Repository, branch_of
-from mesh.core.errors import MeshError, Precondition, Unknown
+from cli.client.socket import ANSWER_S
+from cli.worker.breaker import Breaker
+from cli.worker.connection import Connection, is_transient
+from cli.worker.delivery import Delivery
+from cli.worker.execution import Execution, Toolkit
+from cli.worker.protocols import Assignment, Fault, Outcome, Report
+from mesh.core.errors import LocalError, MeshError, Unavailable
+from mesh.core.workers import job_session
+from mesh.observe.process_tree import WORKER_MARKER
+from mesh.storage.worker_registry import Registration
 
-#: What a command ends with that wants its task to be offered again later, as in sysexits.h.
-LATER: Final = 75
-LATER_TIME: Final = "5m"
-#: Without an event it is looked again so often: a retry is due, or somebody has fallen silent.
-LOOK_S: Final = 5.0
-#: What a command is given to end by itself before it is killed.
-GRACE_S: Final = 5.0
-#: A node that restarts is waited for.
-AWAY_S_MAX: Final = 60.0
-#: The output that is kept as the result: its end.
-OUTPUT_BYTES_MAX: Final = 4_000_000
-#: `40%`, `progress: 40 % reading` at the start of a line.
-_PROGRESS: Final = re.compile(r"\s*(?:progress:?\s+)?(\d{1,3})\s?%\s*(.*)", re.IGNORECASE)
-#: Events after which there may be work, or a task may be lost.
-_EVENTS: Final = ("node.created", "node.updated", "node.moved", "node.archived")
-_STEPS: Final = ("task.claimed", "task.released", "task.completed", "task.failed")
+#: How long one call waits in the node.
+_WAIT_S: Final = 300.0
+#: How often the workspace may do other work, and a waiting job with `--until-empty` checks back.
+_IDLE_S: Final = 2.0
+_TICK_S: Final = 0.2
+#: How long a shutdown waits for idle jobs, and for the workspace's other work.
+_RECALL_S_MAX: Final = 3.0
+_SKIPPED_MAX: Final = 256
 
-Ask = Callable[..., Any]
-
-
-@frozen
-class Plan:
-    """What is to be done with the tasks."""
-
-    command: tuple[str, ...]
-    under: str | None = None
-    skills: str | None = None
-    repository: Repository | None = None
-    until_empty: bool = False
-
-    def chosen(self) -> dict[str, Any]:
-        """The arguments by which tasks are chosen."""
-        return {"under": self.under, "skills": self.skills}
+_COUNTED_AS: Final = {
+    Outcome.DONE: "done",
+    Outcome.TASK_FAILED: "failed",
+    Outcome.WORKER_FAILED: "released",
+    Outcome.INTERRUPTED: "later",
+    Outcome.LOST: "lost",
+    Outcome.DEFERRED: "later",
+    Outcome.NEEDS_ANSWER: "asked",
+}
+_REMEDIES: Final = {
+    Fault.QUOTA: "wait for the quota to reset, then start the worker again",
+    Fault.LOGIN: "check the agent's login or API key, then start the worker again",
+}
 
 
 @define(eq=False)
-class Crew:
-    """All jobs of one `mesh work`."""
+class Worker:
+    """
+    One `mesh work` process.
 
-    plan: Plan
-    #: ask(session, operation, arguments, **more): one operation on the running node.
-    ask: Ask
-    say: Callable[[str], None]
-    changed: threading.Condition = field(factory=threading.Condition)
-    stopping: threading.Event = field(factory=threading.Event)
-    #: By the task's id what runs for it.
-    running: dict[str, Job] = field(factory=dict)
+    Attributes:
+        connection: For calls that belong to no job. Its `stopping` event stops the worker.
+        task_filter: The arguments by which `ready` and `backlog` select tasks.
+        failure: The error that has ended the worker, if any.
+        counts: The number of attempts by outcome.
+    """
+
+    toolkit: Toolkit
+    connection: Connection
+    task_filter: Mapping[str, Any]
+    until_empty: bool
+    breaker: Breaker
     failure: MeshError | None = None
-    #: What the command is told besides its task.
-    environment: dict[str, str] = field(factory=dict)
-    ended: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
-    _news: int = 0
+    counts: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
+    #: Set when no further task is to be started.
+    _closing: threading.Event = field(factory=threading.Event)
+    #: Guards the breaker, the counts, `_busy` and `_skipped`.
+    _lock: threading.Lock = field(factory=threading.Lock)
+    _busy: set[str] = field(factory=set)
+    #: Tasks that this worker passes over, each until a monotonic time.
+    _skipped: dict[str, float] = field(factory=dict)
+    _between_tasks: threading.Lock = field(factory=threading.Lock)
+    _attempt_ended: threading.Event = field(factory=threading.Event)
 
-    def follow(self) -> None:
-        """The events' thread."""
-        while not self.stopping.is_set():
-            try:
-                types = [*_EVENTS, *_STEPS]
-                self.ask("", "watch", {"types": types}, timeout_s=86_400.0, told=self._hear)
-            except (MeshError, NotRunning):
-                self.stopping.wait(1.0)  # The jobs find out whether it comes back.
+    def job_connections(self, jobs: int) -> list[Connection]:
+        names = (job_session(n, self.connection.process) for n in range(1, jobs + 1))
+        return [evolve(self.connection, session=name) for name in names]
 
-    def _hear(self, event: Mapping[str, Any]) -> None:
-        job = self.running.get(event.get("node") or "")
-        if job is not None and event["type"] in {*_STEPS, "node.updated"}:
-            job.doubt.set()
-        with self.changed:
-            self._news += 1
-            self.changed.notify_all()
-
-    def rest(self, news: int) -> int:
-        """Wait for a change since *news*, or a while; what is known then."""
-        with self.changed:
-            if self._news == news and not self.stopping.is_set():
-                self.changed.wait(LOOK_S)
-            return self._news
-
-    def stop(self) -> None:
-        """End all commands, and give their tasks back."""
-        self.stopping.set()
-        for job in list(self.running.values()):
-            job.doubt.set()
-        with self.changed:
-            self.changed.notify_all()
-
-    def patiently(self, session: str, name: str, given: Mapping[str, Any]) -> Any:
-        """Ask the node, also one that is just being restarted."""
-        until = time.monotonic() + AWAY_S_MAX
-        while True:
-            try:
-                return self.ask(session, name, given)
-            except (NotRunning, Unknown) as error:
-                if time.monotonic() > until or self.stopping.is_set():
-                    raise Unknown("the node is gone", hint="start it again: mesh up") from error
-                time.sleep(0.2)
-
-
-@define(eq=False)
-class Job:
-    """One worker: a session that holds one task at a time."""
-
-    crew: Crew
-    session: str
-    process: str
-    #: Set when the task may be lost, or all is to stop.
-    doubt: threading.Event = field(factory=threading.Event)
-    ended: threading.Event = field(factory=threading.Event)
-
-    def work(self) -> None:
-        """Take tasks until there are none, or the crew stops."""
-        crew, news = self.crew, 0
-        given = {**crew.plan.chosen(), "claim": True, "waits": True, "process": self.process}
+    def run(self, jobs: int) -> None:
+        """Work until stopped, drained or, with `until_empty`, out of tasks."""
+        registration = Registration(self.connection.home.path, self.connection.process)
+        # Whatever the workspace starts, such as git or a check, ends with the worker too.
+        os.environ[WORKER_MARKER] = self.connection.session
+        self.toolkit.watchdog.guard(self.connection.session)
         try:
-            while not crew.stopping.is_set():
-                task = crew.patiently(self.session, "ready", given)
-                if task is not None:
-                    self._do(task)
-                elif crew.plan.until_empty and self._is_empty():
-                    return
-                else:
-                    news = crew.rest(news)
-                    # Not all machines at once: those that hear of a claim in time spare theirs.
-                    crew.stopping.wait(random.uniform(0, 0.1))  # noqa: S311 - no secret
-        except MeshError as error:
-            crew.failure = error
-            crew.stop()
+            threads = [self._start(partial(self._work, job)) for job in self.job_connections(jobs)]
+            self._start(self._do_other_work)
+            self._monitor(threads, registration)
+            self._shut_down(threads)
         finally:
-            self.ended.set()
+            registration.remove()
+            self.toolkit.watchdog.close()
 
-    def _is_empty(self) -> bool:
-        left = self.crew.patiently(self.session, "backlog", self.crew.plan.chosen())
+    def _start(self, target: Callable[[], None]) -> threading.Thread:
+        def run() -> None:
+            try:
+                target()
+            except MeshError as error:
+                if not (self._closing.is_set() and is_transient(error)):
+                    self._fail(error)
+            except Exception as error:  # noqa: BLE001 - a job must not vanish silently
+                self._fail(
+                    LocalError(f"internal error in a job: {error!r}", hint="please report it")
+                )
+
+        thread = threading.Thread(target=run, daemon=True)
+        thread.start()
+        return thread
+
+    def _fail(self, error: MeshError) -> None:
+        """End the worker with *error*, once the running attempts have finished."""
+        self.failure = self.failure or error
+        self._closing.set()
+
+    # -- the main thread ------------------------------------------------------------------------
+
+    def _monitor(self, threads: list[threading.Thread], registration: Registration) -> None:
+        published = None
+        while not self._closing.is_set() and not self.connection.stopping.is_set():
+            if registration.is_draining():
+                self.connection.say("draining: finishing the running tasks")
+                break
+            cause = self.breaker.cause
+            reason = "" if cause is None else _last_line(cause.text) or "no reason given"
+            if reason != published:
+                with suppress(OSError):
+                    registration.write(reason)
+                    published = reason
+            threads = [thread for thread in threads if thread.is_alive()]
+            if not threads:
+                break
+            threads[0].join(_TICK_S)
+        self._closing.set()
+
+    def _shut_down(self, threads: list[threading.Thread]) -> None:
+        """Wait for the running attempts. Idle jobs are abandoned if the node does not answer."""
+        deadline_s = time.monotonic() + _RECALL_S_MAX
+        for thread in threads:
+            while thread.is_alive() and (self._busy or time.monotonic() < deadline_s):
+                if time.monotonic() < deadline_s:
+                    self._recall()
+                thread.join(_TICK_S)
+        while not self._between_tasks.acquire(timeout=_RECALL_S_MAX):
+            if self.connection.stopping.is_set():
+                break
+
+    def _recall(self) -> None:
+        with suppress(MeshError):
+            self.connection.call_once("worker_recall", {}, timeout_s=1.0)
+
+    # -- a job ----------------------------------------------------------------------------------
+
+    def _work(self, job: Connection) -> None:
+        last_token = None
+        while not self._closing.is_set():
+            claim = self._next_claim(job)
+            task = claim["task"]
+            if task is None:
+                if claim["empty"] and self._is_finished(job):
+                    return
+                continue
+            with self._lock:
+                # The same claim comes back if the node has refused to end it.
+                is_new = task["claim"]["token"] != last_token
+                may_start = is_new and self.breaker.admits(job.session, time.time())
+                self._busy.add(job.session)
+            try:
+                if may_start and not self._closing.is_set():
+                    self._attempt(job, Assignment(task, task["claim"]["attempt"], job), claim)
+                else:
+                    assignment = Assignment(task, task["claim"]["attempt"], job)
+                    Delivery(job, assignment, Report(Outcome.INTERRUPTED), has_run=False).run()
+            finally:
+                self._busy.discard(job.session)
+            last_token = task["claim"]["token"]
+            if not is_new:
+                self._closing.wait(_IDLE_S)
+
+    def _next_claim(self, job: Connection) -> Mapping[str, Any]:
+        """Wait for the breaker and then for a task. Returns a result of `worker_claim`."""
+        now_s = time.monotonic()
+        with self._lock:
+            is_admitted = self.breaker.admits(job.session, time.time())
+            suspects = list(self.breaker.suspects) if self.breaker.cause else []
+            self._skipped = {task: end_s for task, end_s in self._skipped.items() if end_s > now_s}
+            skipped = list(self._skipped)[-_SKIPPED_MAX:]
+            wait_s = min((end_s - now_s for end_s in self._skipped.values()), default=_WAIT_S)
+        if not is_admitted:
+            self._closing.wait(1.0)
+            return {"task": None, "empty": self.until_empty and self._is_empty(job)}
+        if suspects and (claim := self._claim(job, [*skipped, *suspects], 0))["task"]:
+            return claim
+        if suspects:
+            with self._lock:
+                # Every available task has been tried: start another round.
+                del self.breaker.suspects[:-1]
+        return self._claim(job, skipped, min(wait_s, _WAIT_S))
+
+    def _claim(self, job: Connection, skip: list[str], wait_s: float) -> Mapping[str, Any]:
+        options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip}
+        arguments = {**self.task_filter, **options}
+        call = partial(job.call_once, "worker_claim", arguments, timeout_s=wait_s + ANSWER_S)
+        try:
+            claim: Mapping[str, Any] = job.retry(call, until=self._closing.is_set)
+        except MeshError as error:
+            if error.code != MeshError.code:
+                raise
+            # An internal error of the node. It may concern a single task.
+            job.note(f"no task could be claimed: {error.message}")
+            self._closing.wait(_IDLE_S)
+            return {"task": None, "empty": False}
+        return claim
+
+    def _attempt(self, job: Connection, assignment: Assignment, claim: Mapping[str, Any]) -> None:
+        task, began_s = assignment.task, time.monotonic()
+        execution = Execution(self.toolkit, job, assignment)
+        report = execution.run()
+        with self._lock:
+            was_open = self.breaker.cause is not None
+            report = self.breaker.record(
+                job.session, task["id"], report, releases=claim["releases"], now_s=time.time()
+            )
+            is_open = self.breaker.cause is not None
+            if report.skip_s:
+                self._skipped[task["id"]] = time.monotonic() + report.skip_s
+        if report.fault is not None and self.until_empty:
+            self._fail(Unavailable(_last_line(report.text), hint=_REMEDIES[report.fault]))
+        if (is_open and not was_open) or report.skip_s:
+            # Otherwise this worker's idle jobs would receive the task that is about to be released.
+            self._recall()
+        delivery = Delivery(job, assignment, report, execution.has_run)
+        self._announce(delivery, is_delivered=delivery.run(), began_s=began_s)
+        if is_open != was_open and self.failure is None:
+            job.say(self._pause_notice(report) if is_open else "resumed")
+        self._attempt_ended.set()
+
+    def _announce(self, delivery: Delivery, *, is_delivered: bool, began_s: float) -> None:
+        report, task = delivery.report, delivery.assignment.task
+        name = "delivered" if delivery.is_pending else _COUNTED_AS[report.outcome]
+        if not is_delivered and report.outcome is Outcome.DONE:
+            name = "spooled"
+        with self._lock:
+            self.counts[name] = self.counts.get(name, 0) + 1
+        label, seconds = "✓ done" if name == "done" else name, time.monotonic() - began_s
+        reason = "" if report.outcome is Outcome.DONE else _last_line(report.text)[:80]
+        line = f"{label:<7} {task['short']}  {task['title'][:50]}  ({seconds:.1f} s)  {reason}"
+        delivery.connection.say(line.rstrip())
+
+    def _pause_notice(self, report: Report) -> str:
+        resume_at = datetime.fromtimestamp(self.breaker.resume_at_s).astimezone()
+        if report.reset_at_s is not None:
+            return f"paused until {resume_at:%a %H:%M}: {_last_line(report.text)}"
+        return f"paused, retrying at growing intervals: {_last_line(report.text)}"
+
+    # -- between tasks --------------------------------------------------------------------------
+
+    def _is_empty(self, job: Connection) -> bool:
+        left = job.call("backlog", self.task_filter)
         return not (left["ready"] or left["claimed"] or left["later"])
 
-    def _do(self, task: dict[str, Any]) -> None:
-        crew = self.crew
-        self.doubt.clear()
-        crew.running[task["id"]] = self
-        began_s = time.monotonic()
-        try:
-            end, account = self._run(task)
-        except MeshError as error:
-            end, account = "failed", error.message
-        except OSError as error:
-            end, account = "failed", f"{crew.plan.command[0]}: {error.strerror}"
-        finally:
-            del crew.running[task["id"]]
-        end = self._say(task, end, account)
-        crew.ended[end] = crew.ended.get(end, 0) + 1
-        seconds = time.monotonic() - began_s
-        reason = f"  {account.strip().splitlines()[-1][:80]}" if end == "failed" and account else ""
-        mark = "✓ done" if end == "done" else end
-        crew.say(f"{mark:<7} {task['short']}  {task['title'][:50]}  ({seconds:.1f} s){reason}")
-
-    def _say(self, task: dict[str, Any], end: str, account: str) -> str:
-        """Tell the mesh what came of it; what became of that."""
-        node = {"node": task["id"], "process": self.process}
-        ask = self.crew.patiently
-        try:
-            if end == "done":
-                made = {"result": account or None, "folder": str(Path.cwd())}
-                if "checked_by" in ask(self.session, "done", {**node, **made}):
-                    return "delivered"
-            elif end == "failed":
-                ask(self.session, "fail", {**node, "reason": account[-1_000:] or None})
-            elif end != "lost":
-                later = LATER_TIME if end == "later" else None
-                ask(self.session, "release", {"node": task["id"], "later": later})
-        except Answered as error:
-            self.crew.say(f"{task['short']}: {error.message}")
-            if end == "done" and error.exit_code == Precondition.exit_code:
-                # What was made does not pass; whoever tries next is told why.
-                return self._say(task, "failed", error.message)
-            return "lost"
-        return "later" if end == "stopped" else end
-
-    # -- the command ----------------------------------------------------------------------------
-
-    def _run(self, task: dict[str, Any]) -> tuple[str, str]:
-        """Run the command for *task*: how it ended, and what is to be said of it."""
-        repository, place = self.crew.plan.repository, None
-        own = {**self.crew.environment, "MESH_SESSION": self.session}
-        environment = {**os.environ, **_described(task), **own}
-        if repository is not None:
-            branch = task["fields"].get("branch") or branch_of(task["short"], task["title"])
-            place = repository.begin(task["short"], branch)
-            environment["MESH_TASK_BRANCH"] = branch
-            changed = {"node": task["id"], "set": [["branch", branch]]}
-            self.crew.patiently(self.session, "update", changed)
-        with tempfile.TemporaryFile() as given, tempfile.TemporaryFile() as errors:
-            given.write(json.dumps(task, ensure_ascii=False).encode())
-            given.seek(0)
-            process = subprocess.Popen(  # noqa: S603 - the user's own command
-                (*_dying_with_us(), *self.crew.plan.command),
-                stdin=given,
-                stdout=subprocess.PIPE,
-                stderr=errors,
-                cwd=place,
-                env=environment,
-                start_new_session=True,
-            )
-            watching = threading.Thread(target=self._watch, args=(process, task), daemon=True)
-            watching.start()
-            assert process.stdout is not None
-            output = self._read(process.stdout, task)
-            code = process.wait()
-            self.doubt.set()
-            watching.join()
-            errors.seek(max(0, errors.seek(0, os.SEEK_END) - 4_096))
-            complaint = errors.read().decode(errors="replace")
-        if place is not None and repository is not None:
-            repository.end(place)
-        return self._outcome(task, code, output, complaint)
-
-    def _outcome(
-        self, task: dict[str, Any], code: int, output: str, complaint: str
-    ) -> tuple[str, str]:
-        if code == 0:
-            return "done", output
-        if self.crew.stopping.is_set():
-            return "stopped", ""
-        if not self._holds(task):
-            return "lost", ""
-        if code == LATER:
-            return "later", ""
-        said = (complaint or output).strip()
-        return "failed", f"exit code {code}" + (f": {said}" if said else "")
-
-    def _read(self, stdout: IO[bytes], task: dict[str, Any]) -> str:
-        """The end of the output; progress that it tells goes to the task."""
-        kept: deque[str] = deque()
-        size = 0
-        for line in iter(lambda: stdout.readline(1 << 16), b""):
-            text = line.decode(errors="replace")
-            kept.append(text)
-            size += len(line)
-            while size > OUTPUT_BYTES_MAX:
-                size -= len(kept.popleft().encode())
-            found = _PROGRESS.match(text)
-            if found and int(found[1]) <= 100:
-                self._tell_progress(task, int(found[1]), found[2].strip())
-        return "".join(kept)
-
-    def _tell_progress(self, task: dict[str, Any], percent: int, note: str) -> None:
-        given = {"node": task["id"], "percent": percent, "note": note or None}
-        try:
-            self.crew.patiently(self.session, "progress", given)
-        except MeshError:
-            self.doubt.set()
-
-    def _watch(self, process: subprocess.Popen[bytes], task: dict[str, Any]) -> None:
-        """End the command when its task is lost, or the crew stops."""
-        while process.poll() is None:
-            self.doubt.wait()
-            self.doubt.clear()
-            if process.poll() is None and (self.crew.stopping.is_set() or not self._holds(task)):
-                _end(process)
-                return
-
-    def _holds(self, task: dict[str, Any]) -> bool:
-        try:
-            self.crew.patiently(self.session, "renew", {"node": task["id"]})
-        except Answered:
+    def _is_finished(self, job: Connection) -> bool:
+        """Whether `--until-empty` is over. Landing may complete a task and so free others."""
+        if self._other_work():
+            self._closing.wait(_IDLE_S)
             return False
-        except MeshError:
-            return True  # Nobody has said that it is lost.
-        return True
+        return self._is_empty(job)
+
+    def _other_work(self) -> bool:
+        with self._between_tasks:
+            if self._closing.is_set():
+                return False
+            try:
+                return self.toolkit.workspace.between_tasks(self.connection)
+            except (MeshError, OSError) as error:
+                self.connection.note(f"between tasks: {error}")
+                return False
+
+    def _do_other_work(self) -> None:
+        while not self._closing.is_set():
+            self._attempt_ended.clear()
+            self._other_work()
+            self._attempt_ended.wait(_IDLE_S)
 
 
-def _described(task: Mapping[str, Any]) -> dict[str, str]:
-    """The variables by which a command knows its task."""
-    claim = task["claim"]
-    return {
-        "MESH_TASK_ID": task["id"],
-        "MESH_TASK_SHORT": task["short"],
-        "MESH_TASK_TITLE": task["title"],
-        "MESH_TASK_PRIORITY": str(task["priority"] if task["priority"] is not None else ""),
-        "MESH_TASK_ATTEMPT": str(claim["attempt"]),
-        "MESH_TASK_TOKEN": claim["token"],
-    }
-
-
-def _dying_with_us() -> tuple[str, ...]:
-    """Where the system can, a command does not outlive its worker: its task is another's then."""
-    setpriv = shutil.which("setpriv")
-    return (setpriv, "--pdeathsig", "KILL", "--") if setpriv else ()
-
-
-def _end(process: subprocess.Popen[bytes]) -> None:
-    """Ask the command and all that it has started to end, and see to it."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
-        try:
-            os.killpg(process.pid, number)
-        except ProcessLookupError:
-            return
-        try:
-            process.wait(GRACE_S)
-        except subprocess.TimeoutExpired:
-            continue
-        return
-
-
-def begin(crew: Crew, jobs: Sequence[Job]) -> None:
-    """Let all jobs work."""
-    threading.Thread(target=crew.follow, daemon=True).start()
-    for job in jobs:
-        threading.Thread(target=job.work).start()
-
-
-def wait(jobs: Sequence[Job]) -> None:
-    """Return when all have ended; an interrupt is heard at once."""
-    for job in jobs:
-        # Not `Thread.join`, after whose interrupt Python takes the thread for ended.
-        while not job.ended.wait(0.2):
-            pass
+def _last_line(text: str) -> str:
+    return text.strip().rpartition("\n")[2][:200]

@@ -27,6 +27,8 @@ from mesh.operations.version import VERSION
 #: Operations that run at once, and streams besides; beyond, callers are told to come again.
 OPERATIONS_AT_ONCE_MAX: Final = 256
 STREAMS_AT_ONCE_MAX: Final = 64
+#: Idle workers that wait in the node. Each takes a file descriptor; further ones retry.
+LONG_POLLS_AT_ONCE_MAX: Final = 512
 #: Operations with more than a megabyte of arguments; each may hold tens of megabytes.
 LARGE_AT_ONCE_MAX: Final = 2
 LARGE_BYTES: Final = 1024 * 1024
@@ -55,6 +57,8 @@ class Calls:
         queue, most = "plain", OPERATIONS_AT_ONCE_MAX
         if operation.is_stream:
             queue, most = "stream", STREAMS_AT_ONCE_MAX
+        elif operation.is_long_poll:
+            queue, most = "long poll", LONG_POLLS_AT_ONCE_MAX
         elif operation.bytes_max > LARGE_BYTES:
             queue, most = "large", LARGE_AT_ONCE_MAX
         if self._busy[queue] >= most:
@@ -83,7 +87,7 @@ class Calls:
 
         async def end(scope: trio.CancelScope) -> None:
             await self.stop.wait()
-            if not operation.is_stream:
+            if not (operation.is_stream or operation.is_long_poll):
                 # What has no end of its own is not on its way to one.
                 await trio.sleep(GRACE_S / 2)
             scope.cancel()
@@ -121,7 +125,7 @@ class Calls:
                 self.node.log(Log("error", "api.failed", fields))
             return failure(told), status_of(told)
         finally:
-            if not operation.is_stream:
+            if not (operation.is_stream or operation.is_long_poll):
                 timing = self.node.calls.setdefault(operation.name, Timing())
                 timing.add(trio.current_time() - began_s, failed=is_wrong)
 

@@ -1,11 +1,18 @@
-"""Processes of this machine: what one is, who started it, and whether it lives."""
+"""
+Process inspection: identity, parent, liveness and resource use.
+
+The source is /proc where it exists, psutil on macOS, and `ps` as the last resort.
+"""
 
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from mesh.core.sessions import Process
 
@@ -14,7 +21,7 @@ _ZOMBIE: Final = "Z"
 
 
 class Found(NamedTuple):
-    """A process that was there a moment ago. A tuple: commands of agents look for theirs."""
+    """A snapshot of one process. A tuple, because agents' commands load this module at start-up."""
 
     process: Process
     parent: int
@@ -23,79 +30,81 @@ class Found(NamedTuple):
 
     @property
     def program(self) -> str:
-        """The name of its program; a login shell's begins with a dash otherwise."""
+        """The program's name, without the leading dash of a login shell."""
         return Path(self.command[0]).name.lstrip("-") if self.command else ""
 
 
+class TableEntry(NamedTuple):
+    """A live process and its relations."""
+
+    pid: int
+    parent: int
+    session: int
+
+
+class Usage(NamedTuple):
+    """The resource use of a process and its descendants."""
+
+    memory_bytes: int
+    cpu_s: float
+    number: int
+
+
 def look(pid: int) -> Found | None:
-    """The process of this number, None if there is none."""
-    try:
-        stat = (_PROC / str(pid) / "stat").read_text(errors="replace")
-        command = (_PROC / str(pid) / "cmdline").read_bytes().decode(errors="replace")
-    except OSError:
-        return None if (_PROC / "self").exists() else _ask_ps(pid)
-    # The program's name stands in parentheses, and may hold any character.
-    fields = stat.rpartition(")")[2].split()
+    """Return the process with this id, or None if there is none."""
+    if not _has_proc():
+        return _look_by_psutil(pid) if _psutil() else _look_by_ps(pid)
+    fields, arguments = _stat(pid), _read(pid, "cmdline")
+    if not fields or arguments is None:
+        return None
+    command = arguments.decode(errors="replace")
     words = tuple(command.rstrip("\0").split("\0")) if command else ()
     return Found(Process(pid, fields[19]), int(fields[1]), words, fields[0] == _ZOMBIE)
 
 
+def identity(pid: int) -> Process:
+    """Identify the current process, or a child that has not been waited for."""
+    found = look(pid)
+    return Process(pid, "?") if found is None else found.process
+
+
 def lives(process: Process) -> bool:
-    """Whether it is this very process that has the number now, and it has not ended."""
+    """Whether *process* is still running, as opposed to a zombie or a later one with its id."""
     found = look(process.pid)
     return found is not None and found.process == process and not found.is_over
 
 
 def user_of(process: Process) -> int | None:
-    """The number of the user whose process it is, None if it has ended."""
+    """Return the owner's user id, or None if the process has ended."""
     try:
         return (_PROC / str(process.pid)).stat().st_uid
     except OSError:
-        found = () if (_PROC / "self").exists() else _ps(process.pid, "uid")
+        found = () if _has_proc() else _ps("-o", "uid=", "-p", str(process.pid)).split()
         return int(found[0]) if found else None
 
 
 def reads_terminal(process: Process) -> bool:
-    """Whether its input is the terminal that it belongs to."""
-    place = _PROC / str(process.pid)
+    """Whether its standard input is its controlling terminal."""
+    if not _has_proc():
+        return "?" not in (_ps("-o", "tty=", "-p", str(process.pid)) or "?")
+    fields = _stat(process.pid)
+    terminal = int(fields[4]) if fields else 0
     try:
-        stat = (place / "stat").read_text(errors="replace")
+        return terminal != 0 and (_PROC / f"{process.pid}/fd/0").stat().st_rdev == terminal
     except OSError:
-        return not (_PROC / "self").exists() and "?" not in "".join(_ps(process.pid, "tty") or "?")
-    terminal = int(stat.rpartition(")")[2].split()[4])
-    try:
-        return terminal != 0 and (place / "fd" / "0").stat().st_rdev == terminal
-    except OSError:
-        # Another user's, as behind `sudo -u`: that it belongs to one is all that is to be seen.
+        # Another user's descriptors are hidden, as behind `sudo -u`.
         return terminal != 0
 
 
-class Usage(NamedTuple):
-    """What a process and those that it has started take now."""
-
-    memory_bytes: int
-    #: Of the processor, since they began.
-    cpu_s: float
-    number: int
-
-
 def usage(leader: int) -> Usage | None:
-    """
-    What the processes of the session that *leader* leads take; None if the system does not say.
-
-    Cost: a look at each process of the machine.
-    """
-    if not (_PROC / "self").exists():
-        return None
+    """Sum the resource use of *leader*'s session; None if unknown. Cost: O(all processes)."""
+    if not _has_proc():
+        return _usage_by_psutil(leader) if _psutil() else None
     memory = ticks = count = 0
-    for pid in _numbers():
-        try:
-            stat = (_PROC / str(pid) / "stat").read_text(errors="replace")
-        except OSError:
-            continue
-        fields = stat.rpartition(")")[2].split()
-        if int(fields[3]) == leader or pid == leader:
-            # Of children that have ended, too: their parent has waited for them.
+    for pid in _pids():
+        fields = _stat(pid)
+        if fields and leader in {int(fields[3]), pid}:
+            # This includes children that have exited and been waited for.
             ticks += sum(map(int, fields[11:15]))
             memory += int(fields[21])
             count += 1
@@ -103,55 +112,143 @@ def usage(leader: int) -> Usage | None:
 
 
 def own_memory() -> int | None:
-    """The bytes of memory that this process takes now; None if the system does not say."""
+    """Return the resident memory of this process in bytes, or None if unknown."""
     try:
         pages = int((_PROC / "self" / "statm").read_text().split()[1])
     except (OSError, ValueError, IndexError):
-        return None
+        return int(_psutil().Process().memory_info().rss) if _psutil() else None
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
-def marked(variable: str) -> list[int]:
-    """The processes of this user that began with *variable*, `NAME=VALUE`, in the environment."""
-    wanted = variable.encode()
-    found = []
-    for pid in _numbers():
-        try:
-            if wanted in (_PROC / str(pid) / "environ").read_bytes().split(b"\0"):
-                found.append(pid)
-        except OSError:
-            # Somebody else's, or it has just ended.
-            continue
-    return found
+def process_table() -> Iterator[TableEntry]:
+    """Yield every process of the machine, except zombies."""
+    if _has_proc():
+        for pid in _pids():
+            if (fields := _stat(pid)) and fields[0] != _ZOMBIE:
+                yield TableEntry(pid, int(fields[1]), int(fields[3]))
+        return
+    for pid, parent, state in _rows_by_psutil() if _psutil() else _rows_by_ps():
+        if not state.upper().startswith(_ZOMBIE):
+            with suppress(OSError):
+                yield TableEntry(pid, parent, os.getsid(pid))
 
 
-def _numbers() -> Iterator[int]:
+def has_variable(pid: int, variable: str) -> bool:
+    """Whether a process was started with *variable*, given as `NAME=VALUE`. False if unknown."""
+    if (environment := _read(pid, "environ")) is not None:
+        return b"\0%s\0" % os.fsencode(variable) in b"\0" + environment
+    if psutil := _psutil():
+        name, _, value = variable.partition("=")
+        with suppress(psutil.Error, OSError):
+            return bool(psutil.Process(pid).environ().get(name) == value)
+    return False
+
+
+# -- /proc --------------------------------------------------------------------------------------
+
+
+def _has_proc() -> bool:
+    return (_PROC / "self").exists()
+
+
+def _pids() -> list[int]:
+    return [int(name) for name in os.listdir(_PROC) if name.isdecimal()]  # noqa: PTH208 - faster
+
+
+def _read(pid: int, name: str) -> bytes | None:
     try:
-        names = [path.name for path in _PROC.iterdir()]
+        with open(f"{_PROC}/{pid}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - faster
+            return file.read()
     except OSError:
-        return iter(())
-    return (int(name) for name in names if name.isdecimal())
+        return None
 
 
-def _ask_ps(pid: int) -> Found | None:
-    """The same where there is no /proc."""
-    found = _ps(pid, "ppid", "state", "lstart", "command")
+def _stat(pid: int) -> list[str]:
+    """The fields of /proc/PID/stat after the program's name, which may contain any character."""
+    return (_read(pid, "stat") or b"").rpartition(b")")[2].decode().split()
+
+
+# -- psutil -------------------------------------------------------------------------------------
+
+
+@cache
+def _psutil() -> Any:
+    """The psutil module on macOS, else None. On Linux it would only read /proc."""
+    from importlib import import_module  # noqa: PLC0415 - rarely needed
+
+    with suppress(ImportError):
+        return import_module("psutil") if sys.platform == "darwin" else None
+    return None
+
+
+def _look_by_psutil(pid: int) -> Found | None:
+    import time  # noqa: PLC0415 - rarely needed
+
+    psutil = _psutil()
+    try:
+        facts = psutil.Process(pid).as_dict(("create_time", "ppid", "cmdline", "status"))
+    except psutil.Error:
+        return None
+    if facts["create_time"] is None:
+        return None
+    # The same text as `ps` prints in UTC, so that both sources agree.
+    began = _start_time(time.asctime(time.gmtime(facts["create_time"])).split())
+    is_over = facts["status"] == psutil.STATUS_ZOMBIE
+    return Found(Process(pid, began), facts["ppid"] or 0, tuple(facts["cmdline"] or ()), is_over)
+
+
+def _rows_by_psutil() -> Iterator[tuple[int, int, str]]:
+    for process in _psutil().process_iter(("ppid", "status")):
+        yield process.pid, process.info["ppid"] or 0, process.info["status"] or ""
+
+
+def _usage_by_psutil(leader: int) -> Usage:
+    psutil, memory, cpu_s, count = _psutil(), 0, 0.0, 0
+    for entry in process_table():
+        if leader in {entry.session, entry.pid}:
+            with suppress(psutil.Error):
+                process = psutil.Process(entry.pid)
+                memory += process.memory_info().rss
+                cpu_s += sum(process.cpu_times()[:4])
+                count += 1
+    return Usage(memory, cpu_s, count)
+
+
+# -- ps -----------------------------------------------------------------------------------------
+
+
+def _look_by_ps(pid: int) -> Found | None:
+    found = _ps("-o", "ppid=,state=,lstart=,command=", "-p", str(pid)).split()
     if not found:
         return None
     parent, state, *words = found
-    began = "-".join(words[:5]).replace(":", ".")
-    return Found(Process(pid, began), int(parent), tuple(words[5:]), state.startswith(_ZOMBIE))
+    process = Process(pid, _start_time(words[:5]))
+    return Found(process, int(parent), tuple(words[5:]), state.startswith(_ZOMBIE))
 
 
-def _ps(pid: int, *columns: str) -> list[str]:
-    """The words that `ps` has for these *columns* of a process, none if it has ended."""
+def _rows_by_ps() -> Iterator[tuple[int, int, str]]:
+    for line in _ps("-A", "-o", "pid=,ppid=,state=").splitlines():
+        pid, parent, state = line.split()
+        yield int(pid), int(parent), state
+
+
+def _start_time(words: list[str]) -> str:
+    return "-".join(words).replace(":", ".")
+
+
+def _ps(*arguments: str) -> str:
+    """Run `ps` in a fixed time zone and locale: start times are part of a process's identity."""
     import subprocess  # noqa: PLC0415 - rarely needed
 
-    asked = ("ps", "-o", ",".join(f"{column}=" for column in columns), "-p", str(pid))
     try:
-        done = subprocess.run(  # noqa: S603 - fixed words and a number
-            asked, capture_output=True, text=True, check=True, timeout=5
-        )
+        return subprocess.run(  # noqa: S603 - fixed arguments and a number
+            ("ps", *arguments),  # noqa: S607 - its location differs between systems
+            env={**os.environ, "TZ": "UTC0", "LC_ALL": "C"},
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=True,
+            timeout=5,
+        ).stdout
     except (OSError, subprocess.SubprocessError):
-        return []
-    return done.stdout.split()
+        return ""

@@ -407,6 +407,7 @@ class LogsArgs(TypedDict):
     name: str
     lines: int
     follow: bool
+    attempt: int | None
     after: int | None
 
 
@@ -824,3 +825,33 @@ class WatchArgs(TypedDict):
     limit: int | None
     outside: bool
     marks: bool
+
+
+class WorkerAbandonArgs(TypedDict):
+    node: str
+
+
+class WorkerClaimArgs(TypedDict):
+    claim: bool
+    explain: bool
+    under: str | None
+    skills: str | None
+    checks: bool
+    respect_assignees: bool
+    limit: int
+    offline: str | None
+    branch: str | None
+    waits: bool
+    seconds: float
+    until_empty: bool
+    skip: tuple[str, ...]
+
+
+class WorkerRecallArgs(TypedDict):
+    pass
+
+
+class WorkerStatusArgs(TypedDict):
+    node: str
+    attempt: int
+    finished: bool

@@ -87,6 +87,7 @@ class Operation(NamedTuple):
         acts: Whether it is done as an agent: a command that has no session finds out whose it is.
         is_stream: It lasts until the caller goes away, and takes none of the places of those that
             end.
+        is_long_poll: It may wait for minutes before it answers. Such calls have their own limit.
         bytes_max: Of its arguments as JSON text.
         sent_as: What the command asks for, where nodes of the first version call it otherwise.
         is_command: Whether the command line has it under this name.
@@ -110,6 +111,7 @@ class Operation(NamedTuple):
     effect: Literal["read", "write", "node"] = "node"
     acts: bool = False
     is_stream: bool = False
+    is_long_poll: bool = False
     bytes_max: int = 1024 * 1024
     sent_as: str = ""
     is_command: bool = True

@@ -35,7 +35,8 @@ from mesh.storage.home import Home
 #: What no call has needed until so long after the start is loaded then, and not when the first one
 #: comes: an upgrade may have put other files there by that time. A guess.
 LOAD_S: Final = 60.0
-_BACKLOG: Final = 128
+#: Connections that may wait to be accepted. Workers all reconnect at once after a restart.
+_BACKLOG: Final = 1_024
 
 
 @contextmanager

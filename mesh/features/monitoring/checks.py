@@ -18,7 +18,8 @@ from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.spending import tracked_spending
 from mesh.features.processes.service import keeper_of
 from mesh.node.node import Node
-from mesh.observe.processes import own_memory
+from mesh.observe.processes import lives, own_memory
+from mesh.storage.worker_registry import registrations
 
 Severity = Literal["low", "medium", "high", "critical"]
 #: A node that takes more has grown beyond what a usual mesh needs.
@@ -135,6 +136,18 @@ async def _budgets(node: Node, _: str) -> list[Problem]:
     ]
 
 
+async def _workers(node: Node, _: str) -> list[Problem]:
+    return [
+        Problem(
+            worker.process.text(),
+            f"the worker with process id {worker.process.pid} has paused: {reason}",
+            "fix its command, login or quota; it resumes by itself",
+        )
+        for worker in registrations(node.home.path)
+        if (reason := worker.pause_reason()) and lives(worker.process)
+    ]
+
+
 async def _peers(node: Node, _: str) -> list[Problem]:
     await node.settled()
     return list(down(node))
@@ -149,5 +162,6 @@ CHECKS: Final = (
     Check("backups", _backups, 600, 30, False, "high"),
     Check("processes", _processes, 5, 1, False, "high", cool_down_s=60),
     Check("budgets", _budgets, 5, 5, False, "medium"),
+    Check("workers", _workers, 5, 1, False, "high"),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
 )

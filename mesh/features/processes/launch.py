@@ -23,10 +23,9 @@ from mesh.core.sessions import Process
 from mesh.features.processes.spec import FOLDER, Plan
 from mesh.node.node import Node
 from mesh.observe.logs import LOG_BYTES_MAX
-from mesh.observe.processes import lives, look, marked
+from mesh.observe.process_tree import GRACE_S, ProcessTree
+from mesh.observe.processes import lives, look
 
-#: What a process is given to end by itself before it is killed.
-GRACE_S: Final = 5.0
 MARK: Final = "MESH_PROCESS"
 _POLL_S: Final = 0.05
 
@@ -107,47 +106,22 @@ def cut_log(path: Path) -> None:
 
 
 async def end(node: Node, plan: Plan, process: Process) -> None:
-    """End it and all that it has started: it is asked first, and killed after `GRACE_S`."""
+    """End a process, and its whole tree if this node started it: SIGTERM first, then SIGKILL."""
+    if plan.is_ours:
+        tree = ProcessTree(mark_of(node, plan.name), process)
+        await trio.to_thread.run_sync(tree.terminate, GRACE_S)
+        return
     for number in (signal.SIGTERM, signal.SIGKILL):
-        if not _tell(node, plan, process, number):
-            return
         with trio.move_on_after(GRACE_S):
-            while await trio.to_thread.run_sync(_is_there, node, plan, process):  # noqa: ASYNC110
+            if lives(process):
+                with suppress(ProcessLookupError, PermissionError):
+                    os.kill(process.pid, number)
+            while lives(process):  # noqa: ASYNC110 - not our child, so there is no event
                 await trio.sleep(_POLL_S)
-            return
-
-
-def _is_there(node: Node, plan: Plan, process: Process) -> bool:
-    return lives(process) or (plan.is_ours and bool(_rest(node, plan)))
-
-
-def _rest(node: Node, plan: Plan) -> list[int]:
-    """What is left of it, also of what has left its group. Zombies have no environment."""
-    return marked(mark_of(node, plan.name))
-
-
-def _tell(node: Node, plan: Plan, process: Process, number: int) -> bool:
-    """Send a signal to all of them; whether there was anybody."""
-    found = False
-    if lives(process):
-        found = True
-        with suppress(ProcessLookupError, PermissionError):
-            (os.killpg if plan.is_ours else os.kill)(process.pid, number)
-    for pid in _rest(node, plan) if plan.is_ours else ():
-        found = True
-        with suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, number)
-    return found
 
 
 def orphan(node: Node, plan: Plan) -> Process | None:
-    """What runs of it though nobody has noted that: the node was killed as it had started it."""
-    found = [each for pid in _rest(node, plan) if (each := look(pid)) is not None]
-    pids = {each.process.pid for each in found}
-    return next((each.process for each in found if each.parent not in pids), None)
-
-
-def identity(pid: int) -> Process:
-    """A child that has not been waited for: it is there, if only as a zombie."""
-    found = look(pid)
-    return Process(pid, "?") if found is None else found.process
+    """Find a process that the node started but was killed before recording."""
+    members = ProcessTree(mark_of(node, plan.name)).members()
+    found = filter(None, map(look, members))
+    return next((each.process for each in found if each.parent not in members), None)

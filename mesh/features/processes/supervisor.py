@@ -20,7 +20,7 @@ from mesh.features.processes.probe import answers
 from mesh.features.processes.record import writes
 from mesh.features.processes.spec import FOLDER, THERE, Plan, State, remove, write
 from mesh.node.node import Node
-from mesh.observe.processes import Usage, lives, usage
+from mesh.observe.processes import Usage, identity, lives, usage
 
 #: Processes of one node that are remembered, running or not.
 PROCESSES_MAX: Final = 256
@@ -204,7 +204,7 @@ class Keeper:
                 # Later its program may be missing for a moment, while it is upgraded.
                 is_final = not state.restarts
                 return _Ending(reason=f"could not be started: {error}", is_final=is_final)
-            state.process = launch.identity(kept.child.pid)
+            state.process = identity(kept.child.pid)
         state.status = "running"
         self._note(kept)
         kept.begun.set()

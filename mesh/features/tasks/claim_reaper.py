@@ -1,9 +1,9 @@
 """
-Gives back what the sessions of this machine held when they ended.
+The claim reaper: it ends the claims of this machine's sessions whose process has died.
 
-A node speaks for its agents: while it is heard, others take them for alive. So it looks whether the
-process still lives with which a session ends. A session with a name of its own outlives processes,
-and ends by `mesh release`.
+Peers assume that a node's agents are alive while the node sends heartbeats, so the node has to
+check. For a dead worker it first kills what is left of the commands and delivers the spooled
+results. A session that is not tied to a process keeps its claims until `mesh release`.
 """
 
 from __future__ import annotations
@@ -15,32 +15,39 @@ import trio
 import trio.lowlevel
 
 from capability.ids import TRASH, WorknodeId
-from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
-from mesh.core.errors import DamagedRecord, Denied, MeshError
-from mesh.core.writes import FinishTask, Move, ReleaseTask, Write
+from mesh.core.errors import DamagedRecord, Denied, MeshError, StorageError
+from mesh.core.workers import is_job_session
+from mesh.core.writes import FinishTask, Move, Write
+from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, process_of, session_name
 from mesh.features.memory.index import recollection
 from mesh.features.query.search import refreshed
+from mesh.features.tasks.claim_outcomes import claim_state, deadline_ms, end_unfinished
 from mesh.node.node import Node
+from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import lives
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import Turns, caught_up
+from mesh.storage import attempt_logs, spool, worker_registry
 from mesh.worknode.node_profile import has_left
-from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.task_state import Step
 
-#: How often it is looked. A killed worker's task goes on within twice this time.
+#: The reaper's period. A killed worker's task is offered again within twice this time.
 LOOK_S: Final = 1.0
-#: So long people may want to see who has worked here of late. A guess.
+#: How long an agent stays listed after its process has ended: a week. A guess.
 ENDED_S: Final = 604_800
-#: How often ended agents are archived. This is not urgent.
+#: How often ended agents are archived and old attempt logs are deleted.
 TIDY_S: Final = 3_600
 #: Agents archived per pass, so that they fit in one write. The rest wait for the next pass.
 TIDY_MAX: Final = 200
 
 
 async def keep(node: Node) -> None:
-    """Look after the sessions for as long as the node runs."""
+    """Run the reaper, and the node's other periodic upkeep, until cancelled."""
     tidy_at_s = trio.current_time()
     while True:
         turns = Turns(node, is_patient=True)
@@ -48,25 +55,29 @@ async def keep(node: Node) -> None:
             await node.settled()
             await caught_up(node, turns)
             await give_back(node)
-            await _forget_who_left(node)
+            await _forget_departed_peers(node)
             if trio.current_time() >= tidy_at_s:
                 await tidy(node)
+                await trio.to_thread.run_sync(_tidy_files, node)
                 tidy_at_s = trio.current_time() + TIDY_S
             await node.idle(node.waiting.count(node.now().mono_ms))
-            # So that the first agent to ask need not wait for it. A new member has its log first.
+            # Warm the indexes for the first query, unless the log is still being backfilled.
             if not node.replica.held.is_behind:
                 await recollection(node, turns)
                 await refreshed(node, turns)
         except DamagedRecord as error:
             node.distrust(error)
         except MeshError as error:
-            # The disk refuses, or the home may not write. It is tried again.
-            node.log(Log("warning", "session.not_released", (("error", str(error)),)))
+            # The disk is full, or the node may not write yet. The next pass tries again.
+            _log_not_released(node, error)
         await trio.sleep(LOOK_S)
 
 
-async def _forget_who_left(node: Node) -> None:
-    """Dial nobody who has said that it leaves for good."""
+def _log_not_released(node: Node, error: MeshError) -> None:
+    node.log(Log("warning", "session.not_released", (("error", str(error)),)))
+
+
+async def _forget_departed_peers(node: Node) -> None:
     for peer in node.peers_gone():
         if has_left(node.replica.store, peer):
             await node.forget(peer)
@@ -74,10 +85,10 @@ async def _forget_who_left(node: Node) -> None:
 
 async def tidy(node: Node) -> None:
     """
-    Archive agents of this node whose process has ended long ago.
+    Archive this node's agents whose process ended long ago.
 
-    Each shell that takes a task is an agent, so a month leaves thousands. What they did keeps their
-    names.
+    Every shell that claims a task is an agent, so a month leaves thousands. Their results keep
+    their names.
     """
     replica, before_ms = node.replica, node.now().wall_ms - 1_000 * ENDED_S
     gone: list[Write] = []
@@ -96,32 +107,89 @@ async def tidy(node: Node) -> None:
             await node.submit(gone)
 
 
+def _tidy_files(node: Node) -> None:
+    attempt_logs.prune(node.home.path, node.now().wall_ms / 1_000)
+    for registration in worker_registry.registrations(node.home.path):
+        if not lives(registration.process):
+            registration.remove()
+
+
 async def give_back(node: Node) -> None:
-    """Release what ended sessions of this node hold. Cost: O(tasks that are held)."""
-    for task in node.tasks.claimed():
-        await _fail_overlong(node, task)
-        replica = node.replica
-        claim = replica.store.course(task).holder
-        if claim is None or replica.author_of(claim.at) != node.node_key:
-            continue
-        agent = agent_of(replica, node.node_key, claim.session)
-        process = process_of(replica, agent)
-        if process is None or lives(process):
-            continue
-        session = session_name(replica, agent)
-        await node.submit([ReleaseTask(task)], session=session)
+    """End this node's claims that are overdue or whose process has died. Cost: O(its claims)."""
+    held = [
+        (task, claim)
+        for task in node.tasks.claimed([node.node_key])
+        if (claim := node.replica.store.course(task).holder) is not None
+    ]
+    # Deaths are noted before the spool is read: a live worker could still add its result.
+    orphaned = {task for task, claim in held if _has_died(node, claim)}
+    await _deliver_spool(node)
+    for task, claim in held:
+        # One task that cannot be written must not hold up the others.
+        try:
+            if task in orphaned:
+                await _end_orphaned(node, task, claim)
+            elif current_delivery(node.replica, task) is None:
+                await _fail_overdue(node, task, claim)
+        except Denied as error:
+            _log_not_released(node, error)
+
+
+def _has_died(node: Node, claim: Step) -> bool:
+    process = process_of(node.replica, agent_of(node.replica, node.node_key, claim.session))
+    return process is not None and not lives(process)
+
+
+def _holds(node: Node, task: WorknodeId, claim: Step) -> bool:
+    return node.replica.store.course(task).holder == claim
+
+
+def _session_of(node: Node, claim: Step) -> str:
+    return session_name(node.replica, agent_of(node.replica, node.node_key, claim.session))
+
+
+async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
+    session = _session_of(node, claim)
+    is_worker = is_job_session(session)
+    if is_worker and not await trio.to_thread.run_sync(ProcessTree.of_worker(session).terminate, 0):
+        return
+    if _holds(node, task, claim):
+        await end_unfinished(Context(node, True, session=session), task, is_crash=is_worker)
         node.log(Log("info", "session.ended", (("session", session), ("task", task.hex()))))
 
 
-async def _fail_overlong(node: Node, task: WorknodeId) -> None:
-    """Whoever hangs holds a task no longer than `max_duration`: the attempt has failed."""
-    replica = node.replica
-    claim = replica.store.course(task).holder
-    most_s = look(replica, task).register(NS_PLAIN, "max_duration")
-    if claim is None or type(most_s) is not int:
-        return
-    is_own = replica.author_of(claim.at) == node.node_key
-    if is_own and node.now().wall_ms > milliseconds(claim.hlc) + 1_000 * most_s:
-        session = session_name(replica, agent_of(replica, node.node_key, claim.session))
-        reason = f"it took longer than its max_duration, {most_s} s"
-        await node.submit([FinishTask(task, ok=False, account=reason)], session=session)
+async def _fail_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
+    limit_ms = deadline_ms(node.replica, task, claim)
+    if limit_ms is not None and node.now().wall_ms > limit_ms and _holds(node, task, claim):
+        duration_s = (limit_ms - milliseconds(claim.hlc)) // 1_000
+        reason = f"it took longer than its max_duration, {duration_s} s"
+        failure = FinishTask(task, ok=False, account=reason)
+        await node.submit([failure], session=_session_of(node, claim))
+
+
+async def _deliver_spool(node: Node) -> None:
+    """Deliver what dead workers have spooled. Raises if that has to be tried again."""
+    for worker, path in spool.files(node.home.path):
+        if lives(worker):
+            continue
+        if (entry := await trio.to_thread.run_sync(spool.load, path)) is not None:
+            await _deliver(node, entry)
+        path.unlink(missing_ok=True)
+
+
+async def _deliver(node: Node, entry: spool.SpoolEntry) -> None:
+    context = Context(node, is_running=True, session=entry.session)
+    for call in filter(None, (*entry.records, entry.final)):
+        name, arguments = call
+        try:
+            if call is entry.final:
+                state = claim_state(context, resolve(node.replica, entry.task), entry.attempt)
+                if not state.accepts(name):
+                    return
+            if name in OPERATIONS:
+                await perform(context, OPERATIONS[name], {**arguments, "session": entry.session})
+        except MeshError as error:
+            if error.retryable or isinstance(error, StorageError):
+                raise
+            fields = (("task", entry.task), ("operation", name), ("error", error.message))
+            node.log(Log("warning", "worker.spool_refused", fields))

@@ -7,7 +7,7 @@ resolved by `mesh.worknode.task_state`; `claim_reaper` releases the claims of en
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -96,6 +96,7 @@ async def claim_best(
     *,
     will_retry: bool = False,
     is_stealing: bool = False,
+    on_selected: Callable[[WorknodeId], None] | None = None,
 ) -> WorkView | None:
     """
     Claim the best available task, or return None if there is none.
@@ -120,6 +121,8 @@ async def claim_best(
             break
         promised = node.tasks.promised
         promised.add(task)
+        if on_selected is not None:
+            on_selected(task)
         with suppress(Conflict, Precondition):  # Somebody was faster.
             try:
                 if pause:

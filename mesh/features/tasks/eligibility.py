@@ -37,12 +37,14 @@ class TaskFilter:
         skills: The caller's skills, separated by commas; None to ignore required skills.
         checks: Whether the caller is a validator that takes nothing but checks.
         respect_assignees: Whether to skip tasks assigned to others, where no subtree says so.
+        accept: A further condition on the task's id.
     """
 
     under: str | None = None
     skills: str | None = None
     checks: bool = False
     respect_assignees: bool = False
+    accept: Callable[[WorknodeId], bool] | None = None
 
     @classmethod
     def of(cls, args: Mapping[str, object]) -> TaskFilter:
@@ -98,7 +100,8 @@ class Eligibility:
 
     def accepts(self, task_id: WorknodeId) -> bool:
         """Return whether to offer a task that is free, or whose holder is unresponsive."""
-        if not self.selects(task_id):
+        accept = self.task_filter.accept
+        if not self.selects(task_id) or (accept is not None and not accept(task_id)):
             return False
         node = self.context.node
         row = node.tasks.row(task_id)

@@ -28,6 +28,7 @@ from mesh.operations.specs import (
     tokens,
     triggers,
     voting,
+    workers,
     worknodes,
 )
 
@@ -37,6 +38,7 @@ FAMILIES: Final[tuple[Family, ...]] = (
     cluster.FAMILY,
     access.FAMILY,
     tasks.FAMILY,
+    workers.FAMILY,
     queue.FAMILY,
     review.FAMILY,
     questions.FAMILY,

@@ -104,17 +104,19 @@ FAMILY: Final = Family(
             "logs",
             "mesh.features.processes.handlers:logs",
             (
-                _NAME,
+                _NAME._replace(help="A process's name, or a task."),
                 Argument(
                     "lines", "int", default=100, least=0, most=10_000, help="At most so many."
                 ),
                 Argument("follow", "flag", default=False, help="Go on until it ends."),
+                Argument("attempt", "int", least=1, help="A task's attempt. Default: the latest."),
                 Argument("after", "int", least=0, is_typed=False, help="Go on from this place."),
             ),
             is_by_hand=True,
-            help="What a process has written.",
-            text="With --follow also what it writes from now on. 16 MiB of each are kept.",
-            answer="`text, place, over`",
+            help="Show the output of a process or a task.",
+            text="A task's output is that of its `mesh work` command, with secrets masked. Process "
+            "names are matched first.",
+            answer="`text, place, over, attempt`",
             errors=(_MISSING, (5, "it is another node's"), _STOPPED),
         ),
         Operation(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -13,7 +14,7 @@ from typing import Any
 import pytest
 
 from cli.client import socket as client
-from mesh.core.errors import Unknown
+from mesh.core.errors import Unavailable, Unknown
 from mesh.operations.version import LINES_TYPE, VERSION, VERSION_HEADER
 
 Serve = Callable[..., Path]
@@ -135,3 +136,17 @@ def test_nobody_on_the_socket_is_told_apart(tmp_path: Path) -> None:
         dead.bind(str(tmp_path / "dead"))
     with pytest.raises(client.NotRunning):
         client.call(tmp_path / "dead", "create", {}, warn=nobody_warns)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere a full queue refuses connections")
+def test_a_node_with_a_full_connection_queue_is_busy_and_not_stopped(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    path = tmp_path_factory.mktemp("s") / "s"
+    with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as first:
+        listener.bind(str(path))
+        listener.listen(0)
+        first.connect(str(path))
+        with pytest.raises(Unavailable, match="busy"):
+            client.connect(path, 0.1)
+        assert client.is_served(path)

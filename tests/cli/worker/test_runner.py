@@ -8,12 +8,15 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from cli.worker.worktree import branch_of
-from tests.cli.machine import ROOT, Machine
+from mesh.observe.processes import look
+from tests.cli.machine import APART, ROOT, Machine
 
 
 @contextmanager
@@ -24,6 +27,7 @@ def worker(machine: Machine, *words: str) -> Iterator[subprocess.Popen[str]]:
         [sys.executable, "-m", "cli", "--home", str(machine.home), "work", *words],
         stdout=subprocess.PIPE,
         text=True,
+        cwd=machine.home.parent,
         env=environment | {"PYTHONPATH": str(ROOT)},
     ) as process:
         try:
@@ -89,25 +93,109 @@ def test_one_screen_says_who_works_and_what_is_left(running: Machine) -> None:
         assert [one["task"]["title"] for one in running.ok("agents")] == ["long"]
 
 
-def test_an_interrupt_gives_the_task_back(running: Machine) -> None:
-    running.ok("create", "long")
-    with worker(running, "--", "sleep", "60") as process:
-        wait_for(running, "long", "claimed")
-        process.send_signal(signal.SIGINT)
-        assert process.wait(10) == 0
-    assert running.ok("show", "/acme/long")["status"] == "pending"
+def wait_until(condition: Callable[[], object]) -> None:
+    until = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < until
+        time.sleep(0.05)
 
 
-def test_the_task_of_a_killed_worker_goes_on_and_its_command_does_not(running: Machine) -> None:
+def has_ended(pid_file: Path) -> bool:
+    found = look(int(pid_file.read_text()))
+    return found is None or found.is_over
+
+
+#: Starts a child outside its session, and exits with 0 when it is asked to stop.
+POLITE = "trap 'exit 0' TERM; setsid sleep 60 & echo $! > pid; mv pid child; wait"
+#: Runs until the test creates the file `go`.
+GATED = "touch began; until [ -e go ]; do sleep 0.05; done; echo result"
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+def test_a_signal_ends_the_whole_command_and_releases_the_task(
+    running: Machine, tmp_path: Path, number: signal.Signals
+) -> None:
     running.ok("create", "long")
-    with worker(running, "--", "sleep", "61.5") as first:
-        wait_for(running, "long", "claimed")
-        first.kill()
-        first.wait()
-        with worker(running, "--", "true"):
-            wait_for(running, "long", "completed")
-    left = subprocess.run(["pgrep", "-f", "^sleep 61.5"], capture_output=True, check=False)
-    assert left.stdout == b""
+    with worker(running, "--", "sh", "-c", POLITE) as process:
+        wait_until((tmp_path / "child").exists)
+        process.send_signal(number)
+        assert process.wait(20) == (0 if number == signal.SIGINT else -number)
+    wait_for(running, "long", "pending")
+    assert has_ended(tmp_path / "child")
+
+
+def test_a_killed_worker_s_command_ends_without_the_node(running: Machine, tmp_path: Path) -> None:
+    running.ok("create", "long")
+    with worker(running, "--", "sh", "-c", POLITE):
+        wait_until((tmp_path / "child").exists)
+        running.end()
+    wait_until(lambda: has_ended(tmp_path / "child"))
+
+
+@pytest.mark.parametrize("outlives", [True, False])
+def test_a_result_survives_an_outage_of_the_node(
+    running: Machine, tmp_path: Path, outlives: bool
+) -> None:
+    running.ok("create", "job")
+    with worker(running, "--until-empty", "--", "sh", "-c", GATED) as process:
+        wait_until((tmp_path / "began").exists)
+        running.end()
+        (tmp_path / "go").touch()
+        wait_until(lambda: list(running.home.glob("spool/*.json")))
+        if not outlives:
+            process.kill()
+            process.wait()
+        running.ok("up", *APART)
+        assert process.wait(30) == (0 if outlives else -signal.SIGKILL)
+    wait_for(running, "job", "completed")
+    result = running.ok("show", "/acme/job")["result"]
+    assert (result["text"], result["attempt"]) == ("result", 1)
+
+
+def test_drain_lets_the_running_task_finish(running: Machine, tmp_path: Path) -> None:
+    running.ok("create", "first")
+    with worker(running, "--jobs", "2", "--", "sh", "-c", GATED) as process:
+        wait_until((tmp_path / "began").exists)
+        assert running.ok("drain") == {"workers": [process.pid]}
+        assert process.stdout is not None and process.stdout.readline().startswith("draining")
+        running.ok("create", "second")
+        (tmp_path / "go").touch()
+        assert process.wait(30) == 0
+    statuses = {task["title"]: task["status"] for task in running.ok("list", "--kind", "task")}
+    assert statuses == {"first": "completed", "second": "pending"}
+
+
+def test_a_command_may_report_itself_and_its_log_is_masked(running: Machine) -> None:
+    task = running.ok("create", "job")["short"]
+    script = (
+        'echo "key $MY_KEY"; $MESH done $MESH_TASK_ID --result "used $MY_KEY" > /dev/null; '
+        "sleep 1.5; echo pushed >&2; exit 1"
+    )
+    words = ("work", "--until-empty", "--", "sh", "-c", script)
+    counts = running.run(*words, MESH=f"{sys.executable} -m cli", MY_KEY="made-up-0123").stdout
+    assert counts.endswith("\n1 done\n")
+    assert running.ok("show", task)["result"]["text"] == "used (hidden)"
+    assert running.run("logs", task, "--follow").stdout == "key (hidden)\npushed\n"
+    assert "from 1" in running.fails(3, "logs", task, "--attempt", "2")["hint"]
+
+
+def test_binary_output_and_a_flood_of_progress_are_harmless(running: Machine) -> None:
+    task = running.ok("create", "$(odd) \u202e title")["id"]
+    script = "seq -f '%g%% step' 100; head -c 70000 /dev/urandom"
+    assert running.run("work", "--until-empty", "--", "sh", "-c", script).returncode == 0
+    shown = running.ok("show", task)
+    assert shown["status"] == "completed"
+    assert running.ok("stats")["operations"]["progress"]["count"] < 5
+
+
+def test_a_broken_worker_pauses_and_leaves_the_tasks_to_a_healthy_one(running: Machine) -> None:
+    for number in range(5):
+        running.ok("create", f"job {number}", "--set", "max_retries=0")
+    with worker(running, "--", "sh", "-c", "echo Invalid API key >&2; exit 1") as broken:
+        assert broken.stdout is not None
+        assert any(line.startswith("paused") for line in broken.stdout)
+        wait_until(lambda: "Invalid API key" in running.run("health").stdout)
+        assert running.run("work", "--until-empty", "--", "true").stdout.endswith("\n3 done\n")
 
 
 def test_who_loses_the_task_is_stopped(running: Machine) -> None:

@@ -13,6 +13,7 @@ from mesh.features.processes import launch, supervisor
 from mesh.features.processes.service import keeper_of, supervise
 from mesh.features.processes.spec import FOLDER, Plan, State, write
 from mesh.node.node import Node
+from mesh.observe.processes import identity
 from tests.mesh.features.members import Member, mesh_of, until
 
 SLEEP = ("/bin/sleep", "600")
@@ -78,7 +79,7 @@ async def test_a_start_that_hangs_holds_up_no_look_for_ever(
 
 async def test_a_stop_that_was_under_way_is_finished(tmp_path: Path) -> None:
     child = await trio.lowlevel.open_process(SLEEP, start_new_session=True)
-    state = State("stopping", launch.identity(child.pid), is_wanted=False)
+    state = State("stopping", identity(child.pid), is_wanted=False)
     try:
         async with started(tmp_path, Plan("one", "agent", SLEEP), state) as anna:
             await until(keeper_of(anna.node).find("one").over.is_set)

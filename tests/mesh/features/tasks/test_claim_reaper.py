@@ -1,15 +1,24 @@
-"""What a node does by itself while it runs."""
+"""The claim reaper: claims of dead sessions, and the results that they have spooled."""
 
 from __future__ import annotations
 
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from mesh.core.sessions import Process
+from mesh.core.workers import FREE_RELEASES_MAX, job_session
 from mesh.features.tasks import claim_reaper
+from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import look
+from mesh.storage import spool
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_lifecycle import desk
+
+DEAD = Process(1, "never")
+JOB = job_session(1, DEAD)
 
 
 async def test_agents_whose_process_ended_long_ago_leave_the_tree(
@@ -27,3 +36,55 @@ async def test_agents_whose_process_ended_long_ago_leave_the_tree(
         names = [one["title"].partition(" ")[0] for one in await mesh.do("list", kind="agent")]
         assert names == ["here", "own"]
         assert (await mesh.do("show", node="/gone"))["result"]["by"].startswith("gone at ")
+
+
+async def test_repeated_crashes_use_up_a_task_s_attempts(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, statuses = mesh.anna, []
+        task = await anna.new("huge", set=[["max_retries", 0]])
+        for _ in range(FREE_RELEASES_MAX + 1):
+            await anna.do("claim", JOB, node=task, process=DEAD.text())
+            await claim_reaper.give_back(anna.node)
+            statuses.append((await anna.do("show", node=task))["status"])
+        assert statuses == [*["pending"] * FREE_RELEASES_MAX, "failed"]
+
+
+async def test_dead_worker_s_command_is_killed_before_its_task_is_released(tmp_path: Path) -> None:
+    worker = Process(os.getpid(), "earlier")
+    session = job_session(1, worker)
+    async with mesh_of(tmp_path) as mesh:
+        task = await mesh.anna.new("task")
+        await mesh.anna.do("claim", session, node=task, process=worker.text())
+        environment = {**os.environ, WORKER_MARKER: session}
+        with subprocess.Popen(["sleep", "30"], env=environment) as orphan:  # noqa: ASYNC220
+            await claim_reaper.give_back(mesh.anna.node)
+            assert orphan.wait(5) == -9
+        assert (await mesh.anna.do("show", node=task))["status"] == "pending"
+
+
+async def test_exclusive_task_with_an_unknown_outcome_waits_for_a_person(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("voters_add", who="anna")
+        task = await anna.new("pay", exclusive=True)
+        await anna.do("claim", JOB, node=task, process=DEAD.text())
+        await claim_reaper.give_back(anna.node)
+        assert await anna.do("ready") == []
+        assert [each["task"]["id"] for each in await anna.do("questions")] == [task]
+        await anna.do("answer", node=task, text="Nothing was paid.")
+        assert (await anna.do("ready", "b", claim=True))["id"] == task
+        assert (await anna.do("worker_abandon", "b", node=task))["status"] == "blocked"
+
+
+async def test_dead_worker_s_spooled_result_is_delivered_once(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, home = mesh.anna, mesh.anna.node.home.path
+        task = await anna.new("task")
+        await anna.do("claim", JOB, node=task, process=DEAD.text())
+        entry = spool.SpoolEntry(JOB, task, 1, [], ("done", {"node": task, "result": "kept"}))
+        for _ in range(2):
+            spool.save(home, DEAD, entry).with_suffix(".partial").write_text('{"session')
+            await claim_reaper.give_back(anna.node)
+            shown = await anna.do("show", node=task)
+            assert (shown["result"]["text"], shown["alternates"]) == ("kept", [])
+            assert list(spool.files(home)) == []

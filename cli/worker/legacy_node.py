@@ -1,0 +1,46 @@
+"""
+Substitutes for the `worker_*` operations on a node that has not been restarted since an upgrade.
+
+They poll with the operations of version 0.1.0, so `mesh work` keeps working in the meantime.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from mesh.core.workers import FREE_RELEASES_MAX, ClaimState
+
+Send = Callable[[str, Mapping[str, Any]], Any]
+
+_POLL_S: Final = 1.0
+
+
+def _claim(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    own = ("seconds", "until_empty", "skip")
+    task_filter = {name: value for name, value in arguments.items() if name not in own}
+    task = send("ready", {**task_filter, "claim": True, "waits": True})
+    if task is not None:
+        releases = min(task["claim"]["attempt"] - 1, FREE_RELEASES_MAX)
+        return {"task": task, "releases": releases, "empty": False}
+    left = send("backlog", task_filter)
+    is_empty = not (left["ready"] or left["claimed"] or left["later"])
+    time.sleep(min(_POLL_S, arguments["seconds"]))
+    return {"task": None, "releases": 0, "empty": is_empty and arguments["until_empty"]}
+
+
+def _status(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    task = send("show", {"node": arguments["node"]})
+    if task["claim"] and task["claim"]["won"]:
+        return {"state": ClaimState.HELD}
+    if task["result"] and task["result"]["attempt"] == arguments["attempt"]:
+        return {"state": ClaimState.COMPLETED}
+    return {"state": ClaimState.WITHDRAWN}
+
+
+SUBSTITUTES: Final[Mapping[str, Callable[[Send, Mapping[str, Any]], Any]]] = {
+    "worker_claim": _claim,
+    "worker_status": _status,
+    "worker_abandon": lambda send, arguments: send("release", arguments),
+}

@@ -1,0 +1,81 @@
+"""The plain driver: any command, which reads the task as JSON and prints the result."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from attrs import define, field, frozen
+
+from cli.worker.protocols import Assignment, Checkout, Command, Outcome, Report, Stream
+
+#: The exit code by which a command defers its task: EX_TEMPFAIL of sysexits.h.
+LATER: Final = 75
+#: The result is the end of standard output, up to this size.
+OUTPUT_BYTES_MAX: Final = 4_000_000
+#: The end of standard error that is kept for a failure's reason.
+_ERROR_BYTES_MAX: Final = 4_096
+_REASON_CHARACTERS_MAX: Final = 950
+_FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
+
+
+@define
+class Tail:
+    """The end of a stream of text, in bounded memory."""
+
+    bytes_max: int
+    _data: bytearray = field(factory=bytearray)
+    _is_cut: bool = False
+
+    def add(self, text: str) -> None:
+        self._data += text.encode(errors="replace")
+        if len(self._data) > self.bytes_max:
+            del self._data[: -self.bytes_max]
+            self._is_cut = True
+
+    def text(self) -> str:
+        text = self._data.decode(errors="ignore")
+        return _without_first_word(text) if self._is_cut else text
+
+
+def _without_first_word(text: str) -> str:
+    """Drop the word at a cut: the remainder of a secret would no longer be recognised."""
+    word = _FIRST_WORD.match(text)
+    return text[word.end() :] if word else text
+
+
+@define
+class PlainRun:
+    """Keeps the end of the output, and reads the outcome from the exit code."""
+
+    command: Command
+    _stdout: Tail = field(factory=lambda: Tail(OUTPUT_BYTES_MAX))
+    _stderr: Tail = field(factory=lambda: Tail(_ERROR_BYTES_MAX))
+
+    def feed(self, stream: Stream, text: str) -> None:
+        (self._stdout if stream == "stdout" else self._stderr).add(text)
+
+    def finish(self, exit_code: int) -> Report:
+        if exit_code == 0:
+            return Report(Outcome.DONE, self._stdout.text())
+        if exit_code == LATER:
+            return Report(Outcome.DEFERRED)
+        output = self._stderr.text().strip() or self._stdout.text().strip()
+        if len(output) > _REASON_CHARACTERS_MAX:
+            output = _without_first_word(output[-_REASON_CHARACTERS_MAX:])
+        reason = f"exit code {exit_code}" + (f": {output}" if output else "")
+        return Report(Outcome.TASK_FAILED, reason)
+
+
+@frozen
+class PlainDriver:
+    """Runs the same command line for every task."""
+
+    argv: tuple[str, ...]
+    task_filter: Mapping[str, Any] = field(factory=dict)
+
+    def start(self, assignment: Assignment, checkout: Checkout) -> PlainRun:  # noqa: ARG002
+        document = json.dumps(assignment.task, ensure_ascii=False)
+        return PlainRun(Command(self.argv, stdin=document.encode(errors="replace")))

@@ -1,0 +1,53 @@
+"""What the node and `mesh work` agree on: the names of jobs and the states of their claims."""
+
+from __future__ import annotations
+
+import re
+from enum import StrEnum, auto
+from typing import Final
+
+from mesh.core.sessions import Process, of_process
+
+#: A failure that may be the worker's fault, or its death, uses none of a task's attempts until the
+#: task has been released this many times.
+FREE_RELEASES_MAX: Final = 2
+_JOB_SESSION: Final = re.compile(r"@worker-\d+:")
+
+
+def job_session(number: int, worker: Process) -> str:
+    return of_process(f"worker-{number}", worker)
+
+
+def is_job_session(session: str) -> bool:
+    return _JOB_SESSION.match(session) is not None
+
+
+class ClaimState(StrEnum):
+    """What has become of one attempt's claim."""
+
+    HELD = auto()
+
+    # The command has concluded the attempt itself, for example with `mesh done`.
+    COMPLETED = auto()
+    #: The result awaits review or landing.
+    DELIVERED = auto()
+    FAILED = auto()
+    RELEASED = auto()
+    #: The task is blocked, usually by a question. The claim may still be held.
+    BLOCKED = auto()
+
+    # The claim was ended by someone else.
+    #: Another agent has taken or completed the task. A finished result is still worth delivering.
+    SUPERSEDED = auto()
+    #: The task was cancelled, archived or reset, or has exceeded its `max_duration`.
+    WITHDRAWN = auto()
+
+    @property
+    def is_lost(self) -> bool:
+        return self in {ClaimState.SUPERSEDED, ClaimState.WITHDRAWN}
+
+    def accepts(self, operation: str) -> bool:
+        """Whether *operation* can still conclude the attempt. This makes redelivery safe."""
+        if operation == "done":
+            return self in {ClaimState.HELD, ClaimState.SUPERSEDED}
+        return self is ClaimState.HELD or (self is ClaimState.BLOCKED and operation == "release")

@@ -1,0 +1,119 @@
+"""Claim outcomes: what has become of a claim, and how one with an unknown outcome is ended."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN, OP_RELEASE, OP_RESULT
+from crdt.cells import SET
+from crdt.hlc import milliseconds
+from mesh.core.errors import Conflict
+from mesh.core.workers import FREE_RELEASES_MAX, ClaimState
+from mesh.core.writes import FinishTask, ReleaseTask, Write
+from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
+from mesh.operations.args import WorkerAbandonArgs
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.replica.replica import Replica
+from mesh.worknode import task_state
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.names import is_archived, short_id
+from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.task_state import Step
+from mesh.worknode.text import id_text
+
+_UNKNOWN_OUTCOME: Final = (
+    "This exclusive task was interrupted and may be partly or wholly done. "
+    "Check its effects, then answer to run it again, or cancel it."
+)
+
+
+def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
+    """Return what has become of the caller's claim for *attempt*."""
+    replica, caller = context.node.replica, Caller.of(context)
+    course = replica.store.course(task)
+    claim = course.claims.get((caller.author, attempt))
+    if claim is None or claim.session != caller.session:
+        return ClaimState.WITHDRAWN
+    if any(
+        result.attempt == attempt and replica.author_of(result.at) == caller.author
+        for result in filter(None, (course.result, *course.alternates))
+    ):
+        return ClaimState.COMPLETED
+    if is_archived(replica.store, task) or course.status in task_state.ENDED - {"completed"}:
+        return ClaimState.WITHDRAWN
+    return ClaimState.HELD if claim is course.holder else _ended_state(context, task, claim)
+
+
+def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
+    replica, caller = context.node.replica, Caller.of(context)
+    course = replica.store.course(task)
+    own_steps = [
+        step
+        for step in replica.store.worknodes[task].steps
+        if step.hlc >= claim.hlc and caller.has_made(replica, step)
+    ]
+    match course.fates[claim.at]:
+        case task_state.FAILED:
+            # The reaper fails an overdue attempt in its session's name.
+            limit_ms = deadline_ms(replica, task, claim)
+            is_overdue = limit_ms is not None and any(
+                step.code == OP_RESULT and milliseconds(step.hlc) >= limit_ms for step in own_steps
+            )
+            return ClaimState.WITHDRAWN if is_overdue else ClaimState.FAILED
+        case task_state.RELEASED if any(step.code == OP_RELEASE for step in own_steps):
+            if claim.attempt in look(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET):
+                return ClaimState.DELIVERED
+            return ClaimState.BLOCKED if course.status == "blocked" else ClaimState.RELEASED
+        case task_state.LOST | task_state.TAKEN_OVER | task_state.COMPLETED:
+            return ClaimState.SUPERSEDED
+        case _:
+            return ClaimState.WITHDRAWN
+
+
+def deadline_ms(replica: Replica, task: WorknodeId, claim: Step) -> int | None:
+    """Return when *claim* exceeds the task's `max_duration`, if it has one."""
+    duration_s = look(replica, task).register(NS_PLAIN, "max_duration")
+    return milliseconds(claim.hlc) + 1_000 * duration_s if type(duration_s) is int else None
+
+
+def releases(replica: Replica, task: WorknodeId) -> int:
+    """Count the claims that were released since the task last had its status set by hand."""
+    course, steps = replica.store.course(task), replica.store.worknodes[task].steps
+    since = max((step.hlc for step in steps if task_state.is_word(step)), default=0)
+    return sum(
+        claim.hlc > since and course.fates[claim.at] == task_state.RELEASED
+        for claim in course.claims.values()
+    )
+
+
+async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
+    replica = context.node.replica
+    task = resolve(replica, args["node"])
+    holder = replica.store.course(task).holder
+    if holder is None or not Caller.of(context).has_made(replica, holder):
+        raise Conflict(f"you do not hold {short_id(replica, task)}", hint="see `mesh agents`")
+    await end_unfinished(context, task)
+    return work_view(context, task)
+
+
+async def end_unfinished(context: Context, task: WorknodeId, *, is_crash: bool = False) -> None:
+    """
+    End the caller's claim on a task whose outcome is unknown.
+
+    *is_crash* means that the worker died while running it. The task may be the cause, so repeated
+    crashes use up its attempts.
+    """
+    replica = context.node.replica
+    # A claim on a delivery is a review or a landing. It has not run the task.
+    is_run = current_delivery(replica, task) is None
+    if is_run and replica.store.worknodes[task].is_exclusive:
+        question = {"node": id_text(task), "text": _UNKNOWN_OUTCOME, "session": context.session}
+        await perform(context, OPERATIONS["ask"], question)
+        return
+    write: Write = ReleaseTask(task)
+    if is_run and is_crash and releases(replica, task) >= FREE_RELEASES_MAX:
+        write = FinishTask(task, ok=False, account="the worker died while running this task")
+    await context.node.submit([write], session=context.session)

@@ -1,0 +1,231 @@
+"""
+The worker queue: idle workers wait here, in the node, until they have a claim.
+
+Workers with the same filter stand in one line. Only the first one looks for work when something
+changes, and it hands its turn on as soon as it has selected a task. An edit therefore costs one
+look per line, and a new task wakes one worker.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from typing import Final, TypedDict
+from weakref import WeakValueDictionary
+
+import trio
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.core.effects import Log
+from mesh.core.errors import Denied, Unavailable, Unknown
+from mesh.core.workers import ClaimState
+from mesh.features.agents.claim_views import Caller, WorkView, work_view
+from mesh.features.tasks.claim_outcomes import claim_state, releases
+from mesh.features.tasks.claims import ClaimOptions, claim_best
+from mesh.features.tasks.eligibility import TaskFilter
+from mesh.features.tasks.ready import count
+from mesh.node.subscriptions import Subscription
+from mesh.operations.args import WorkerClaimArgs, WorkerRecallArgs, WorkerStatusArgs
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns, caught_up
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_bytes
+
+#: The first in line also looks this often without an event: retries fall due and leases expire.
+_LOOK_S: Final = 1.0
+#: The others look this often: a task may be assigned to one of them, and they count as idle only
+#: while they keep asking.
+_FOLLOWER_LOOK_S: Final = 10.0
+#: Events within this time are handled together. The delay is random, so that a node that hears of
+#: another's claim in time can spare its own.
+_SETTLE_S_MAX: Final = 0.1
+#: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
+PASS_OVER_S: Final = 30.0
+#: A command counts as running for this long after its worker last asked for the claim's status.
+_RUNNING_S: Final = 12.0
+
+
+class WorkerClaim(TypedDict):
+    """A claimed task, or why there is none: the backlog is `empty`, or the wait has ended."""
+
+    task: WorkView | None
+    releases: int
+    empty: bool
+
+
+class WorkerStatus(TypedDict):
+    """The result of `worker_status`."""
+
+    state: ClaimState
+
+
+class Recalled(TypedDict):
+    """The number of waiting calls that were ended."""
+
+    recalled: int
+
+
+@define(eq=False)
+class WorkerQueue:
+    """The waiting workers of one node."""
+
+    lines: WeakValueDictionary[str, trio.StrictFIFOLock] = field(factory=WeakValueDictionary)
+    waiters: set[_Waiter] = field(factory=set)
+    #: Tasks that this node's workers are not offered, each until a time on trio's clock.
+    withheld: dict[WorknodeId, float] = field(factory=dict)
+
+    def withhold(self, task: WorknodeId, duration_s: float) -> None:
+        self.withheld[task] = trio.current_time() + duration_s
+
+    def expire(self) -> None:
+        now_s = trio.current_time()
+        self.withheld = {task: end_s for task, end_s in self.withheld.items() if end_s > now_s}
+
+
+@define(eq=False)
+class _Waiter:
+    """One `worker_claim` call."""
+
+    context: Context
+    args: WorkerClaimArgs
+    queue: WorkerQueue
+    deadline_s: float
+    #: Holds the turn and the event subscription while this waiter is first in line.
+    _turn: ExitStack = field(factory=ExitStack)
+    _events: Subscription | None = None
+    _sleep: trio.CancelScope = field(factory=trio.CancelScope)
+    _selected: list[WorknodeId] = field(factory=list)
+
+    async def run(self) -> WorkerClaim:
+        task_filter = TaskFilter.of(self.args)
+        own = ("skip", "seconds")
+        key = repr([value for name, value in self.args.items() if name not in own])
+        line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
+        with self._turn:
+            while (task := await self._claim(task_filter)) is None:
+                if self.args["until_empty"] and _is_empty(self.context, task_filter):
+                    return {"task": None, "releases": 0, "empty": True}
+                await self._wait(line)
+                if trio.current_time() >= self.deadline_s:
+                    return {"task": None, "releases": 0, "empty": False}
+        return _claimed(self.context, task)
+
+    def recall(self) -> None:
+        """End the wait. A claim that is being written is still returned."""
+        self.deadline_s = trio.current_time()
+        self._sleep.cancel()
+
+    async def _claim(self, task_filter: TaskFilter) -> WorknodeId | None:
+        node = self.context.node
+        await caught_up(node, Turns(node))
+        options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
+        while True:
+            self._selected.clear()
+            try:
+                view = await claim_best(
+                    self.context,
+                    evolve(task_filter, accept=self._accept()),
+                    options,
+                    will_retry=True,
+                    on_selected=self._on_selected,
+                )
+            except (Denied, Unavailable, Unknown) as error:
+                if not self._selected or node.failure is not None:
+                    raise
+                self.queue.withhold(self._selected[-1], PASS_OVER_S)
+                fields = (("task", self._selected[-1].hex()), ("error", error.message))
+                node.log(Log("warning", "worker.task_skipped", fields))
+                if isinstance(error, Unknown):
+                    # The claim may yet be written; the worker's next call would then return it.
+                    raise
+            else:
+                return None if view is None else id_bytes(view["id"])
+
+    def _accept(self) -> Callable[[WorknodeId], bool]:
+        self.queue.expire()
+        skipped = set(map(id_bytes, self.args["skip"]))
+        return lambda task: task not in skipped and task not in self.queue.withheld
+
+    def _on_selected(self, task: WorknodeId) -> None:
+        self._selected.append(task)
+        self._events = None
+        self._turn.close()
+
+    async def _wait(self, line: trio.StrictFIFOLock) -> None:
+        """Return when it is worth looking again."""
+        period_s = _FOLLOWER_LOOK_S if self._events is None else _LOOK_S
+        self._sleep = trio.move_on_at(min(self.deadline_s, trio.current_time() + period_s))
+        with self._sleep:
+            if self._events is None:
+                await line.acquire()
+                self._turn.callback(line.release)
+                self._events = self._turn.enter_context(closing(self.context.node.subscribe()))
+                return
+            await anext(self._events)
+            await trio.sleep(random.uniform(0, _SETTLE_S_MAX))  # noqa: S311 - not a secret
+            with closing(self.context.node.subscribe()) as latest:
+                self._events.cursor = latest.cursor
+
+
+def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
+    if context.node.tasks.promised:
+        return False
+    left = count(context, task_filter)
+    return not (left["ready"] or left["claimed"] or left["later"])
+
+
+def _claimed(context: Context, task: WorknodeId) -> WorkerClaim:
+    context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
+    count = releases(context.node.replica, task)
+    return {"task": work_view(context, task), "releases": count, "empty": False}
+
+
+def _held_by(context: Context) -> WorknodeId | None:
+    """A task that the caller holds, perhaps unknowingly: the answer to a claim can be lost."""
+    node, caller = context.node, Caller.of(context)
+    node.tasks.refresh()
+    if caller.session not in node.tasks.held.sessions(caller.author):
+        return None
+    for task in node.tasks.claimed([caller.author]):
+        holder = node.replica.store.course(task).holder
+        if holder is not None and holder.session == caller.session:
+            return task
+    return None
+
+
+async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
+    await caught_up(context.node, Turns(context.node))
+    await context.node.settled()
+    if (task := _held_by(context)) is not None:
+        return _claimed(context, task)
+    queue = context.services.get(WorkerQueue)
+    wait_s = args["seconds"] if context.has_listener and context.is_running else 0
+    waiter = _Waiter(context, args, queue, trio.current_time() + wait_s)
+    queue.waiters.add(waiter)
+    try:
+        return await waiter.run()
+    finally:
+        queue.waiters.discard(waiter)
+
+
+async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:
+    waiters = context.services.get(WorkerQueue).waiters
+    own = [waiter for waiter in waiters if waiter.context.process == context.process]
+    for waiter in own:
+        waiter.recall()
+    return {"recalled": len(own)}
+
+
+async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
+    replica = context.node.replica
+    task = resolve(replica, args["node"])
+    state, course = claim_state(context, task, args["attempt"]), replica.store.course(task)
+    if Caller.of(context).last_claim(replica, course) is not None:
+        context.services.get(WorkerQueue).withhold(task, 0 if args["finished"] else _RUNNING_S)
+    # While the command runs, it may still unblock its task.
+    if args["finished"] and state is ClaimState.HELD and course.status == "blocked":
+        state = ClaimState.BLOCKED
+    return {"state": state}

@@ -1,0 +1,131 @@
+"""
+Secret masking for command output, applied before it is logged or signed.
+
+Masked are the values of environment variables whose names suggest a secret, and well-known key
+formats. A secret that the command transforms, for example into base64, is not recognised.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+HIDDEN: Final = "(hidden)"
+#: Shorter values, such as `true`, would mask ordinary text.
+SECRET_CHARACTERS_MIN: Final = 8
+#: A stream is masked line by line. A line or key block is held back only up to this length.
+_HELD_CHARACTERS_MAX: Final = 64 * 1024
+#: When a longer one is cut, this much stays behind, so that no secret is split.
+_OVERLAP_CHARACTERS: Final = 8 * 1024
+
+_SECRET_NAME: Final = re.compile(
+    r"(?:^|_)(?:AUTH|AUTHORIZATION|COOKIE|CREDENTIALS?|DSN|KEYS?|PASS|PAT|TICKET)(?:_|$)"
+    r"|APIKEY|PASSPHRASE|PASSW(?:OR)?D|SECRET|TOKEN(?!S|IZER)|_PWD$",
+    re.IGNORECASE,
+)
+#: Names that only point at a secret. The fencing token is public.
+_HARMLESS_NAME: Final = re.compile(
+    r"^(?:MESH_TASK_TOKEN|GIT_CONFIG_KEY_\d+)$|_(?:DIR|FILE|METHOD|MODE|PATH|SOCK|TYPE)$",
+    re.IGNORECASE,
+)
+_KEY_BEGIN: Final = r"-----BEGIN [A-Z ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----"
+_KEY_END: Final = r"-----END [A-Z ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----"
+#: What may follow the first line of a key: headers and base64, also with JSON-escaped newlines.
+_KEY_BODY: Final = r"(?:[\w+/=\s:,]|-(?!-)|\\[nr])*"
+_OPEN_KEY: Final = re.compile(rf"{_KEY_BEGIN}{_KEY_BODY}\Z")
+
+
+def _token(prefix: str, rest: str) -> str:
+    """A token at the start of a word. The literal prefix comes first, which makes searches fast."""
+    return rf"{prefix}(?:(?<![A-Za-z0-9-]{prefix})|(?<=\\[nt]{prefix})){rest}"
+
+
+_FORMATS: Final = (
+    rf"{_KEY_BEGIN}{_KEY_BODY}(?:{_KEY_END})?",
+    _token("sk-", r"[\w-]{20,}"),  # Anthropic, OpenAI
+    _token("sk_", r"(?:live|test)_\w{16,}"),  # Stripe
+    _token("gh", r"[opsur]_\w{30,}"),
+    _token("github_pat_", r"\w{30,}"),
+    _token("glpat-", r"[\w-]{20,}"),
+    _token("xox", r"[abeprs]-[\w-]{10,}"),  # Slack
+    _token("AKIA", r"[A-Z0-9]{16}\b"),  # AWS
+    _token("ASIA", r"[A-Z0-9]{16}\b"),
+    _token("AIza", r"[\w-]{35}"),  # Google
+    _token("npm_", r"[A-Za-z0-9]{36}"),
+    _token("hf_", r"[A-Za-z]{34}"),
+    _token("pypi-", r"[\w-]{50,}"),
+    _token("eyJ", r"[\w-]{8,}\.eyJ[\w-]{8,}\.[\w-]{8,}"),  # JSON Web Token
+    r"Bearer (?P<secret>[\w.~+/=-]{20,})",
+    r"://[^\s/:@]{0,128}:(?P<secret>[^\s/@\"]{3,256})@",
+)
+
+
+class Masker:
+    """Masks the secrets of one environment."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        values = sorted(set(_secret_values(environment)))
+        self._patterns = [re.compile(text) for text in (*map(re.escape, values), *_FORMATS)]
+
+    def mask(self, text: str) -> str:
+        parts, position = [], 0
+        for start, end in self.spans(text):
+            parts += [text[position:start], HIDDEN]
+            position = end
+        return "".join([*parts, text[position:]])
+
+    def spans(self, text: str, *, with_context: bool = False) -> list[tuple[int, int]]:
+        """
+        Return the ranges of secrets in order, with overlapping ones merged.
+
+        *with_context* includes the text by which a secret was recognised, such as `Bearer`.
+        """
+        found = sorted(
+            match.span(0 if with_context else match.lastgroup or 0)
+            for pattern in self._patterns
+            for match in pattern.finditer(text)
+        )
+        merged: list[tuple[int, int]] = []
+        for start, end in found:
+            if merged and start < merged[-1][1]:
+                merged[-1] = merged[-1][0], max(end, merged[-1][1])
+            else:
+                merged.append((start, end))
+        return merged
+
+
+class MaskedStream:
+    """Masks text that arrives in chunks, in constant memory."""
+
+    def __init__(self, masker: Masker) -> None:
+        self._masker = masker
+        self._held = ""
+
+    def feed(self, chunk: str) -> str:
+        """Return the masked text that is safe to release: normally the complete lines."""
+        text = self._held + chunk
+        cut = max(text.rfind("\n"), text.rfind("\r")) + 1
+        if open_key := _OPEN_KEY.search(text, 0, cut):
+            cut = open_key.start()
+        if len(text) - cut > _HELD_CHARACTERS_MAX:
+            cut = len(text) - _OVERLAP_CHARACTERS
+            spans = self._masker.spans(text, with_context=True)
+            cut = next((end for start, end in spans if start < cut < end), cut)
+        self._held = text[cut:]
+        return self._masker.mask(text[:cut])
+
+    def flush(self) -> str:
+        """Return the rest, at the end of the stream."""
+        text, self._held = self._held, ""
+        return self._masker.mask(text)
+
+
+def _secret_values(environment: Mapping[str, str]) -> Iterator[str]:
+    for name, value in environment.items():
+        if _SECRET_NAME.search(name) and not _HARMLESS_NAME.search(name):
+            for line in map(str.strip, value.splitlines()):
+                if len(line) >= SECRET_CHARACTERS_MIN and not line.startswith("-----"):
+                    yield line
+                    yield json.dumps(line)[1:-1]

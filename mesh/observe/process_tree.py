@@ -1,0 +1,98 @@
+"""
+Process trees: finding and ending everything that a command has started.
+
+`mesh work` and `mesh spawn` start a command in a new session, with a marker variable in its
+environment. A process belongs to the tree if it is in that session, carries the marker, or descends
+from a process that does. Only one that leaves the session, drops the marker and outlives its parent
+escapes.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from mesh.core.sessions import Process
+from mesh.observe.processes import has_variable, look, process_table
+
+#: The time between SIGTERM and SIGKILL.
+GRACE_S: Final = 5.0
+#: How long to wait after SIGKILL. A process in uninterruptible sleep may take longer.
+_KILL_WAIT_S: Final = 5.0
+_POLL_S: Final = 0.05
+#: The marker variable of a worker's commands. Its value is the job's session.
+WORKER_MARKER: Final = "MESH_WORKER"
+
+
+class ProcessTree(NamedTuple):
+    """
+    A command and all its descendants.
+
+    Attributes:
+        marker: The variable that they inherit, as `NAME=VALUE`.
+        leader: The command's own process, if known. It may have exited.
+    """
+
+    marker: str
+    leader: Process | None = None
+
+    @classmethod
+    def of_worker(cls, session: str, leader: Process | None = None) -> ProcessTree:
+        return cls(f"{WORKER_MARKER}={session}", leader)
+
+    def members(self) -> list[int]:
+        """Return the live processes, except the caller. Cost: O(processes on the machine)."""
+        session = self._session()
+        children: defaultdict[int, list[int]] = defaultdict(list)
+        found = []
+        for entry in process_table():
+            children[entry.parent].append(entry.pid)
+            if entry.session == session or has_variable(entry.pid, self.marker):
+                found.append(entry.pid)
+        for pid in found:
+            found.extend(children.pop(pid, ()))
+        return sorted(set(found) - {os.getpid()})
+
+    def _session(self) -> int | None:
+        """The leader's session id, unless an unrelated process has reused that number."""
+        if self.leader is None:
+            return None
+        current = look(self.leader.pid)
+        return self.leader.pid if current is None or current.process == self.leader else None
+
+    def send(self, number: int) -> bool:
+        """Signal every member; return whether there was one."""
+        members = self.members()
+        for pid in members:
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, number)
+        return bool(members)
+
+    def terminate(
+        self, grace_s: float = GRACE_S, *, wait: Callable[[float], object] = time.sleep
+    ) -> bool:
+        """
+        Send SIGTERM, and SIGKILL after *grace_s*. Blocks; returns whether the tree has ended.
+
+        *wait* passes the time between checks, so that the caller can keep reading output.
+        """
+        if grace_s:
+            deadline_s = time.monotonic() + grace_s
+            is_alive = self.send(signal.SIGTERM)
+            while is_alive and time.monotonic() < deadline_s:
+                wait(_POLL_S)
+                is_alive = bool(self.members())
+            if not is_alive:
+                return True
+        deadline_s = time.monotonic() + _KILL_WAIT_S
+        # Repeated, because a member may fork between the scan and the signal.
+        while self.send(signal.SIGKILL):
+            if time.monotonic() > deadline_s:
+                return False
+            wait(_POLL_S)
+        return True

@@ -1,0 +1,80 @@
+"""Operation specs for `mesh work`. They have no commands of their own."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.specs import tasks
+
+_READY: Final = next(each for each in tasks.FAMILY.operations if each.name == "ready")
+_PROCESS: Final = next(each for each in _READY.arguments if each.name == "process")
+_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_MISSING: Final = (3, "no such Worknode")
+
+FAMILY: Final = Family(
+    "workers",
+    "Work",
+    (
+        Operation(
+            "worker_claim",
+            "mesh.features.tasks.worker_queue:claim",
+            (
+                *_READY.arguments,
+                Argument(
+                    "seconds", "number", default=0.0, least=0, most=300, help="How long to wait."
+                ),
+                Argument("until_empty", "flag", default=False, help="Return if no work is left."),
+                Argument("skip", "texts", default=(), help="Ids of tasks to pass over."),
+            ),
+            effect="write",
+            acts=True,
+            is_long_poll=True,
+            is_command=False,
+            help="Claim a task as `ready --claim` does, waiting until there is one.",
+            text="A task that the session holds already is returned first. The call waits only if "
+            "it is streamed, because only then does the node notice that the caller has gone.",
+            answer="`task` or null, `releases` (how often it was released before), and `empty`",
+            needs="CLAIM",
+            errors=(_MISSING, (6, "no capability covers it")),
+        ),
+        Operation(
+            "worker_recall",
+            "mesh.features.tasks.worker_queue:recall",
+            (_PROCESS,),
+            is_command=False,
+            help="End the `worker_claim` calls in which a process is waiting.",
+            answer="`recalled`, their number",
+        ),
+        Operation(
+            "worker_status",
+            "mesh.features.tasks.worker_queue:status",
+            (
+                _TASK,
+                Argument("attempt", "int", required=True, least=0, help="The caller's attempt."),
+                Argument("finished", "flag", default=False, help="The command has ended."),
+            ),
+            effect="read",
+            acts=True,
+            is_command=False,
+            help="Report what has become of the caller's claim.",
+            text="Until the command has ended, this node's workers are not offered the task.",
+            answer="`state`: held, completed, delivered, failed, released, blocked, superseded or "
+            "withdrawn",
+            errors=(_MISSING,),
+        ),
+        Operation(
+            "worker_abandon",
+            "mesh.features.tasks.claim_outcomes:abandon",
+            (_TASK,),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Release a task whose command was interrupted.",
+            text="An exclusive task may be half done, so it waits for a person's answer.",
+            answer="the Worknode with `claim`, `result` and `alternates`",
+            needs="CLAIM",
+            errors=(_MISSING, (4, "the caller does not hold it")),
+        ),
+    ),
+)

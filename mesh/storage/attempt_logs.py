@@ -1,0 +1,101 @@
+"""
+Attempt logs: the masked output of each run, in `HOME/attempts/TASK/ATTEMPT.log`.
+
+A log only grows, so a reader can resume at a byte offset. The writer holds a lock on the file, by
+which readers know whether more may follow, even after a crash.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+FOLDER: Final = "attempts"
+#: Output is written as it arrives up to this size.
+HEAD_BYTES_MAX: Final = 8 * 1024 * 1024
+#: Of further output only the end is kept, and appended when the attempt is over.
+TAIL_BYTES_MAX: Final = 256 * 1024
+#: The oldest logs are deleted beyond this total size, or this age.
+TOTAL_BYTES_MAX: Final = 512 * 1024 * 1024
+KEEP_DAYS: Final = 30
+
+
+def log_path(home: Path, task: str, attempt: int) -> Path:
+    """Return the location of a log. *task* is the full id."""
+    return home / FOLDER / task / f"{attempt}.log"
+
+
+def attempts_of(home: Path, task: str) -> list[int]:
+    """Return the attempts of a task that have a log here, in order."""
+    stems = (path.stem for path in (home / FOLDER / task).glob("*.log"))
+    return sorted(int(stem) for stem in stems if stem.isdecimal())
+
+
+def is_being_written(path: Path) -> bool:
+    try:
+        with path.open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+class LogWriter:
+    """Writes one log. Disk errors lose output, but never fail the attempt."""
+
+    def __init__(self, path: Path) -> None:
+        self._descriptor: int | None = None
+        self._size = 0
+        self._tail = bytearray()
+        self._omitted = 0
+        with suppress(OSError):
+            path.parent.parent.mkdir(mode=0o700, exist_ok=True)
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+            self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+            fcntl.flock(self._descriptor, fcntl.LOCK_EX)
+
+    def write(self, text: str) -> None:
+        data = text.encode(errors="replace")
+        if not self._tail and self._size + len(data) <= HEAD_BYTES_MAX:
+            data = data[self._append(data) :]
+        self._tail += data
+        if (excess := len(self._tail) - TAIL_BYTES_MAX) > 0:
+            del self._tail[:excess]
+            self._omitted += excess
+
+    def close(self) -> None:
+        if self._omitted:
+            self._append(f"\n[{self._omitted} bytes of output omitted]\n".encode())
+        self._append(bytes(self._tail))
+        if self._descriptor is not None:
+            with suppress(OSError):
+                os.close(self._descriptor)
+            self._descriptor = None
+
+    def _append(self, data: bytes) -> int:
+        written = 0
+        if data and self._descriptor is not None:
+            with suppress(OSError):
+                written = os.write(self._descriptor, data)
+        self._size += written
+        return written
+
+
+def prune(home: Path, now_s: float) -> None:
+    """Delete finished logs beyond the age and size limits, oldest first."""
+    logs = []
+    for path in (home / FOLDER).glob("*/*.log"):
+        with suppress(OSError):
+            status = path.stat()
+            logs.append((status.st_mtime, status.st_size, path))
+    total = 0
+    for modified_s, size, path in sorted(logs, reverse=True):
+        total += size
+        is_surplus = total > TOTAL_BYTES_MAX or modified_s < now_s - KEEP_DAYS * 86_400
+        if is_surplus and not is_being_written(path):
+            with suppress(OSError):
+                path.unlink()
+                path.parent.rmdir()

@@ -1,0 +1,70 @@
+"""
+The spool: outcomes of attempts that the node has not acknowledged yet, in `HOME/spool/`.
+
+A worker writes the entry before it reports the outcome, and removes it afterwards. If the worker
+ends in between, the node's claim reaper delivers the entry instead of releasing the task.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from mesh.core.sessions import Process, read_process
+from mesh.storage.keyfile import sync_folder
+
+FOLDER: Final = "spool"
+
+
+class SpoolEntry(NamedTuple):
+    """
+    The operations that conclude one attempt, each as a name and its arguments.
+
+    Attributes:
+        records: Idempotent operations, such as the attempt's cost.
+        final: The operation that ends the claim, if one is needed.
+    """
+
+    session: str
+    task: str
+    attempt: int
+    records: list[tuple[str, dict[str, Any]]]
+    final: tuple[str, dict[str, Any]] | None
+
+
+def save(home: Path, worker: Process, entry: SpoolEntry) -> Path:
+    """Store an entry durably and return its path. Raises OSError."""
+    folder = home / FOLDER
+    folder.mkdir(mode=0o700, exist_ok=True)
+    path = folder / f"{worker.text()}+{entry.task}-{entry.attempt}.json"
+    partial = path.with_suffix(".partial")
+    try:
+        with partial.open("w") as file:
+            json.dump(entry._asdict(), file)
+            file.flush()
+            os.fsync(file.fileno())
+        partial.replace(path)
+    finally:
+        partial.unlink(missing_ok=True)
+    sync_folder(folder)
+    return path
+
+
+def files(home: Path) -> Iterator[tuple[Process, Path]]:
+    """Yield each file in the spool with the worker that wrote it."""
+    with suppress(FileNotFoundError):
+        for path in sorted((home / FOLDER).iterdir()):
+            if worker := read_process(path.name.partition("+")[0]):
+                yield worker, path
+
+
+def load(path: Path) -> SpoolEntry | None:
+    """Read an entry; return None if its writer died before completing it."""
+    try:
+        return SpoolEntry(**json.loads(path.read_bytes()))
+    except (ValueError, TypeError):
+        return None

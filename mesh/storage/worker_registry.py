@@ -1,0 +1,57 @@
+"""
+The registry of this machine's workers: one file per `mesh work` process, in `HOME/workers/`.
+
+It works without the node. A file is empty while its worker is healthy, and otherwise holds the
+reason why the worker has paused. `mesh drain` renames it, which also works on a full disk.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from mesh.core.sessions import Process, read_process
+
+FOLDER: Final = "workers"
+_ACTIVE: Final = ".active"
+_DRAINING: Final = ".draining"
+
+
+class Registration(NamedTuple):
+    """The entry of one worker."""
+
+    home: Path
+    process: Process
+
+    def _path(self, suffix: str) -> Path:
+        return self.home / FOLDER / f"{self.process.text()}{suffix}"
+
+    def write(self, pause_reason: str = "") -> None:
+        """Create or update the entry. Raises OSError."""
+        (self.home / FOLDER).mkdir(mode=0o700, exist_ok=True)
+        self._path(_ACTIVE).write_bytes(pause_reason.encode(errors="replace"))
+
+    def pause_reason(self) -> str:
+        try:
+            return self._path(_ACTIVE).read_bytes().decode(errors="replace")
+        except OSError:
+            return ""
+
+    def drain(self) -> None:
+        with suppress(FileNotFoundError):
+            self._path(_ACTIVE).replace(self._path(_DRAINING))
+
+    def is_draining(self) -> bool:
+        return self._path(_DRAINING).exists()
+
+    def remove(self) -> None:
+        for suffix in (_ACTIVE, _DRAINING):
+            with suppress(OSError):
+                self._path(suffix).unlink()
+
+
+def registrations(home: Path) -> list[Registration]:
+    """Return all entries, including those that killed workers have left behind."""
+    processes = {read_process(path.stem) for path in (home / FOLDER).glob("*")}
+    return [Registration(home, process) for process in sorted(filter(None, processes))]

@@ -1,0 +1,120 @@
+"""Workers that wait in the node, and what the node tells them about their claims."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+from attrs import evolve
+
+from mesh.core.errors import Unavailable
+from mesh.features.tasks import claims, worker_queue
+from mesh.features.tasks.claim_reaper import give_back
+from mesh.features.tasks.worker_queue import WorkerQueue
+from mesh.worknode.text import id_text
+from tests.mesh.features.members import Member, mesh_of, until
+
+
+async def title_claimed(member: Member, session: str, **arguments: Any) -> str | None:
+    task = (await member.do("worker_claim", session, **arguments))["task"]
+    return None if task is None else str(task["title"])
+
+
+async def test_one_idle_worker_looks_per_event_and_one_wakes_per_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    looks, results = [], []
+
+    async def counted(*arguments: Any, **options: Any) -> Any:
+        looks.append(arguments[0].session)
+        return await claims.claim_best(*arguments, **options)
+
+    async def wait(number: int) -> None:
+        results.append(await title_claimed(streamed, f"w{number}", seconds=60, process="1:1"))
+
+    monkeypatch.setattr(worker_queue, "claim_best", counted)
+    monkeypatch.setattr(worker_queue, "_FOLLOWER_LOOK_S", 60)
+    async with mesh_of(tmp_path) as mesh, trio.open_nursery() as nursery:
+        anna = mesh.anna
+        streamed = Member(evolve(anna.context, has_listener=True))
+        held = await anna.new("held")
+        await anna.do("claim", "other", node=held)
+        for number in range(20):
+            nursery.start_soon(wait, number)
+        await until(lambda: len(looks) > 20)
+        looks.clear()
+        for number in range(5):
+            await anna.do("update", node=held, set=[["title", f"held {number}"]])
+        await until(lambda: bool(looks))
+        assert len(set(looks)) == 1
+        await anna.new("new")
+        await until(lambda: bool(results))
+        assert results == ["new"] and len(set(looks)) <= 2
+        assert await anna.do("worker_recall", process="1:1") == {"recalled": 19}
+    assert results == ["new", *[None] * 19]
+
+
+async def test_lost_answer_is_repeated_and_skipped_tasks_are_passed_over(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        first = await anna.new("first", priority="0")
+        await anna.new("second")
+        assert await title_claimed(anna, "a", skip=[first]) == "second"
+        assert await title_claimed(anna, "a") == "second"
+        assert await title_claimed(anna, "b") == "first"
+        assert not (await anna.do("worker_claim", "c", until_empty=True))["empty"]
+
+
+async def test_task_without_a_quorum_is_passed_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def no_quorum(real: Any, context: Any, claim: Any) -> Any:
+        if id_text(claim.node) == exclusive:
+            raise Unavailable("no majority")
+        return await real(context, claim)
+
+    monkeypatch.setattr(claims, "claim_writes", partial(no_quorum, vars(claims)["claim_writes"]))
+    async with mesh_of(tmp_path) as mesh:
+        exclusive = await mesh.anna.new("deploy", priority="0")
+        await mesh.anna.new("plain")
+        assert await title_claimed(mesh.anna, "a") == "plain"
+
+
+async def test_task_is_withheld_until_its_command_has_ended(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task = await anna.new("task")
+        await title_claimed(anna, "a")
+        await anna.do("release", "a", node=task)
+        assert await title_claimed(anna, "b") is None
+        await anna.do("worker_status", "a", node=task, attempt=1, finished=True)
+        assert (await anna.do("worker_claim", "b"))["releases"] == 1
+        assert not anna.node.services.get(WorkerQueue).waiters
+
+
+async def test_status_tells_the_command_s_own_reports_from_a_lost_claim(tmp_path: Path) -> None:
+    cases: list[tuple[str, str, dict[str, Any], str]] = [
+        ("renew", "a", {}, "held"),
+        ("done", "a", {}, "completed"),
+        ("fail", "a", {}, "failed"),
+        ("release", "a", {}, "released"),
+        ("ask", "a", {"text": "Which?"}, "blocked"),
+        ("update", "a", {"set": [["status", "blocked"]]}, "blocked"),
+        ("release", "b", {"force": True}, "withdrawn"),
+        ("archive", "b", {}, "withdrawn"),
+        ("update", "b", {"set": [["status", "cancelled"]]}, "withdrawn"),
+        ("update", "b", {"set": [["max_duration", 0]]}, "withdrawn"),
+    ]
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        for operation, session, arguments, expected in cases:
+            task = await anna.new("task")
+            await anna.do("claim", "a", node=task)
+            await anna.do(operation, session, node=task, **arguments)
+            await trio.sleep(0.002)
+            await give_back(anna.node)
+            status = await anna.do("worker_status", "a", node=task, attempt=1, finished=True)
+            assert status["state"] == expected, (operation, arguments)
