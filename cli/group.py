@@ -112,7 +112,7 @@ COMMANDS: Final[Mapping[str, Mapping[str, str]]] = _sections()
 _COMMON: Final = {
     "Set up": ("init", "up", "invite", "join", "status"),
     "Work on tasks": ("create", "import", "list", "show", "ready", "claim", "done"),
-    "Run agents": ("work", "setup", "report", "ui"),
+    "Run agents": ("work", "setup", "review", "answer", "report", "ui"),
 }
 
 

@@ -244,7 +244,7 @@ _AUDIT: Final = Operation(
     help="Who did what, when and by what right, and what was refused and why.",
     text="The right is a chain of grants from the founder's key. `tools/verify_audit.py` checks an "
     "exported file off line, without trust in whoever made it.",
-    answer="`what, name, entries, chains, file`; see below",
+    answer="`what, name, entries, chains, file`; see docs/reference/json.md",
     errors=((3, "nothing of that name"), (4, "several have that name, or FILE exists")),
 )
 
