@@ -25,7 +25,8 @@ def backup(app: App, operation: Operation, given: dict[str, Any]) -> int:
         if given.get(name):
             given[name] = str(Path(given[name]).expanduser().absolute())
     data = app.call(operation.name, given, timeout_s=BACKUP_S_MAX)
-    told = f"{data['entries']} entries, {size(data['bytes'])}, checked"
+    files = f"{data['files']} files, " if data.get("files") else ""
+    told = f"{data['entries']} entries, {files}{size(data['bytes'])}, checked"
     app.done(data, f"✓ {data['file']}: {told}; it has the node's key, so keep it private")
     return 0
 

@@ -1,4 +1,4 @@
-"""Commands that take local paths and may run for long: `mesh attach` and `mesh file get`."""
+"""Commands that take local paths and may run for long: `attach`, `file get`, `artifacts --save`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.app import App, printable
+from cli.client.invoke import ask
 from cli.output import files as output
+from cli.output import queue
 from cli.output.processes import size
 from mesh.operations.spec import Operation
 
@@ -24,6 +26,16 @@ def attach(app: App, operation: Operation, given: dict[str, Any]) -> int:
 def get(app: App, operation: Operation, given: dict[str, Any]) -> int:
     data = _call(app, operation.name, {**given, "to": _absolute(given["to"])})
     app.done(data, output.file_get(data))
+    return 0
+
+
+def artifacts(app: App, operation: Operation, given: dict[str, Any]) -> int:
+    if "save" not in given:
+        return ask(app, operation, given)
+    data = _call(app, operation.name, {**given, "save": _absolute(given["save"])})
+    app.done(data, queue.artifacts(data))
+    if not any(artifact["path"] for artifact in data):
+        app.note("no files were saved: none is attached to this task or its dependencies")
     return 0
 
 

@@ -51,5 +51,14 @@ def artifacts(data: list[dict[str, Any]]) -> str:
     for one in data:
         of, branch = one["task"], f", branch {one['branch']}" if one["branch"] else ""
         lines.append(f"{short(of)} {one_line(of['title'])}: {one['kind']} by {one['by']}{branch}")
-        lines += [f"    {line}" for line in (one["text"] or one["title"]).splitlines()]
+        lines += [f"    {line}" for line in _artifact_text(one).splitlines()]
     return "\n".join(lines) or "nothing was left"
+
+
+def _artifact_text(artifact: dict[str, Any]) -> str:
+    # A node that still runs an earlier version sends neither key.
+    if artifact.get("path"):
+        return f"✓ saved {one_line(artifact['path'])}"
+    if (file := artifact.get("file")) and file["state"] != "available":
+        return f"{one_line(file['name'])} ({file['state']})"
+    return str(artifact["text"] or artifact["title"])

@@ -14,6 +14,7 @@ import os
 import shutil
 import sqlite3
 import zipfile
+from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
 from threading import Lock
@@ -26,7 +27,8 @@ from mesh.core.chunks import META_BEHIND
 from mesh.core.errors import Conflict, NotHereYet, StorageError, UsageError
 from mesh.core.version import VERSION
 from mesh.replica.write.genesis import META_MESH
-from mesh.storage import Home, SqliteStore
+from mesh.storage import Home, SqliteStore, blobs
+from mesh.storage.blobs import BlobStore
 from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import storage_error
@@ -56,10 +58,16 @@ class BackedUp:
     path: Path
     size: int
     entries: int
+    files: int
 
 
 def back_up(
-    home: Home, target: Path, wall_ms: int, *, passphrase_file: Path | None = None
+    home: Home,
+    target: Path,
+    wall_ms: int,
+    *,
+    passphrase_file: Path | None = None,
+    with_files: bool = False,
 ) -> BackedUp:
     """
     Write *home* into the new file *target*, private to its owner; whole and durable, or not there.
@@ -72,6 +80,7 @@ def back_up(
         target: Where there is nothing yet.
         wall_ms: The present.
         passphrase_file: Has the passphrase with which it is sealed; else it is a zip archive.
+        with_files: Also include the attached files that this node stores.
 
     Raises:
         UsageError: There is no passphrase in the file.
@@ -94,12 +103,12 @@ def back_up(
         copy_database(home.database_path, copy)
         facts = _checked(copy)
         archive = folder / "archive" if passphrase else part
-        _write(archive, home, copy, {"made_ms": wall_ms, **facts})
+        files = _write(archive, home, copy, {"made_ms": wall_ms, **facts}, with_files=with_files)
         if passphrase:
             _seal(archive, part, passphrase)
         part.replace(target)
         sync_folder(target.parent)
-        return BackedUp(target, target.stat().st_size, int(facts["entries"]))
+        return BackedUp(target, target.stat().st_size, int(facts["entries"]), files)
     except (OSError, sqlite3.Error) as error:
         raise storage_error(target, "write the back-up", error) from error
     finally:
@@ -124,7 +133,8 @@ def _checked(copy: Path) -> dict[str, Any]:
         return {"mesh_id": (store.meta(META_MESH) or b"").hex(), "entries": store.last_n()}
 
 
-def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any]) -> None:
+def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any], *, with_files: bool) -> int:
+    """Write the archive, and return the number of attached files in it."""
     part.unlink(missing_ok=True)
     with _created(part) as file:
         sums = {}
@@ -136,6 +146,7 @@ def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any]) -> None:
             for name, path in ((DATABASE, copy), (KEY, home.key_path), *present):
                 with path.open("rb") as source, archive.open(name, "w", force_zip64=True) as sink:
                     sums[name] = copy_summed(source, sink)
+            files = _add_blobs(archive, BlobStore.of(home.path)) if with_files else 0
             told = {
                 "format": FORMAT,
                 "version": VERSION,
@@ -146,6 +157,20 @@ def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any]) -> None:
             archive.writestr(MANIFEST, json.dumps(told, indent=2) + "\n")
         file.flush()
         full_fsync(file.fileno())
+    return files
+
+
+def _add_blobs(archive: zipfile.ZipFile, store: BlobStore) -> int:
+    """Add every intact blob. Their names are their checksums, so the manifest omits them."""
+    count = 0
+    for digest in sorted(store.scan()):
+        # A file may be deleted meanwhile.
+        with suppress(FileNotFoundError):
+            if store.verify(digest):
+                name = f"{blobs.FOLDER}/{digest.hex()}"
+                archive.write(store.path(digest), name, compress_type=zipfile.ZIP_STORED)
+                count += 1
+    return count
 
 
 def _seal(archive: Path, part: Path, passphrase: bytes) -> None:

@@ -16,7 +16,7 @@ import sqlite3
 import zipfile
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -39,7 +39,8 @@ from mesh.node.backup import (
 from mesh.node.repair import repair_home
 from mesh.node.swap import remove
 from mesh.replica.repair.recovery import META_BLOCKED, META_RESTORED
-from mesh.storage import Home, HomeExists, SqliteStore
+from mesh.storage import Home, HomeExists, SqliteStore, blobs
+from mesh.storage.blobs import BlobStore, BlobWriter
 from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import storage_error
@@ -157,11 +158,23 @@ def _unpack(file: Any, source: Path, stage: Path) -> dict[str, Any]:
                         raise _refused(source, f"{name} is not the one that was written")
                     sink.flush()
                     full_fsync(sink.fileno())
+            _unpack_blobs(archive, source, BlobStore.of(stage))
             return told
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError) as error:
         raise _refused(source, str(error)) from error
     except (ValueError, KeyError, TypeError, RuntimeError) as error:
         raise _refused(source, f"it does not say what it has: {error}") from error
+
+
+def _unpack_blobs(archive: zipfile.ZipFile, source: Path, store: BlobStore) -> None:
+    for name in archive.namelist():
+        if name.startswith(f"{blobs.FOLDER}/"):
+            with archive.open(name) as packed, closing(BlobWriter(store)) as writer:
+                while data := packed.read(blobs.BLOCK_BYTES):
+                    writer.write(data)
+                if name != f"{blobs.FOLDER}/{writer.digest.hex()}":
+                    raise _refused(source, f"{name!r:.80} does not match its hash")
+                writer.commit()
 
 
 def _refused(source: Path, why: str) -> Precondition:
@@ -199,6 +212,10 @@ def _put_in_place(stage: Home, home: Home) -> None:
     for name in (DATABASE, *SETTINGS):
         if (stage.path / name).exists():
             (stage.path / name).replace(home.path / name)
+    staged, store = BlobStore.of(stage.path), BlobStore.of(home.path)
+    for digest in staged.scan():
+        store.partial_folder()
+        store.install(staged.path(digest), digest)
     sync_folder(home.path)
     stage.key_path.replace(home.key_path)
     sync_folder(home.path)

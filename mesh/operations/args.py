@@ -38,6 +38,8 @@ class ArchiveArgs(TypedDict):
 
 class ArtifactsArgs(TypedDict):
     node: str
+    save: str | None
+    force: bool
 
 
 class AskArgs(TypedDict):
@@ -77,6 +79,7 @@ class BacklogArgs(TypedDict):
 class BackupArgs(TypedDict):
     file: str
     passphrase_file: str | None
+    no_files: bool
 
 
 class BoardArgs(TypedDict):
@@ -253,8 +256,23 @@ class FilePinArgs(TypedDict):
     file: str
 
 
+class FileShowArgs(TypedDict):
+    file: str
+    fetch: bool
+
+
 class FileUnpinArgs(TypedDict):
     file: str
+
+
+class FileUploadArgs(TypedDict):
+    node: str
+    name: str
+    content: str
+    role: str
+    media_type: str | None
+    meta: tuple[tuple[str, Any], ...]
+    pin: bool
 
 
 class ForgetArgs(TypedDict):

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from crdt.classes import frozen
+from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 
 FOLDER: Final = "blobs"
@@ -61,7 +62,7 @@ class BlobWriter:
     def commit(self) -> None:
         """Store the blob durably under its hash."""
         self._file.flush()
-        os.fsync(self._file.fileno())
+        full_fsync(self._file.fileno())
         self._store.install(self._path, self.digest)
 
     def close(self) -> None:
@@ -170,7 +171,7 @@ class BlobStore:
             partial.unlink()
             return False
         with partial.open("ab") as file:
-            os.fsync(file.fileno())
+            full_fsync(file.fileno())
         self.install(partial, digest)
         return True
 

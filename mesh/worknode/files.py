@@ -33,6 +33,9 @@ DELETED: Final = "_deleted"
 COPIES: Final = "_copies"
 
 ROLE_DEFAULT: Final = "file"
+ROLE_LOG: Final = "log"
+#: Files that the mesh attaches for its own use. Lists of work and of artifacts leave them out.
+INTERNAL_ROLES: Final = frozenset({ROLE_LOG, "bundle"})
 #: The size of one file. The hash is flat, so a corrupted download is repeated in full.
 FILE_BYTES_MAX: Final = 1024 * 1024 * 1024
 
@@ -98,6 +101,12 @@ def files_of(store: Store, owner: WorknodeId) -> list[FileRecord]:
     """Return the files attached to *owner*, oldest first, including deleted ones."""
     records = (file_record(store, child) for child in store.siblings(owner))
     return [record for record in records if record is not None]
+
+
+def is_internal(store: Store, node: WorknodeId) -> bool:
+    """Whether *node* is an attempt log or a git bundle."""
+    record = file_record(store, node)
+    return record is not None and record.role in INTERNAL_ROLES
 
 
 def _text(value: Value) -> str:

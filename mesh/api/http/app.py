@@ -25,6 +25,7 @@ from crdt.classes import frozen
 from mesh.api.calls import GRACE_S, Calls, operation_of, with_status
 from mesh.api.http import openapi
 from mesh.api.http.events import Events
+from mesh.api.http.files import FileRoutes
 from mesh.api.http.mcp_http import McpDoor
 from mesh.api.http.request import HEADERS, admitted, answering, body_of, refuse, respond, token_of
 from mesh.api.http.rest import Paths
@@ -58,6 +59,7 @@ async def serve_http(
     routes = [
         Route(OPERATIONS_PATH + "{name}", answering(_Http(calls).answer), methods=["POST"]),
         *Events(calls).routes(),
+        *FileRoutes(calls).routes(),
         *Page(calls).routes(),
         *openapi.routes(),
         *Paths(calls).routes(),

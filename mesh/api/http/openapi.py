@@ -19,7 +19,7 @@ from mesh.core.event_types import EVENT_TYPES
 from mesh.operations.arguments import COMMON, ITEMS_MAX
 from mesh.operations.envelope import STATUS, dump
 from mesh.operations.spec import Argument, Operation
-from mesh.operations.specs import FAMILIES
+from mesh.operations.specs import FAMILIES, OPERATIONS
 from mesh.operations.version import JSON_TYPE, OPERATIONS_PATH, SCHEMA_VERSION, VERSION
 
 PATH: Final = "/v1/openapi.json"
@@ -83,7 +83,7 @@ def document() -> dict[str, Any]:
         "servers": [{"url": "/"}],
         "security": [{"token": []}],
         "tags": [{"name": family.title} for family in FAMILIES],
-        "paths": {**paths, "/v1/events": {"get": _EVENTS}},
+        "paths": {**paths, "/v1/events": {"get": _EVENTS}, **_FILES},
         "components": {
             "securitySchemes": {
                 "token": {
@@ -179,5 +179,41 @@ _EVENTS: Final = {
             "content": {"text/event-stream": {"schema": {"type": "string"}}},
         },
         "default": {"$ref": "#/components/responses/Error"},
+    },
+}
+
+_BINARY: Final = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
+_UPLOAD: Final = OPERATIONS["file_upload"]
+_FILES: Final = {
+    "/v1/files": {
+        "post": {
+            "operationId": "upload",
+            "tags": ["Files"],
+            "summary": "Attach the request's body to a task as a file.",
+            "parameters": [
+                {**_query(each.name, each.help, _schema(each)), "required": each.required}
+                for each in _UPLOAD.arguments
+                if each.name not in {"content", "meta"}
+            ],
+            "requestBody": {"required": True, "content": _BINARY},
+            "responses": {
+                "200": _json("The file is stored.", _answer(_UPLOAD)),
+                "default": {"$ref": "#/components/responses/Error"},
+            },
+        }
+    },
+    "/v1/files/{file}": {
+        "get": {
+            "operationId": "download",
+            "tags": ["Files"],
+            "summary": "Download an attached file, or a range of it.",
+            "parameters": [
+                {"name": "file", "in": "path", "required": True, "schema": {"type": "string"}}
+            ],
+            "responses": {
+                "200": {"description": "The content.", "content": {**_BINARY, "*/*": {}}},
+                "default": {"$ref": "#/components/responses/Error"},
+            },
+        }
     },
 }

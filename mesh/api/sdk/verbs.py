@@ -6,6 +6,7 @@ import json
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping
 from datetime import date
+from pathlib import Path
 from typing import Any, TypeAlias
 
 from mesh.api.sdk.documents import Named, Worknode, as_json, assigned, joined, name_of, pairs
@@ -176,6 +177,47 @@ class Verbs:
             "backlog", under=name_of(under), skills=joined(skills)
         )
         return found
+
+    # -- files ----------------------------------------------------------------------------------
+
+    async def attach(
+        self,
+        node: Named,
+        files: Iterable[str | Path] | str | Path,
+        *,
+        name: str | None = None,
+        role: str | None = None,
+        pin: bool = False,
+    ) -> Documents:
+        """Attach one or more local files to a task."""
+        paths = [files] if isinstance(files, str | Path) else files
+        absolute = [_absolute(path) for path in paths]
+        found: Documents = await self.ask(
+            "attach", node=name_of(node), files=absolute, name=name, role=role, pin=pin
+        )
+        return found
+
+    async def file_list(self, node: Named, *, role: str | None = None) -> Documents:
+        """List the files of a task, oldest first."""
+        found: Documents = await self.ask("file_list", node=name_of(node), role=role)
+        return found
+
+    async def file_get(
+        self, file: str, to: str | Path, *, force: bool = False, wait: float | None = None
+    ) -> Path:
+        """Save the file with this id or hash, fetching it if necessary, and return its path."""
+        saved = await self.ask("file_get", file=file, to=_absolute(to), force=force, wait=wait)
+        return Path(saved["path"])
+
+    async def artifacts(self, node: Named, *, save: str | Path | None = None) -> Documents:
+        """List what a task and its dependencies produced, and optionally save their files."""
+        folder = None if save is None else _absolute(save)
+        found: Documents = await self.ask("artifacts", node=name_of(node), save=folder)
+        return found
+
+
+def _absolute(path: str | Path) -> str:
+    return str(Path(path).absolute())
 
 
 class OtherWords(Verbs):

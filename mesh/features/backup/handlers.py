@@ -21,6 +21,7 @@ class BackupResult(TypedDict):
     file: str
     bytes: int
     entries: int
+    files: int
 
 
 async def backup(context: Context, args: BackupArgs) -> BackupResult:
@@ -33,6 +34,18 @@ async def backup(context: Context, args: BackupArgs) -> BackupResult:
     with suppress(MeshError):
         # What waits would be in it as well, but has to wait again where it is restored.
         await node.seal()
-    make = partial(back_up, node.home, target, node.now().wall_ms, passphrase_file=secret)
+    make = partial(
+        back_up,
+        node.home,
+        target,
+        node.now().wall_ms,
+        passphrase_file=secret,
+        with_files=not args["no_files"],
+    )
     made = await trio.to_thread.run_sync(make)
-    return {"file": str(made.path), "bytes": made.size, "entries": made.entries}
+    return {
+        "file": str(made.path),
+        "bytes": made.size,
+        "entries": made.entries,
+        "files": made.files,
+    }

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import base64
 import mimetypes
 import os
 import re
 import stat
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterable, AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -24,7 +25,7 @@ from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.files.retention import is_live
 from mesh.features.files.storage import FileStorage, format_size
 from mesh.features.files.views import FileView, file_view
-from mesh.operations.args import AttachArgs
+from mesh.operations.args import AttachArgs, FileUploadArgs
 from mesh.operations.context import Context
 from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
 from mesh.worknode import files
@@ -93,6 +94,36 @@ async def attach(context: Context, args: AttachArgs) -> list[FileView]:
     return [file_view(context, record) for record in records]
 
 
+async def upload(context: Context, args: FileUploadArgs) -> FileView:
+    """Attach a small file whose content is in the arguments."""
+    try:
+        content = base64.b64decode(args["content"], validate=True)
+    except ValueError:
+        raise UsageError("content is not valid base64", hint="or use POST /v1/files") from None
+
+    async def chunks() -> AsyncIterator[bytes]:
+        yield content
+
+    return await upload_stream(chunks(), len(content), context, args)
+
+
+async def upload_stream(
+    chunks: AsyncIterable[bytes], size: int, context: Context, args: FileUploadArgs
+) -> FileView:
+    """Attach the *size* bytes of a stream. A stream that ends early attaches nothing."""
+    storage, owner = FileStorage.of(context.node), resolve(context.node.replica, args["node"])
+    details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
+    new = NewFile(owner, args["name"], *details)
+    async with writing(storage, new.name, size) as writer:
+        async for chunk in chunks:
+            await storage.run(writer.write, chunk)
+        if writer.size != size:
+            raise UsageError(
+                f"the upload ended after {writer.size} of {size} bytes", hint="send it again"
+            )
+        return file_view(context, await publish(context, new, writer))
+
+
 async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> FileRecord:
     """Attach the first *size* bytes of a local file."""
     storage = FileStorage.of(context.node)
@@ -107,12 +138,9 @@ async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> 
 async def writing(storage: FileStorage, name: str, size: int) -> AsyncIterator[BlobWriter]:
     """Open a writer for a blob of *size* bytes, within the size limit and the quota."""
     _check_size(name, size)
-    await storage.make_room(size)
-    writer = await storage.run(BlobWriter, storage.blobs)
-    try:
-        yield writer
-    finally:
-        writer.close()
+    async with storage.reserve(size):
+        with closing(await storage.run(BlobWriter, storage.blobs)) as writer:
+            yield writer
 
 
 async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRecord:

@@ -46,7 +46,6 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
         (await storage.index()).changed.add(record.digest)
     if not context.is_running:
         raise _unreachable(context, record, "this node is not running", "run `mesh up`")
-    await storage.make_room(record.size)
     give_up_s = trio.current_time() + wait_s
     while (error := await _download(context, record)) is not None:
         if not isinstance(error, Unavailable | Unknown):
@@ -62,20 +61,20 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
 
 
 async def _download(context: Context, record: FileRecord) -> MeshError | None:
-    node, blobs = context.node, FileStorage.of(context.node).blobs
+    node, storage = context.node, FileStorage.of(context.node)
     others = tuple(sorted(record.holders - {node.node_key}))
 
     async def report() -> None:
         while True:
             await trio.sleep(_POLL_S)
-            stored = blobs.partial_size(record.digest)
+            stored = storage.blobs.partial_size(record.digest)
             await context.emit({"name": record.name, "bytes": stored, "size": record.size})
 
     def request(number: int) -> FetchFile:
         return FetchFile(number, file_subject(record.id), others, record.digest, record.size)
 
     failure = None
-    async with trio.open_nursery() as nursery:
+    async with storage.reserve(record.size), trio.open_nursery() as nursery:
         nursery.start_soon(report)
         try:
             # The state machine gives up when a download stalls.

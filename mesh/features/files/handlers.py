@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import os
-from functools import partial
-from pathlib import Path
 from typing import TypedDict
-
-import trio
 
 from capability.ops import NS_PLAIN
 from capability.values import Value
-from mesh.core.errors import Conflict, Precondition, UsageError
-from mesh.core.file_names import safe_file_name
+from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.files.fetch import ensure_local
 from mesh.features.files.retention import FAILED_FACTOR, KEEP, KEEP_S_MIN, is_live, keep_s
+from mesh.features.files.save import local_path, save_file
 from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import FileView, file_view, find_files
 from mesh.operations.args import (
@@ -24,11 +19,11 @@ from mesh.operations.args import (
     FileKeepArgs,
     FileListArgs,
     FilePinArgs,
+    FileShowArgs,
     FileUnpinArgs,
 )
 from mesh.operations.context import Context
-from mesh.storage.blobs import BlobStore, has_content
-from mesh.worknode.files import DELETED, PINNED, FileRecord, files_of
+from mesh.worknode.files import DELETED, PINNED, files_of
 from mesh.worknode.names import path_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, parse_duration
@@ -55,36 +50,18 @@ async def list_(context: Context, args: FileListArgs) -> list[FileView]:
     return [file_view(context, each) for each in records if args["role"] in {None, each.role}]
 
 
-async def get(context: Context, args: FileGetArgs) -> SavedFile:
-    target = Path(args["to"])
-    if not target.is_absolute() or "\0" in args["to"]:
-        raise UsageError(f"{args['to']!r:.200} is not an absolute path", hint="begin it with /")
+async def show(context: Context, args: FileShowArgs) -> FileView:
     record = (await find_files(context, args["file"]))[0]
-    await ensure_local(context, record, args["wait"])
-    blobs = FileStorage.of(context.node).blobs
-    save = partial(_save, blobs, record, target, may_replace=args["force"])
-    path = await trio.to_thread.run_sync(save)
+    if args["fetch"]:
+        await ensure_local(context, record)
+    return file_view(context, record)
+
+
+async def get(context: Context, args: FileGetArgs) -> SavedFile:
+    target = local_path(context, args["to"])
+    record = (await find_files(context, args["file"]))[0]
+    path = await save_file(context, record, target, force=args["force"], wait_s=args["wait"])
     return {**file_view(context, record), "path": str(path)}
-
-
-def _save(blobs: BlobStore, record: FileRecord, target: Path, *, may_replace: bool) -> Path:
-    try:
-        if target.is_dir():
-            target /= safe_file_name(record.name)
-        if os.path.lexists(target) and not may_replace:
-            if has_content(target, record.digest):
-                return target
-            raise Conflict(
-                f"{target} exists and has different content",
-                hint="move it away, or replace it with --force",
-            )
-        blobs.export(record.digest, target)
-    except OSError as error:
-        raise Precondition(
-            f"cannot write {target}: {error.strerror}",
-            hint="choose an existing folder that the node's user can write to",
-        ) from error
-    return target
 
 
 async def pin(context: Context, args: FilePinArgs) -> list[FileView]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Final, TypeVar, TypeVarTuple
 
 import trio
@@ -49,6 +50,7 @@ class FileStorage:
     quota: Callable[[], int | None] = lambda: None
     lock: trio.Lock = field(factory=trio.Lock)
     _index: FileIndex | None = None
+    _reserved: int = 0
 
     @classmethod
     def of(cls, node: Node) -> FileStorage:
@@ -73,13 +75,22 @@ class FileStorage:
         except OSError as error:
             raise storage_error(self.blobs.folder, "access a stored file", error) from error
 
-    async def make_room(self, size: int) -> None:
+    @asynccontextmanager
+    async def reserve(self, size: int) -> AsyncIterator[None]:
         """
-        Ensure that *size* more bytes fit, evicting cached files, least recently used first.
+        Reserve room for a new blob, evicting the least recently used cached files if necessary.
 
         Raises:
-            Precondition: The confirmed copies alone leave no room.
+            Precondition: The confirmed copies and other reservations leave no room.
         """
+        self._reserved += size
+        try:
+            await self._make_room(self._reserved)
+            yield
+        finally:
+            self._reserved -= size
+
+    async def _make_room(self, size: int) -> None:
         quota, free = self.quota(), await self.run(self.blobs.free_bytes)
         if quota is None and size + DISK_RESERVE_BYTES <= free:
             return

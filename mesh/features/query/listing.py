@@ -19,6 +19,7 @@ from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.worknode.compose import NEW
+from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import safe_name, short_id, title_of
@@ -27,6 +28,7 @@ from mesh.worknode.predicate import Named, Predicate, named, quoted
 from mesh.worknode.reading import Readable
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
+from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_text
 from mesh.worknode.view import Glance, Views, WorknodeSummary, WorknodeView, walk
 
@@ -143,9 +145,17 @@ async def _walk(context: Context, query: Query) -> Iterator[tuple[int, WorknodeI
         every = ((0, worknode_id) for worknode_id in context.node.astray.find())
     else:
         every = walk(replica.store, resolve(replica, query.under) if query.under else under)
+    if not query.kind:
+        every = _without_internal_files(replica.store, every)
     if query.past:
         every = _past(every, resolve(replica, query.past), query.past)
     return every
+
+
+def _without_internal_files(
+    store: Store, rows: Iterable[tuple[int, WorknodeId]]
+) -> Iterator[tuple[int, WorknodeId]]:
+    return (row for row in rows if not is_internal(store, row[1]))
 
 
 def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
@@ -271,7 +281,9 @@ def _past(
 async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
     replica = context.node.replica
     under = resolve(replica, args["node"]) if args["node"] else replica.store.root
-    below = walk(replica.store, under, depth_max=args["depth"])
+    below = _without_internal_files(
+        replica.store, walk(replica.store, under, depth_max=args["depth"])
+    )
     every = islice(chain([(0, under)], below), args["limit"])
     make: Make[WorknodeSummary] = briefly(context) if context.is_short else Views.view
     return [{**view, "depth": depth} async for depth, view in each_view(context, every, make=make)]

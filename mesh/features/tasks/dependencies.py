@@ -9,10 +9,14 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from mesh.core.errors import Precondition
 from mesh.features.agents.claim_views import TaskRef, task_ref, work_view
+from mesh.features.files.retention import is_live
+from mesh.features.files.save import local_path, save_all
+from mesh.features.files.views import FileView, file_view
 from mesh.features.tasks.results import BODY
 from mesh.features.tree.handlers import show, update_sets
 from mesh.operations.args import ArtifactsArgs, DepAddArgs, DepRemoveArgs, DepTreeArgs, DepWaiveArgs
 from mesh.operations.context import Context
+from mesh.worknode.files import INTERNAL_ROLES, file_record, files_of, is_internal
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text
@@ -42,7 +46,7 @@ class _ArtifactSource(TypedDict):
 
 
 class Artifact(_ArtifactSource):
-    """A result or document that a task produced."""
+    """A result, document or file that a task produced. `path` is where the file was saved."""
 
     title: str
     kind: str
@@ -50,6 +54,8 @@ class Artifact(_ArtifactSource):
     by: str | None
     at: str | None
     text: str
+    file: FileView | None
+    path: str | None
 
 
 async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
@@ -122,11 +128,24 @@ async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
 
 
 async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
-    """Of those that it waited for first: that is what whoever begins reads."""
+    """List the artifacts of a task's dependencies, which an agent reads first, and then its own."""
+    folder = None if args["save"] is None else local_path(context, args["save"])
     task_id = resolve(context.node.replica, args["node"])
     needs = sorted(context.node.tasks.needs(task_id), key=context.node.tasks.urgency)
     every = chain.from_iterable(_left_by(context, task) for task in [*needs, task_id])
-    return list(islice(every, TREE_MAX))
+    found = list(islice(every, TREE_MAX))
+    if folder is not None:
+        files = (files_of(context.node.replica.store, task) for task in [*needs, task_id])
+        records = [
+            record
+            for record in chain.from_iterable(files)
+            if record.role not in INTERNAL_ROLES and is_live(context.node, record)
+        ]
+        saved = await save_all(context, task_id, records, folder, force=args["force"])
+        paths: dict[str | None, str] = {id_text(file): str(path) for file, path in saved.items()}
+        for artifact in found:
+            artifact["path"] = paths.get(artifact["document"])
+    return found
 
 
 def _left_by(context: Context, task: WorknodeId) -> Iterator[Artifact]:
@@ -148,9 +167,12 @@ def _left_by(context: Context, task: WorknodeId) -> Iterator[Artifact]:
             "by": result["by"],
             "at": result["at"],
             "text": result["text"],
+            "file": None,
+            "path": None,
         }
     for other in replica.store.siblings(task):
-        if kind_of(replica.store, other) in _DOCUMENTS:
+        if kind_of(replica.store, other) in _DOCUMENTS and not is_internal(replica.store, other):
+            record = file_record(replica.store, other)
             document = context.view(other)
             yield {
                 **of,
@@ -160,6 +182,8 @@ def _left_by(context: Context, task: WorknodeId) -> Iterator[Artifact]:
                 "by": document["created"]["by"],
                 "at": document["created"]["at"],
                 "text": _text(document["fields"]),
+                "file": None if record is None else file_view(context, record),
+                "path": None,
             }
 
 

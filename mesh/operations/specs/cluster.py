@@ -114,12 +114,13 @@ FAMILY: Final = Family(
                     value="PATH",
                     help="A file with the passphrase, without which nobody reads it.",
                 ),
+                Argument("no_files", "flag", default=False, help="Leave out attached files."),
             ),
             is_by_hand=True,
             help="Write the whole home into one new file, and check it.",
             text="The node goes on meanwhile. The file has the node's secret key: keep it as "
             "private as the home. `mesh restore` makes a home of it.",
-            answer="`file, bytes, entries`",
+            answer="`file, bytes, entries, files`",
             errors=((1, "the home is damaged, or the disk refused"), (4, "the file exists")),
         ),
         Operation(

@@ -16,6 +16,12 @@ _VIEW: Final = (
 _NO_TASK: Final = (3, "no such task")
 _NO_FILE: Final = (3, "no such file")
 _DENIED: Final = (6, "permission denied")
+_DETAILS: Final = (
+    Argument("role", default="file", value="WORD", help="What the file is for."),
+    Argument("media_type", value="TYPE", help="Override the type guessed from the name."),
+    Argument("meta", "pairs", default=(), value="KEY=VALUE", help="Store text with the file."),
+    Argument("pin", "flag", default=False, help="Never let the file expire."),
+)
 
 _ATTACH: Final = Operation(
     "attach",
@@ -31,10 +37,7 @@ _ATTACH: Final = Operation(
             help="Paths on the node's machine.",
         ),
         Argument("name", help="Store a single file under this name."),
-        Argument("role", default="file", value="WORD", help="What the file is for."),
-        Argument("media_type", value="TYPE", help="Override the type guessed from the name."),
-        Argument("meta", "pairs", default=(), value="KEY=VALUE", help="Store text with the file."),
-        Argument("pin", "flag", default=False, help="Never let the file expire."),
+        *_DETAILS,
     ),
     effect="write",
     help="Attach files to a task.",
@@ -47,6 +50,40 @@ _ATTACH: Final = Operation(
         (5, "the quota or the disk is full"),
         _DENIED,
     ),
+)
+
+_UPLOAD: Final = Operation(
+    "file_upload",
+    "mesh.features.files.attach:upload",
+    (
+        _TASK,
+        Argument("name", required=True, help="The file's name."),
+        Argument("content", default="", bytes_max=1000 * 1000, help="Its bytes, in base64."),
+        *_DETAILS,
+    ),
+    effect="write",
+    is_command=False,
+    help="Attach a small file whose content is in the request.",
+    text="`POST /v1/files` takes the same arguments in its query, and streams a file of any size.",
+    answer="the file, as for `attach`",
+    needs="CREATE",
+    errors=(_NO_TASK, (5, "the quota or the disk is full"), _DENIED),
+    may="work",
+    subtree=("node",),
+)
+
+_SHOW: Final = Operation(
+    "file_show",
+    "mesh.features.files.handlers:show",
+    (_FILE, Argument("fetch", "flag", default=False, help="Get a verified copy to this node.")),
+    effect="read",
+    is_command=False,
+    help="Describe an attached file.",
+    text="`GET /v1/files/FILE` downloads it.",
+    answer="the file, as for `attach`",
+    errors=(_NO_FILE, (7, "no copy is reachable")),
+    may="read",
+    subtree=("file",),
 )
 
 _GET: Final = Operation(
@@ -94,7 +131,11 @@ FAMILY: Final = Family(
             help="List the files of a task and who has copies, oldest first.",
             answer="a list of files, as for `attach`",
             errors=(_NO_TASK,),
+            may="read",
+            subtree=("node",),
         ),
+        _UPLOAD,
+        _SHOW,
         _GET,
         Operation(
             "file_pin",
@@ -105,6 +146,8 @@ FAMILY: Final = Family(
             answer="a list of the changed files",
             needs="WRITE",
             errors=(_NO_FILE, (5, "it has expired or was deleted"), _DENIED),
+            may="work",
+            subtree=("file",),
         ),
         Operation(
             "file_unpin",
@@ -115,6 +158,8 @@ FAMILY: Final = Family(
             answer="a list of the changed files",
             needs="WRITE",
             errors=(_NO_FILE, _DENIED),
+            may="work",
+            subtree=("file",),
         ),
         Operation(
             "file_delete",
@@ -127,6 +172,8 @@ FAMILY: Final = Family(
             answer="a list of the deleted files",
             needs="WRITE",
             errors=(_NO_FILE, _DENIED),
+            may="work",
+            subtree=("file",),
         ),
         Operation(
             "file_keep",
@@ -141,6 +188,8 @@ FAMILY: Final = Family(
             answer="`id, path, keep_s, keep_failed_s`",
             needs="WRITE",
             errors=((3, "no such item"), _DENIED),
+            may="work",
+            subtree=("node",),
         ),
     ),
     groups=(("file", "List, save, pin and delete attached files."),),

@@ -73,12 +73,17 @@ _DEP_TREE: Final = Operation(
 _ARTIFACTS: Final = Operation(
     "artifacts",
     "mesh.features.tasks.dependencies:artifacts",
-    (_TASK,),
+    (
+        _TASK,
+        Argument("save", value="DIR", bytes_max=4_096, help="Save the files into this folder."),
+        Argument("force", "flag", default=False, help="Replace existing files there."),
+    ),
     effect="read",
-    help="What came of a task, and of those that it waited for.",
-    text="Results, and the documents below these tasks, those of the task itself last.",
-    answer="a list of `task, title, kind, document, by, at, branch, text`",
-    errors=(_MISSING,),
+    help="Show the results, documents and files of a task and of its dependencies.",
+    text="Those of the task itself come last. With --save, the files of each dependency go into a "
+    "subfolder named by its id.",
+    answer="a list of `task, title, kind, document, by, at, branch, text, file, path`",
+    errors=(_MISSING, (4, "a different file has that path"), (7, "a file is not reachable")),
     may="read",
 )
 

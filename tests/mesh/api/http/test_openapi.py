@@ -38,7 +38,8 @@ async def test_a_client_that_is_made_of_it_works(tmp_path: Path) -> None:
         document = await at.ask("GET", "/v1/openapi.json", Authorization="")
         assert not list(public.OpenAPIV31SpecValidator(json.loads(document.body)).iter_errors())
         paths = json.loads(document.body)["paths"]
-        assert {f"/v1/op/{name}" for name in OPERATIONS} | {"/v1/events"} == set(paths)
+        streams = {"/v1/events", "/v1/files", "/v1/files/{file}"}
+        assert {f"/v1/op/{name}" for name in OPERATIONS} | streams == set(paths)
 
         file, settings = tmp_path / "openapi.json", tmp_path / "settings.json"
         file.write_bytes(document.body)

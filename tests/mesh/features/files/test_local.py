@@ -13,8 +13,10 @@ from hypothesis import strategies as st
 from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
 from mesh.core.file_names import NAME_BYTES_MAX, safe_file_name
 from mesh.features.files.storage import FileStorage
+from mesh.node.clock import wall_ms
+from mesh.node.restore import restore_home
 from mesh.worknode.files import FILE_BYTES_MAX
-from tests.mesh.features.files.helpers import advance, attach
+from tests.mesh.features.files.helpers import advance, attach, read
 from tests.mesh.features.members import mesh_of
 
 
@@ -131,6 +133,47 @@ async def test_files_expire_only_when_nothing_needs_them(
         assert await expired() == {"done", "archived", "failed"}
         advance(monkeypatch, anna.node, 24)
         assert await expired() == {"done", "archived", "failed", "default"}
+
+
+async def test_artifacts_saves_the_files_of_a_task_and_its_dependencies(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, out = mesh.anna, tmp_path / "out"
+        design = await anna.do("create", title="design")
+        build = await anna.new("build", after=[design["id"]])
+        await attach(anna, design["id"], b"design")
+        old, _ = await attach(anna, build, b"old"), await attach(anna, build, b"new")
+        renamed = await attach(anna, build, b"renamed", name="x")
+        await anna.do("update", node=renamed["id"], set={"title": "../../escape"})
+        await anna.do("file_delete", file=(await attach(anna, build, b"gone", name="gone"))["id"])
+        await attach(anna, build, b"internal", name="1.log", role="log")
+        artifacts = await anna.do("artifacts", node=build, save=str(out))
+        assert [each["file"]["state"] for each in artifacts] == ["available"] * 4 + ["deleted"]
+        saved = {each["path"]: (out / each["path"]).read_bytes() for each in artifacts[:4]}
+        assert saved == {
+            f"{out}/{design['short']}/report.txt": b"design",
+            f"{out}/{old['short']}-report.txt": b"old",
+            f"{out}/report.txt": b"new",
+            f"{out}/_._.._escape": b"renamed",
+        }
+        (out / "report.txt").write_bytes(b"edited")
+        with pytest.raises(Conflict, match="saved 3 of 4 files"):
+            await anna.do("artifacts", node=build, save=str(out))
+        assert "1.log" not in await anna.titles()
+        assert "1.log" not in {row["title"] for row in await anna.do("tree")}
+        assert "1.log" in {row["title"] for row in await anna.do("list", kind="artefact")}
+
+
+@pytest.mark.parametrize("no_files", [False, True])
+async def test_a_backup_restores_files(tmp_path: Path, no_files: bool) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        file = await attach(mesh.anna, "/", b"precious")
+        made = await mesh.anna.do("backup", file=str(tmp_path / "backup"), no_files=no_files)
+        assert made["files"] == (not no_files)
+        await mesh.close("anna")
+        restore_home(tmp_path / "backup", tmp_path / "restored", wall_ms())
+        restored = await mesh.open("restored")
+        assert (await restored.do("file_show", file=file["id"]))["local"] != no_files
+        assert no_files or await read(restored, file) == b"precious"
 
 
 @given(st.text(max_size=300) | st.sampled_from(["..", ".", "../x", "/etc/x", ".git", "-rf", " ."]))
