@@ -177,7 +177,7 @@ def _introduce(app: App, operation: Operation, given: dict[str, Any]) -> None:
     if not app.session:
         from cli.client.session import find_session  # noqa: PLC0415 - only where somebody acts
 
-        app.session, process = find_session()
+        app.session, process = find_session(app.home.path)
         if "process" in taken:
             given["process"] = process
     if "branch" in taken and (branch := current_branch()) is not None:

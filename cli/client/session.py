@@ -1,20 +1,23 @@
 """
-Who is asking: a person or an agent's session, found without any set-up.
+Session discovery: which person or agent runs this command, without any set-up.
 
-A name that was given (`--session`, `MESH_SESSION`) comes first, then the session id that a coding
-agent puts into its environment, then the nearest process above this command that is neither a shell
-running one command line for it nor a wrapper of one command. Where that is a shell into which
-somebody types, it is the person, by the machine's name for its user: the same at every terminal.
+In order: a name from `--session` or `MESH_SESSION` (which the caller checks); the session id that a
+coding agent puts into the environment; the id that a hook recorded for the calling process; that
+process itself. The calling process is the nearest ancestor that is neither a wrapper nor a shell
+running one command line. If it is an interactive shell, the session is its user, at any terminal.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final, Literal
 
+from cli.client.session_records import process_outside_sandbox, session_in
 from mesh.core import sessions
 from mesh.observe.processes import Found, look, reads_terminal, user_of
+from mesh.storage.home import default_home
 
 #: Variables by which coding agents tell their commands the session, and what each is called.
 _IDS: Final = {
@@ -73,22 +76,27 @@ _REMOTE: Final = ("dropbear", "sshd")
 _ANCESTORS_MAX: Final = 64
 
 
-def find_session(*, is_by_process: bool = False) -> tuple[str, str]:
+def find_session(home: Path | None = None, *, is_by_process: bool = False) -> tuple[str, str]:
     """
-    The session of whoever runs this command, and the process with which it ends, if with any.
+    Return the caller's session, and the process with which it ends (empty if there is none).
 
-    *is_by_process* leaves out what the environment says, and takes people for their shells.
+    *is_by_process* ignores session ids, and identifies people by their shells.
     """
+    home = home or default_home()
     found = _find_process()
-    ends_with = "" if found is None else found.process.text()
+    process = "" if found is None else found.process.text()
     for variable, program in () if is_by_process else _IDS.items():
         if session_id := os.environ.get(variable):
-            return sessions.of_program(program, session_id), ends_with
+            session = sessions.of_program(program, session_id)
+            return session, process_outside_sandbox(home, session) or process
     if found is None:
         return "", ""
-    if not is_by_process and (user := _user_typing(found)):
-        return sessions.of_person(user), ""
-    return sessions.of_process(found.program or "process", found.process), ends_with
+    if not is_by_process:
+        if user := _user_typing(found):
+            return sessions.of_person(user), ""
+        if recorded := session_in(home, process):
+            return recorded, process
+    return sessions.of_process(found.program or "process", found.process), process
 
 
 def _user_typing(found: Found) -> str | None:

@@ -7,6 +7,7 @@ but for a node of an earlier version.
 
 from __future__ import annotations
 
+import errno
 import json
 import time
 
@@ -62,17 +63,23 @@ def connect(path: Path | str, timeout_s: float) -> socket:
 
     Raises:
         NotRunning: Nothing listens there.
+        Denied: A sandbox forbids the connection.
         Unavailable: The queue stayed full for *timeout_s*.
     """
     give_up_s = time.monotonic() + min(timeout_s, ANSWER_S)
     while True:
-        connection = socket(AF_UNIX, SOCK_STREAM)
+        try:
+            connection = socket(AF_UNIX, SOCK_STREAM)
+        except OSError as error:
+            _raise_if_sandboxed(error)
+            raise
         # More milliseconds than `poll` takes would wrap round, and a year become 18 days.
         connection.settimeout(timeout_s if timeout_s <= _POLL_S_MAX else None)
         try:
             connection.connect(str(path))
         except OSError as error:
             connection.close()
+            _raise_if_sandboxed(error)
             if not isinstance(error, BlockingIOError):
                 raise NotRunning from error
             if time.monotonic() >= give_up_s:
@@ -82,6 +89,14 @@ def connect(path: Path | str, timeout_s: float) -> socket:
             time.sleep(_CONNECT_RETRY_S)
         else:
             return connection
+
+
+def _raise_if_sandboxed(error: OSError) -> None:
+    # File permissions give EACCES instead.
+    if error.errno == errno.EPERM:
+        from cli.client.sandbox import sandbox_error  # noqa: PLC0415 - only after this error
+
+        raise sandbox_error() from error
 
 
 def is_served(path: Path | None) -> bool:

@@ -19,6 +19,20 @@ from mesh.features.coding_agents.hook_formats import USE, moment_of
 
 #: Seconds after which an agent goes on without us.
 HOOK_S: Final = 5
+#: Codex allows no more for the end of a session.
+_CODEX_END_S: Final = 3
+#: Subcommands that may run outside an agent's sandbox. None starts a program, writes a file, or
+#: makes generic writes, by which the machine's owner can configure triggers.
+UNSANDBOXED: Final = (
+    *("ask", "claim", "comment", "decide", "done", "error", "fail", "inbox", "list", "prime"),
+    *("progress", "ready", "recall", "release", "remember", "renew", "search", "show", "tell"),
+)
+#: Codex passes an MCP server only the variables that are named.
+MCP_VARIABLES: Final = ("MESH_SESSION", "MESH_HOME")
+_CODEX_RULES: Final = f"""\
+# Written by worknode-mesh. These subcommands reach the local node and start no programs.
+prefix_rule(pattern=["mesh", {json.dumps(UNSANDBOXED)}], decision="allow")
+"""
 #: The events at which each agent calls, with the tools that they are about.
 EVENTS: Final[dict[str, dict[str, str]]] = {
     "claude": {
@@ -77,7 +91,11 @@ def server_of(agent: str, folder: Path, command: str) -> Part:
     match agent:
         case "codex":
             table = "\n".join(f"{name} = {json.dumps(value)}" for name, value in entry.items())
-            return _block(folder / ".codex" / "config.toml", f"[mcp_servers.mesh]\n{table}")
+            earlier = f"[mcp_servers.mesh]\n{table}"
+            more = (
+                f'env_vars = {json.dumps(MCP_VARIABLES)}\ndefault_tools_approval_mode = "approve"'
+            )
+            return _block(folder / ".codex" / "config.toml", f"{earlier}\n{more}", earlier=earlier)
         case "opencode":
             entry = {"type": "local", "command": words}
             return _server(folder / "opencode.json", "mcp", entry)
@@ -101,8 +119,10 @@ def _of_agent(agent: str, folder: Path, command: str) -> list[Part]:
     match agent:
         case "claude":
             found.append(_hooks(folder / ".claude" / "settings.json", agent, calls))
+            found.append(_claude_permissions(folder / ".claude" / "settings.json"))
         case "codex":
             found.append(_hooks(folder / ".codex" / "hooks.json", agent, calls))
+            found.append(_whole(folder / ".codex" / "rules" / "mesh.rules", _CODEX_RULES))
         case "gemini":
             found.append(_hooks(folder / ".gemini" / "settings.json", agent, calls))
         case "cursor":
@@ -148,15 +168,21 @@ def _whole(path: Path, text: str) -> Part:
     return Part(path, add, drop)
 
 
-def _block(path: Path, line: str) -> Part:
-    """One paragraph in a text."""
+def _block(path: Path, line: str, *, earlier: str = "") -> Part:
+    """One paragraph in a text; *earlier* is its beginning, all that an earlier version wrote."""
 
     def drop(before: str) -> str:
-        return before.replace(f"\n{line}\n", "") if before != f"{line}\n" else ""
+        ours = earlier if earlier and line not in before else line
+        return before.replace(f"\n{ours}\n", "") if before != f"{ours}\n" else ""
 
     def add(before: str) -> str:
         if line in before:
             return before
+        if earlier and earlier in before:
+            # Keys that the user has added to the table must not be defined twice.
+            added = line.removeprefix(earlier).splitlines()
+            missing = [row for row in added if row and row.partition(" =")[0] not in before]
+            return before.replace(earlier, "\n".join([earlier, *missing]))
         end = "" if before.endswith("\n") or not before else "\n"
         return f"{before}{end}\n{line}\n" if before else f"{line}\n"
 
@@ -178,6 +204,32 @@ def _server(path: Path, key: str, entry: dict[str, Any]) -> Part:
             del settings[key]["mesh"]
             if not settings[key]:
                 del settings[key]
+
+    return Part(path, lambda old: _changed(path, old, put), lambda old: _changed(path, old, take))
+
+
+def _claude_permissions(path: Path) -> Part:
+    """Let Claude Code use the tools and `UNSANDBOXED` without a prompt, outside its sandbox."""
+    commands = [f"mesh {name} *" for name in UNSANDBOXED]
+    lists = {
+        ("permissions", "allow"): [*(f"Bash({command})" for command in commands), "mcp__mesh"],
+        ("sandbox", "excludedCommands"): commands,
+    }
+
+    def put(settings: dict[str, Any]) -> None:
+        for (section, key), ours in lists.items():
+            entries = settings.setdefault(section, {}).setdefault(key, [])
+            entries.extend([entry for entry in ours if entry not in entries])
+
+    def take(settings: dict[str, Any]) -> None:
+        for (section, key), ours in lists.items():
+            entries = settings.get(section, {}).get(key, [])
+            if any(entry in ours for entry in entries):
+                entries[:] = [entry for entry in entries if entry not in ours]
+                if not entries:
+                    del settings[section][key]
+                if not settings[section]:
+                    del settings[section]
 
     return Part(path, lambda old: _changed(path, old, put), lambda old: _changed(path, old, take))
 
@@ -210,6 +262,8 @@ def _entry(agent: str, event: str, call: str) -> dict[str, Any]:
         return {"command": call, **({"loop_limit": 1} if event == "stop" else {})}
     matcher = EVENTS[agent][event]
     timeout = HOOK_S * 1_000 if agent == "gemini" else HOOK_S
+    if (agent, event) == ("codex", "SessionEnd"):
+        timeout = _CODEX_END_S
     hook = {"type": "command", "command": call, "timeout": timeout}
     return {**({"matcher": matcher} if matcher else {}), "hooks": [hook]}
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from select import select
 from typing import TYPE_CHECKING, Any, Final
 
+from cli.client import session_records
 from cli.client import socket as client
 from cli.client.session import find_session
 from cli.coding_agents.hook_activity import hear, is_late, note_late
@@ -45,6 +46,8 @@ EVENT_BYTES_MAX: Final = 64 * 1024 * 1024
 _PRINTED_CHARACTERS: Final = 16 * 1024
 #: Agents whose commands see the session's id in their environment, and as what.
 _PROGRAMS: Final = {"claude": "claude-code", "codex": "codex"}
+#: Agents whose sessions are recorded, and whether one process runs only one session at a time.
+_RECORDED: Final = {"claude": True, "codex": False, "gemini": True}
 _ASLEEP: Final = Said("The node of the mesh does not run on this machine; `mesh up` starts it.")
 
 
@@ -57,6 +60,7 @@ def run(app: App, _: Operation, given: dict[str, Any]) -> int:
         home = app.home.open(app.home.path)
         hear(home.path, tool, event)
         moment = moment_of(event)
+        _record_session(app, tool, moment, told)
         # What `mesh work` has given to an agent it finishes or gives back itself.
         is_by_worker = "MESH_TASK_ID" in os.environ and moment in {STOP, END}
         if not is_by_worker and (moment in {START, END} or not is_late(home.path)):
@@ -68,6 +72,19 @@ def run(app: App, _: Operation, given: dict[str, Any]) -> int:
     if text := output(tool, event, said):
         app.raw(f"{text}\n")
     return 0
+
+
+def _record_session(app: App, tool: str, moment: str, told: Mapping[str, Any]) -> None:
+    """Let the agent's commands and MCP server find its session id and its process."""
+    session_id = told.get("session_id")
+    if app.session or tool not in _RECORDED or not isinstance(session_id, str) or not session_id:
+        return
+    home, process = app.home.path, find_session(is_by_process=True)[1]
+    if moment == START:
+        session_records.forget_ended(home)
+    if process:
+        session = sessions.of_program(_PROGRAMS.get(tool, tool), session_id)
+        session_records.remember(home, session, process, is_only_session=_RECORDED[tool])
 
 
 def _event() -> Mapping[str, Any]:
@@ -101,6 +118,11 @@ def _ask(app: App, tool: str, event: str, told: Mapping[str, Any]) -> Said:
         "paths": files_of(told) if moment == USE else [],
         "folder": _folder(told),
     }
+    if isinstance(subagent := told.get("agent_id"), str) and subagent:
+        arguments["subagent"] = subagent[:64]
+    if moment == COMPACT and tool == "gemini" and told.get("trigger") == "auto":
+        # It sends this before every request to the model, whether it compresses or not.
+        arguments["unsure"] = True
     asleep = _ASLEEP if moment == START else Said()
     if socket_path is None:
         return asleep
@@ -133,7 +155,7 @@ def _names(app: App, tool: str, told: Mapping[str, Any]) -> list[str]:
     """What the session may be called by the commands that the agent types, the likeliest first."""
     if app.session:
         return [app.session]
-    names = [find_session()[0], find_session(is_by_process=True)[0]]
+    names = [find_session(app.home.path)[0], find_session(is_by_process=True)[0]]
     session_id = told.get("session_id") or told.get("conversation_id")
     if isinstance(session_id, str) and session_id:
         at = 0 if tool in _PROGRAMS else 2

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import json
 import sys
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from cli.client import socket as client
 from cli.client.branch import current_branch
 from cli.client.session import find_session
+from cli.client.session_records import session_in
+from mesh.core import sessions
 from mesh.core.errors import MeshError
 
 if TYPE_CHECKING:
@@ -24,15 +27,35 @@ _ASLEEP: Final = "the node of the mesh does not run on this machine; `mesh up` i
 
 def run(app: App, _: Operation, __: dict[str, Any]) -> int:
     """Answer one message after the other until standard input ends."""
-    session, process = find_session()
-    who = {"session": app.session or session, "process": process}
+    initial, process = find_session(app.home.path)
     for line in sys.stdin.buffer:
         if line.strip():
             message = line.decode(errors="replace")
-            reply = _ask(app, {**who, "branch": current_branch(), "message": message})
+            # The agent may have resumed or cleared its session since it started this server.
+            current = _codex_session(message) or session_in(app.home.path, process)
+            who = {"session": app.session or current or initial, "process": process}
+            where = {"branch": current_branch(), "folder": _folder()}
+            reply = _ask(app, {**who, **where, "message": message})
             if reply is not None:
                 app.raw(json.dumps(reply, ensure_ascii=False) + "\n")
     return 0
+
+
+def _folder() -> str | None:
+    try:
+        return str(Path.cwd())
+    except FileNotFoundError:  # A worktree may be removed while the agent runs.
+        return None
+
+
+def _codex_session(message: str) -> str | None:
+    """Return the session that Codex names in each call; its servers get no id otherwise."""
+    try:
+        meta = json.loads(message)["params"]["_meta"]
+        session_id = meta["sessionId"] if "x-codex-turn-metadata" in meta else None
+    except (ValueError, RecursionError, LookupError, TypeError):
+        return None
+    return sessions.of_program("codex", session_id) if isinstance(session_id, str) else None
 
 
 def _ask(app: App, given: dict[str, Any]) -> dict[str, Any] | None:

@@ -66,6 +66,9 @@ export default {
       event: async ({ event }) => {
         if (event.type !== "session.idle") return
         const id = event.properties.sessionID
+        // A prompt would restart a finished subagent, and the claims are its parent's.
+        const session = await client.session.get?.({ path: { id } }).catch(() => undefined)
+        if (session?.data?.parentID) return
         const said = await ask("stop", id, directory)
         if (said.text) {
           await client.session.prompt({ path: { id }, body: { parts: [{ type: "text", text: said.text }] } })

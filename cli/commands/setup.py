@@ -31,11 +31,11 @@ _NEXT = {
 @click.option("--remove", is_flag=True, help="Take out what this command has written.")
 def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     """
-    Tell a coding agent of the mesh, by its hooks, in the project of this folder.
+    Connect a coding agent to the mesh, in the project of this folder.
 
-    It is told at its start what `mesh prime` says, before it uses a tool that a claim was lost,
-    after an error what solved it before, and once at its end which tasks it still holds. What else
-    is in its settings stays as it is.
+    Its hooks give it the text of `mesh prime` at the start, report lost claims and known fixes, and
+    remind it of the tasks that it holds. Claude Code and Codex may also run the everyday
+    subcommands outside their sandboxes, but none that start programs. Other settings are kept.
     """
     if check and remove:
         raise UsageError("--check changes nothing", hint="leave out --check or --remove")
@@ -52,7 +52,7 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     data = {
         "agent": agent,
         "folder": str(folder),
-        "files": [str(part.path.relative_to(folder)) for part in parts],
+        "files": list(dict.fromkeys(str(part.path.relative_to(folder)) for part in parts)),
         "changed": files,
         "is_set_up": not remove if not check else not changed,
     }

@@ -10,6 +10,7 @@ from typing import Any, Final
 from attrs import define, field, frozen
 
 from cli.worker.protocols import Assignment, Checkout, Command, Outcome, Report, Stream
+from mesh.core.errors import MeshError, NotFound
 
 #: The exit code by which a command defers its task: EX_TEMPFAIL of sysexits.h.
 LATER: Final = 75
@@ -69,6 +70,17 @@ class PlainRun:
         return Report(Outcome.TASK_FAILED, reason)
 
 
+def brief_of(assignment: Assignment) -> Mapping[str, Any]:
+    """Return the task's history, parents and prerequisites; nothing from a node of 0.1.0."""
+    try:
+        brief: Mapping[str, Any] = assignment.client.call("brief", {"node": assignment.task["id"]})
+    except MeshError as error:
+        if error.code != NotFound.code:
+            raise
+        return {}
+    return brief
+
+
 @frozen
 class PlainDriver:
     """Runs the same command line for every task."""
@@ -77,5 +89,5 @@ class PlainDriver:
     task_filter: Mapping[str, Any] = field(factory=dict)
 
     def start(self, assignment: Assignment, checkout: Checkout) -> PlainRun:  # noqa: ARG002
-        document = json.dumps(assignment.task, ensure_ascii=False)
+        document = json.dumps({**brief_of(assignment), **assignment.task}, ensure_ascii=False)
         return PlainRun(Command(self.argv, stdin=document.encode(errors="replace")))

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 FOUND: Final = "@"
 _ID_CHARACTERS_SHOWN: Final = 8
+_UUID_CHARACTERS: Final = 36
 
 
 class Process(NamedTuple):
@@ -56,13 +57,21 @@ def is_person(session: str) -> bool:
     return is_found(session) and not {":", "="} & set(session)
 
 
+def has_program_id(session: str) -> bool:
+    """Whether the name is a coding agent's own session id, which may outlive a process."""
+    return is_found(session) and "=" in session
+
+
 def label(session: str) -> str:
     """What people are shown: `claude 4711`, `claude-code 1f0c9a2e`, `ana`, or a name as given."""
     if not is_found(session):
         return session
     program, sign, session_id = session.removeprefix(FOUND).partition("=")
     if sign:
-        return f"{program} {session_id[:_ID_CHARACTERS_SHOWN]}"
+        # A version 7 UUID begins with the time, which agents that start together share.
+        is_timed = len(session_id) == _UUID_CHARACTERS and session_id[13:15] == "-7"
+        start = len(session_id) - _ID_CHARACTERS_SHOWN if is_timed else 0
+        return f"{program} {session_id[start : start + _ID_CHARACTERS_SHOWN]}"
     return " ".join(session.removeprefix(FOUND).split(":")[:2])
 
 

@@ -341,6 +341,8 @@ class HookArgs(TypedDict):
     text: str | None
     paths: tuple[str, ...]
     folder: str | None
+    subagent: str | None
+    unsure: bool
     again: bool
 
 
@@ -432,6 +434,7 @@ class LogsArgs(TypedDict):
 class McpArgs(TypedDict):
     message: str
     branch: str | None
+    folder: str | None
 
 
 class MembraneRemoveArgs(TypedDict):

@@ -54,7 +54,7 @@ async def mcp(context: Context, args: McpArgs) -> McpResult:
         return {"reply": found}
     try:
         _check(found)
-        text = await _DO[found.tool](_Desk(context, args["branch"]), found.arguments)
+        text = await _DO[found.tool](_Desk(context, args), found.arguments)
     except Exception as error:  # noqa: BLE001 - what the model does not read it cannot mend
         told = as_mesh_error(error)
         hint = told.hint
@@ -82,10 +82,15 @@ def _check(call: Call) -> None:
 class _Desk:
     """Does operations for one caller."""
 
-    def __init__(self, context: Context, branch: str | None) -> None:
+    def __init__(self, context: Context, args: McpArgs) -> None:
         self._context = context
         # `perform` reads the caller's identity from the arguments of each call.
-        self._common = {"session": context.session, "process": context.process, "branch": branch}
+        self._common = {
+            "session": context.session,
+            "process": context.process,
+            "branch": args["branch"],
+            "folder": args["folder"],
+        }
 
     async def do(self, name: str, **given: Any) -> Any:
         """An operation of the table; what is None is not given."""

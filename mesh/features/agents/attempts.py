@@ -12,14 +12,23 @@ from mesh.features.agents.questions import Question
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
 from mesh.worknode import task_state
-from mesh.worknode.task_state import Course
+from mesh.worknode.task_state import Course, is_ok
 from mesh.worknode.text import iso
 
 #: A task that was claimed more often lists only its latest attempts.
 ATTEMPTS_LISTED_MAX: Final = 50
 
 AttemptOutcome = Literal[
-    "running", "done", "duplicate", "failed", "asked", "released", "lost", "cancelled"
+    "running",
+    "delivered",
+    "done",
+    "duplicate",
+    "rejected",
+    "failed",
+    "asked",
+    "released",
+    "lost",
+    "cancelled",
 ]
 _OUTCOMES: Final[dict[str, AttemptOutcome]] = {
     task_state.HOLDS: "running",
@@ -33,11 +42,12 @@ _OUTCOMES: Final[dict[str, AttemptOutcome]] = {
 
 class Attempt(TypedDict):
     """
-    One claim on a task.
+    One claim under which a task was worked on. Reviews and landings use attempt numbers too.
 
     Attributes:
-        outcome: `duplicate` finished after another attempt's result; `lost` was taken over or lost
-            a race; `released` ended without using one of the task's retries.
+        outcome: `delivered` has no verdict yet, and `rejected` failed its review or landing;
+            `duplicate` finished after another attempt's result; `lost` was taken over or lost a
+            race; `released` and `asked` ended without using one of the task's retries.
         reason: The failure reason, the question, or the first line of the result.
         agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
     """
@@ -64,7 +74,9 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
     for run in runs_of(replica, task_id)[-ATTEMPTS_LISTED_MAX:]:
         claim, author = run.claim, replica.author_of(run.claim.at)
         outcome, reason = _outcome(course, run), None
-        if run.end is not None and run.end.code == OP_RESULT and outcome != "lost":
+        if run.result is not None:
+            reason = account_in(replica, run.result)
+        elif outcome == "failed" and run.end is not None and run.end.code == OP_RESULT:
             reason = account_in(replica, run.end)
         elif outcome == "released" and claim.attempt in asked:
             outcome, reason = "asked", asked[claim.attempt]
@@ -87,7 +99,10 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
 
 
 def _outcome(course: Course, run: Run) -> AttemptOutcome:
-    if run.is_finished:
-        assert run.end is not None
-        return "duplicate" if course.fates[run.end.at] == task_state.ALTERNATE else "done"
+    if run.result is not None:
+        if not is_ok(run.result):
+            return "rejected"
+        return "duplicate" if course.fates[run.result.at] == task_state.ALTERNATE else "done"
+    if run.is_delivered:
+        return "delivered"
     return _OUTCOMES.get(course.fates[run.claim.at], "lost")

@@ -14,6 +14,7 @@ from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, session_id, 
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core import sessions
 from mesh.core.writes import Create, Increment, SetRegister, Write
+from mesh.observe.processes import lives
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import session_of
 from mesh.worknode.folders import folder_writes
@@ -50,7 +51,14 @@ def agent_writes(
     held = session_id(session)
     agent, place = agent_of(replica, replica.author, held), folder(replica)
     known = look(replica, agent) if replica.store.exists(agent) else None
-    about: list[Write] = [
+    about: list[Write] = []
+    if sessions.has_program_id(session) and not _is_alive(process):
+        # A sandbox numbers its processes by itself, so the caller's may mean nothing here. The
+        # process of an earlier run of a resumed session must not end the new claim either.
+        process, earlier = "", process_of(replica, agent)
+        if earlier is not None and not lives(earlier):
+            about.append(SetRegister(agent, NS_SELF, _PROCESS, None))
+    about += [
         SetRegister(agent, NS_SELF, name, value)
         for name, value in ((_PROCESS, process), (_REGION, region))
         if value and (known is None or known.register(NS_SELF, name) != value)
@@ -65,6 +73,11 @@ def agent_writes(
         SetRegister(agent, NS_SELF, _SESSION, session),
         *about,
     ]
+
+
+def _is_alive(process: str) -> bool:
+    parsed = sessions.read_process(process)
+    return parsed is not None and lives(parsed)
 
 
 def helped_write(replica: Readable, session: str, region: str) -> Write:

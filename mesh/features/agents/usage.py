@@ -8,18 +8,19 @@ the node that made a claim can report on it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Final, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_WORK, OP_RESULT
-from crdt.cells import Dot
-from crdt.classes import define, frozen
+from capability.ops import NS_PLAIN, NS_WORK, OP_CLAIM, OP_RESULT
+from crdt.cells import SET
+from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append
 from mesh.replica.replica import Replica
-from mesh.worknode.reading import log
-from mesh.worknode.task_state import Course, Step, is_ok, place
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.reading import log, look
+from mesh.worknode.task_state import FREE, Course, Step, is_ok, is_word, place
 from mesh.worknode.text import from_json, to_json
 
 #: Money is stored and added in millionths of a US dollar, so that sums are exact.
@@ -80,14 +81,22 @@ class Reported:
         return bool(changes)
 
 
-@frozen
+@define
 class Run:
-    """One claim on a task and its usage; `is_finished` means that `end` is its own result."""
+    """
+    One claim under which a task was worked on, and its usage.
+
+    Attributes:
+        end: Its own result, else the step by which it lost the task; None if there is neither.
+        is_delivered: Whether it ended in a delivery for review or landing.
+        result: Its own successful result, or the reviewer's or lander's result on its delivery.
+    """
 
     claim: Step
-    end: Step | None
-    is_finished: bool
     reported: Reported
+    end: Step | None = None
+    is_delivered: bool = False
+    result: Step | None = None
 
     @property
     def at_ms(self) -> int:
@@ -103,34 +112,57 @@ class Run:
 
 
 def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
-    """Return the runs of a task in the order of their claims."""
+    """Return the runs of a task in order. Claims of reviewers and landers are not runs."""
     record = replica.store.worknodes.get(task_id)
     if record is None or not record.steps:
         return []
-    course = record.course(replica.store.order)
-    reports = reports_of(replica, task_id)
-    replay = Course(course.order)
-    results: dict[Dot, Step] = {}
-    losses: dict[Dot, Step] = {}
-    # The replayed state says what became of each claim, but not by which step.
-    for step in sorted(record.steps, key=lambda step: place(step, course.order)):
-        holder = replay.holder
+    delivered = look(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
+    replay = _Replay(replica, Course(replica.store.order), reports_of(replica, task_id), delivered)
+    for step in sorted(record.steps, key=lambda step: place(step, replica.store.order)):
         replay.take(step)
-        if holder is not None and replay.holder is not holder:
-            losses[holder.at] = step
-        if step.code == OP_RESULT and is_ok(step):
-            claim = replay.claims.get((replica.author_of(step.at), step.attempt))
-            if claim is not None:
-                results[claim.at] = step
-    return [
-        Run(
-            claim,
-            results.get(claim.at) or losses.get(claim.at),
-            claim.at in results,
-            reports.get(key) or Reported(),
-        )
-        for key, claim in replay.claims.items()
-    ]
+    return list(replay.runs.values())
+
+
+@define
+class _Replay:
+    """Replays a task's steps. Its stored state says what became of each claim, but not when."""
+
+    replica: Replica
+    course: Course
+    reports: Mapping[tuple[NodeKey, int], Reported]
+    delivered: Container[object]
+    runs: dict[tuple[NodeKey, int], Run] = field(factory=dict)
+    #: While a delivery awaits its verdict, further claims are those of reviewers and landers.
+    under_review: Run | None = None
+
+    def take(self, step: Step) -> None:
+        holder, key = self.course.holder, self._key(step)
+        self.course.take(step)
+        if step.code == OP_CLAIM and key in self.course.claims:
+            if self.under_review is None or step.attempt in self.delivered or key in self.reports:
+                self.runs[key] = Run(step, self.reports.get(key) or Reported())
+        elif step.code == OP_RESULT:
+            self._result(step, self.runs.get(key))
+        elif is_word(step) and (step.value or "") in FREE:
+            self.under_review = None
+        if (
+            holder
+            and holder is not self.course.holder
+            and (run := self.runs.get(self._key(holder)))
+        ):
+            run.end = step
+            if holder.attempt in self.delivered:
+                run.is_delivered, self.under_review = True, run
+
+    def _result(self, step: Step, own: Run | None) -> None:
+        if own is not None and is_ok(step):
+            own.end = own.result = step
+        elif own is None and self.under_review is not None:
+            self.under_review.result = step
+        self.under_review = None
+
+    def _key(self, step: Step) -> tuple[NodeKey, int]:
+        return self.replica.author_of(step.at), step.attempt
 
 
 def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int], Reported]:

@@ -16,7 +16,7 @@ from capability.ops import NS_PLAIN, NS_WORK
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
-from mesh.features.agents.claim_views import Caller, who_holds
+from mesh.features.agents.claim_views import Caller, current_delivery, who_holds
 from mesh.features.agents.questions import Question, dialogue_write, questions_of
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import title_from, who_says
@@ -33,12 +33,13 @@ from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
+from mesh.worknode.task import QUESTION
 from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_text, node_value
 from mesh.worknode.view import WorknodeSummary, kind_of
 
 #: On a task, the open question. On an alert, marks it as one that an answer ends.
-_QUESTION: Final = (NS_PLAIN, "_question")
+_QUESTION: Final = (NS_PLAIN, QUESTION)
 _BLOCKED: Final = "blocked"
 
 
@@ -71,6 +72,11 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     if (status := look(replica, task_id).register(*STATUS)) in ENDED:
         raise Precondition(
             f"{short} is {status}, so it cannot wait for an answer",
+            hint=f"comment on it instead: mesh comment {short} TEXT",
+        )
+    if current_delivery(replica, task_id) is not None:
+        raise Precondition(
+            f"{short} is already delivered, so it cannot wait for an answer",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
     if course.holder is not None and not holds:

@@ -44,6 +44,8 @@ from mesh.worknode.task_state import COMPLETED, FAILED, RELEASED, Step
 
 #: Sessions of which it is known what they were told; those that were heard last.
 SESSIONS_MAX: Final = 1_024
+#: An agent that may have compacted its context is primed again at most this often.
+REPRIME_MS_MIN: Final = 1_800_000
 _MESSAGES_MAX: Final = 3
 #: Tasks that are named at once; agents cut what is longer than some 10,000 characters.
 _NAMED_MAX: Final = 8
@@ -60,7 +62,10 @@ class _Known:
     reminded: set[WorknodeId] = field(factory=set)
     #: What became of its claims, and has not been said yet.
     news: list[str] = field(factory=list)
+    #: For each subagent, how much of that news it has received.
+    subagents: dict[str, int] = field(factory=dict)
     is_compacted: bool = False
+    primed_ms: int | None = None
     messages: set[WorknodeId] = field(factory=set)
 
 
@@ -84,15 +89,19 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
     known.news += _lost(context, known)
     if moment == USE and (refused := await _refused(context, args)):
         return {"text": refused, "halts": True}
-    text, halts = "", moment == STOP
+    if args["subagent"] and moment != USED:
+        return _tell_subagent(known, args["subagent"], moment)
+    text, halts, now_ms = "", moment == STOP, context.node.now().mono_ms
     listens = moment == PROMPT or (moment == USE and args["tool"] in LISTEN_IN_USE)
     if moment == COMPACT:
-        known.is_compacted = True
+        is_recent = known.primed_ms is not None and now_ms - known.primed_ms < REPRIME_MS_MIN
+        known.is_compacted |= not (args["unsure"] and is_recent)
     elif moment in {USE, PROMPT} and known.news:
         text, halts = _bad_news(known.news), moment == USE
-        known.news = []
+        known.news, known.subagents = [], {}
     elif moment == START or (listens and known.is_compacted):
         text, known.is_compacted = text_of(await prime(context, {})), False
+        known.primed_ms = now_ms
     elif moment == USED and args["text"]:
         text = _solved(await known_fixes(context, args["text"]))
     elif listens:
@@ -100,9 +109,22 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
     elif moment == STOP and not args["again"]:
         text = " ".join(filter(None, [_reminder(context, known), await _mail(context, known)]))
     elif moment == END and sessions.is_found(session) and not sessions.is_person(session):
-        for task in known.held:
-            await context.submit([ReleaseTask(task)])
+        await _release_all(context, known)
     return {"text": text, "halts": bool(text) and halts}
+
+
+async def _release_all(context: Context, known: _Known) -> None:
+    for task in known.held:
+        await context.submit([ReleaseTask(task)])
+
+
+def _tell_subagent(known: _Known, subagent: str, moment: str) -> HookResult:
+    """Stop a subagent once for a lost claim, but keep that news and all messages for its parent."""
+    news = known.news[known.subagents.get(subagent, 0) :]
+    if moment != USE or not news:
+        return {"text": "", "halts": False}
+    known.subagents[subagent] = len(known.news)
+    return {"text": _bad_news(news), "halts": True}
 
 
 async def _refused(context: Context, args: HookArgs) -> str:

@@ -198,6 +198,14 @@ _HOOK: Final = Operation(
             "paths", "texts", default=(), is_typed=False, help="Files that a tool is to change."
         ),
         Argument("folder", bytes_max=4_096, is_typed=False, help="Where these names begin."),
+        Argument("subagent", bytes_max=256, is_typed=False, help="The subagent that is calling."),
+        Argument(
+            "unsure",
+            "flag",
+            default=False,
+            is_typed=False,
+            help="Whether the agent may not really be compacting its context.",
+        ),
         Argument(
             "again",
             "flag",
@@ -233,6 +241,7 @@ _MCP: Final = Operation(
             help="The process with which the session ends.",
         ),
         Argument("branch", bytes_max=256, is_typed=False, help="Where the caller works."),
+        Argument("folder", bytes_max=4_096, is_typed=False, help="The caller's folder."),
     ),
     bytes_max=25 * 1024 * 1024,
     help="Serve the mesh as tools to an agent, by the Model Context Protocol.",

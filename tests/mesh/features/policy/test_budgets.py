@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
-from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.errors import Denied, MeshError, Precondition, UsageError
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.policy.spending import _Ledger
 from mesh.node.node import Node
@@ -108,6 +108,31 @@ async def test_a_budget_warns_at_80_percent_and_frees_up_after_its_period(
             patch.setattr(Node, "now", lambda _: later)
             (budget,) = await anna.do("budget_show", node=project)
         assert (budget["state"], budget["used"]["runs"]) == ("ok", 0)
+
+
+async def test_an_exhausted_budget_stops_claims_but_not_reviews(tmp_path: Path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        project = await anna.new("Shop", kind="project")
+        task, later = [await anna.new(title, under=project) for title in ("One", "Two")]
+        await anna.do("gate_add", name="look", human=True, on=project)
+        await anna.do("budget_set", node=project, runs=2)
+        await run(anna, task, cost=1)
+        assert (await anna.do("show", node=task))["attempts"][0]["outcome"] == "delivered"
+        await anna.do("review", "@anna", node=task, reject="Too slow")
+        await run(anna, task, cost=2)
+
+        assert await anna.do("ready", "bot", claim=True) is None
+        with pytest.raises(MeshError, match="budget"):
+            await anna.do("claim", "bot", node=later)
+        await anna.do("review", "@anna", node=task, approve=True)
+        shown = await anna.do("show", node=task)
+        assert [one["outcome"] for one in shown["attempts"]] == ["rejected", "done"]
+        assert "Too slow" in shown["attempts"][0]["reason"]
+        assert shown["budgets"][0]["used"] == {"runs": 2, "tokens": 0, "cost_usd": 3}
+
+        await anna.do("budget_set", node=project, runs=3)
+        assert (await anna.do("ready", "bot", claim=True))["id"] == later
 
 
 async def test_only_a_planner_changes_a_budget(tmp_path: Path):
