@@ -53,7 +53,7 @@ FAMILY: Final = Family(
             is_by_hand=True,
             help="Show the state of this node and its peers.",
             text="Only what is measured is shown.",
-            answer="see below",
+            answer="see docs/reference/json.md",
             may="read",
         ),
         Operation(
