@@ -41,6 +41,13 @@ _HELPING: Final = evolve(
     regions=("us-east", "eu"),
     load=Load(0, 0, intruders=0, hands=2, tasks=(("us-east", 10),), work_s=90.0),
 )
+#: Idle agents want the same few tasks, on a network that sometimes delays a claim.
+_SLOW_RACE: Final = evolve(
+    _CALM,
+    latency="heavy-tail",
+    regions=("eu",),
+    load=Load(0, 0, intruders=0, hands=10, tasks=(("eu", 10),), work_s=10.0),
+)
 #: The same, but the helpers need a grant first.
 _LENDING: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
 
@@ -341,7 +348,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "all want the same": Drill(
         "all helpers choose the same task, and none waits (`mesh.swarm.regions`)",
-        plant("mesh.swarm.regions", "_share", never(0)),
+        plant("mesh.swarm.regions", "weight", never(b"")),
         evolve(
             _HELPING,
             nodes=6,
@@ -351,6 +358,12 @@ DRILLS: Final[dict[str, Drill]] = {
         ),
         ("few lost claims", "begun once"),
         seed=1,
+    ),
+    "started unconfirmed": Drill(
+        "work starts before the peers have seen the claim (`mesh.swarm.confirmations`)",
+        plant("mesh.swarm.confirmations:Confirmations", "confirm", mistakes.confirms_at_once),
+        _SLOW_RACE,
+        ("begun once",),
     ),
     "lent without opt-in": Drill(
         "a helper's grant covers the whole mesh (`mesh.swarm.delegation`)",

@@ -19,10 +19,9 @@ from attrs import define, field
 from capability.ids import CLASS_SHARED, WorknodeId, session_id, worknode_id
 from capability.ops import NS_PLAIN
 from crdt.cells import dot_entry
-from mesh.core.inputs import Idle
+from mesh.core.inputs import Confirm, Idle
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
 from mesh.swarm.offers import Offers, is_silent
-from mesh.swarm.selection import heard_s
 from mesh.swarm.waiting import Waiting
 from mesh.worknode.backlog import Backlog
 from simulations.agents import LEASE_MS
@@ -56,6 +55,8 @@ class Hand:
     task: WorknodeId | None = None
     #: Grows whenever it is told to look; a look that was planned before is void.
     turn: int = 0
+    #: Whether its claim is written, and it waits for the peers to confirm it.
+    is_confirming: bool = False
 
 
 @define(eq=False)
@@ -195,7 +196,7 @@ class Helping(Watcher):
         if not host.is_up or not self._may_claim(host, task):
             self._plan(hand, 0)
             return
-        hand.task = task
+        hand.task, hand.is_confirming = task, False
         holder = host.running.replica.store.course(task).holder
         write = ClaimTask(task, LEASE_MS, None if holder is None else holder.at)
         request = self.world.submit(host, write, session=hand.session)
@@ -212,10 +213,19 @@ class Helping(Watcher):
         return self.backlog(host).waits(task, host.now.wall_ms) is None
 
     def answered(self, host: Host, reply: Reply) -> None:
-        hand = self._asked.pop((host.number, reply.request), None)
-        if hand is not None:
-            pause_s = heard_s(host.running.machines.beats)
-            self.world.after(round(pause_s * 1_000_000), self._begin, hand)
+        if (hand := self._asked.pop((host.number, reply.request), None)) is None:
+            return
+        if hand.is_confirming:
+            hand.is_confirming = False
+            self.world.after(0, self._begin, hand)
+        else:
+            hand.is_confirming, request = True, host.next_request()
+            self._asked[host.number, request] = hand
+            self.world.after(0, self._confirm, host, request)
+
+    def _confirm(self, host: Host, request: int) -> None:
+        if (host.number, request) in self._asked:
+            self.world.tell(host, Confirm(request))
 
     def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
         for number, request in [key for key in self._asked if key[0] == host.number]:

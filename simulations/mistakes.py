@@ -47,6 +47,11 @@ def never(value: object) -> Callable[[Any], object]:
     return lambda _former: lambda *_args, **_options: value
 
 
+def confirms_at_once(_former: object) -> object:
+    """In place of `Confirmations.confirm`: no peer is asked."""
+    return lambda _machine, item, _now: [Reply(item.request)]
+
+
 def lends_everything(former: Callable[..., Any]) -> object:
     """In place of `Rights.offer`: the grant is for the root instead of the swarm."""
 

@@ -195,6 +195,13 @@ class Idle:
 
 
 @frozen
+class Confirm:
+    """Reply when the connected peers have seen this node's claims, or after a short timeout."""
+
+    request: int
+
+
+@frozen
 class Decide:
     """
     Have *voters* decide that *session* may hold the exclusive task *node*, which has this *lot*.
@@ -320,6 +327,7 @@ Requested = (
     | Seal
     | Leave
     | Idle
+    | Confirm
     | Decide
     | DecideValue
     | PassOn

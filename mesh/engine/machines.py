@@ -21,7 +21,7 @@ from mesh.consensus.messages import Ask, AskChange, AskSuccession
 from mesh.consensus.registers import check_change
 from mesh.consensus.voting import Voting
 from mesh.core.effects import Effect
-from mesh.core.inputs import Decide, DecideValue, FileInput, Idle, Leave, Now, PassOn
+from mesh.core.inputs import Confirm, Decide, DecideValue, FileInput, Idle, Leave, Now, PassOn
 from mesh.core.ports import LinkMachine, LogReader, Peer
 from mesh.engine.hello import EngineConfig, is_member
 from mesh.engine.peer_exchange import Introductions
@@ -34,6 +34,7 @@ from mesh.replica.bootstrap.backfill import Following
 from mesh.replica.bootstrap.sender import Lending
 from mesh.replica.replica import Replica
 from mesh.replica.rights import would_count
+from mesh.swarm.confirmations import Confirmations
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
 from mesh.transfer.machine import FileTransfer
 from mesh.worknode.levels import level_of, seen
@@ -49,6 +50,7 @@ class Machines:
     voting: Voting
     lending: Lending
     files: FileTransfer
+    confirmations: Confirmations
 
     @classmethod
     def of(
@@ -97,11 +99,12 @@ class Machines:
             reach=partial(need, membership),
         )
         files = FileTransfer.create(replica.author, encode_message, partial(need, membership))
-        machines = (introductions, *chosen, beats, lending, following, voting, files)
-        return cls(machines, beats, voting, lending, files)
+        confirmations = Confirmations(replica.port, beats, encode_message)
+        machines = (introductions, *chosen, beats, lending, following, voting, files, confirmations)
+        return cls(machines, beats, voting, lending, files, confirmations)
 
     def do(
-        self, item: Idle | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
+        self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
     ) -> list[Effect]:
         """What this node itself wants of one of them."""
         if isinstance(item, FileInput):
@@ -109,6 +112,8 @@ class Machines:
         match item:
             case Idle():
                 return self.beats.agents(item)
+            case Confirm():
+                return self.confirmations.confirm(item, now)
             case Leave(request):
                 return self.voting.leave(request, now)
             case _:

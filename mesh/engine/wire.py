@@ -76,6 +76,7 @@ from mesh.replica.bootstrap.sender import (
     read_lent,
     read_part,
 )
+from mesh.swarm.confirmations import Seen, Written, read_seen, read_written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay, read_relay
 from mesh.transfer.messages import (
@@ -91,7 +92,18 @@ from mesh.transfer.messages import (
 __all__ = ["TAGS", "Message", "Unknown", "decode_message", "encode_message"]
 
 #: All that peers say to each other.
-Message = GossipMessage | Beat | Borrow | BorrowPart | Lent | Relay | Ballot | TransferMessage
+Message = (
+    GossipMessage
+    | Beat
+    | Borrow
+    | BorrowPart
+    | Lent
+    | Relay
+    | Ballot
+    | TransferMessage
+    | Written
+    | Seen
+)
 
 
 @frozen
@@ -388,6 +400,8 @@ _TABLE: Final[
     (25, Locate, _plain, read_locate),
     (26, Read, _plain, read_read),
     (27, Chunk, _plain, read_chunk),
+    (32, Written, _plain, read_written),
+    (33, Seen, _plain, read_seen),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}

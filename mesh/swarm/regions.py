@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from heapq import nsmallest
 from itertools import islice
 from typing import Final
@@ -18,6 +18,7 @@ from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import MISSED_MIN, Beats
+from mesh.swarm.selection import competitors, weight
 from mesh.worknode.backlog import Backlog
 
 #: Helpers choose among so many of the least urgent tasks, since a region's own agents begin with
@@ -29,7 +30,6 @@ COUNTED_MAX: Final = 8
 #: A helper waits for so long, in seconds, before it takes what is another's share, and again for
 #: each doubling of those who come before it. A guess: once over an ocean.
 _PAUSE_S: Final = 0.1
-_BITS: Final = 2**64 - 1
 
 
 @frozen
@@ -125,19 +125,18 @@ def task_to_help_with(
     """
     One of the least urgent tasks that are ready in *region*, and how long to wait before a claim.
 
-    Each node that may help has its share of them, which rendezvous hashing gives it without a word.
+    Every competing node, including the region's own, has its share of them by rendezvous hashing.
     It takes that at once, and leaves the others time to take theirs. Cost: O(nodes).
     """
     last = filter(wanted, backlog.ready(now.wall_ms, (region,), from_last=True))
-    own = _number(beats.signer.public)
-    others = [_number(key) for key in _helpers(beats, region)]
+    own, others = beats.signer.public, competitors(beats, backlog, now)
     # Where the own share is small few come before it, and the others need not be counted.
     shares = nsmallest(
-        COUNTED_MAX, ((_share(own, _number(task)), task) for task in islice(last, HELPED_MAX))
+        COUNTED_MAX, ((weight(own, task), task) for task in islice(last, HELPED_MAX))
     )
     best: tuple[int, WorknodeId] | None = None
     for share, task in shares:
-        before = _before(others, _number(task), share, len(others) + 1 if best is None else best[0])
+        before = _before(others, task, share, len(others) + 1 if best is None else best[0])
         if best is None or before < best[0]:
             best = before, task
         if not before:
@@ -145,29 +144,12 @@ def task_to_help_with(
     return None if best is None else (best[1], _PAUSE_S * math.log2(1 + best[0]))
 
 
-def _before(others: Sequence[int], task: int, share: int, most: int) -> int:
+def _before(others: Iterable[NodeKey], task: WorknodeId, share: bytes, most: int) -> int:
     """How many of *others* come before a *share* of *task*; no more than *most* are counted."""
     count = 0
     for other in others:
-        if _share(other, task) < share:
+        if weight(other, task) < share:
             count += 1
             if count >= most:
                 break
     return count
-
-
-def _helpers(beats: Beats, region: str) -> list[NodeKey]:
-    """Other nodes that have idle agents, and are not of that region."""
-    last = ((author, beats.last_beat(author)) for author in beats.heard)
-    return [author for author, beat in last if beat and beat.idle and beat.region != region]
-
-
-def _number(name: bytes) -> int:
-    return int.from_bytes(name[:8])
-
-
-def _share(node: int, task: int) -> int:
-    """The same for everybody, and for each pair another: the node with the least comes first."""
-    # Two multiplications by odd constants mix well enough, and take a third of a hash's time.
-    mixed = (node ^ task) * 0x9E3779B97F4A7C15 & _BITS
-    return (mixed ^ mixed >> 32) * 0xD6E8FEB86659FD93 & _BITS

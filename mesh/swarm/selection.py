@@ -1,10 +1,10 @@
 """
-Which of the tasks on offer one node takes, so that machines rarely take the same.
+Task selection: which of the offered tasks a node claims, so that nodes rarely pick the same.
 
-Claims need a moment to be heard. While others are choosing, too, one of the first few is taken at
-random, and a claim is looked at again after that moment, before any work begins. While somebody is
-away, both sides go on with the same backlog: then each begins with its own share of what is equally
-urgent, which rendezvous hashing gives every node without a word.
+A node without competitors takes the tasks strictly in order. Otherwise the first few tasks of the
+best priority are divided among the nodes with idle workers by rendezvous hashing, which needs no
+messages, and each node starts with its own share. During a partition both sides work on the same
+backlog, so the shares of unreachable nodes are left until last.
 
 Source: Thaler, Ravishankar, "Using name-based mappings to increase hit rates", 1998.
 """
@@ -12,8 +12,8 @@ Source: Thaler, Ravishankar, "Using name-based mappings to increase hit rates", 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
-from itertools import islice, takewhile
+from collections.abc import Collection, Iterable, Iterator
+from itertools import chain, islice, takewhile
 from random import Random
 from typing import Final
 
@@ -38,10 +38,15 @@ _GONE_S: Final = 3_600.0
 _AWAY_BEATS: Final = 2
 #: Equally urgent tasks among which a share is looked for. A guess: an hour's work of a node.
 _SHARED_MAX: Final = 256
+#: Tasks per competing node among which a connected node looks for its own; it finds one 99.97 % of
+#: the time.
+_WINDOW_PER_NODE: Final = 8
+#: A node that has claimed a task within this time is expected to claim again. A guess.
+_ACTIVE_MS: Final = 60_000
 
 
 def heard_s(beats: Beats) -> float:
-    """In how many seconds a claim is heard by everybody who is linked."""
+    """Return the time that a claim is given to reach nodes which cannot confirm it."""
     return HEARD_S if len(beats.heard) < PAIRS_NODES_MAX else FAR_HEARD_S
 
 
@@ -61,7 +66,37 @@ def choose(
         own = [task for task in shared if _whose(task, everybody) not in away]
         # What is left over is anybody's, and the other side begins somewhere, too.
         return random.choice(own[: 1 + _choosing(beats, backlog, now)] or shared)
-    return random.choice([best, *islice(equal, _choosing(beats, backlog, now))])
+    rivals = competitors(beats, backlog, now)
+    if not rivals:
+        return best
+    # The window also bounds how far a task falls behind if its node never takes it.
+    window = min(_WINDOW_PER_NODE * (len(rivals) + 1) + 2 * sum(rivals.values()), _SHARED_MAX)
+    return _own_share(beats.signer.public, rivals, chain((best,), islice(equal, window)))
+
+
+def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
+    """Return the other nodes that may be picking tasks, with their idle agents."""
+    alive = beats.alive(now)
+    active = _recent_claimants(beats, backlog, now.wall_ms - _ACTIVE_MS) if alive else ()
+    found = {}
+    for key in alive:
+        beat = beats.last_beat(key)
+        if beat is not None and (beat.idle or key in active):
+            found[key] = beat.idle
+    return found
+
+
+def _own_share(
+    own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId]
+) -> WorknodeId:
+    """Return the first task of this node's share, or else the one that others want least."""
+    passed = []
+    for task in tasks:
+        mine = weight(own, task)
+        if all(mine < weight(rival, task) for rival in rivals):
+            return task
+        passed.append((mine, task))
+    return min(passed)[1]
 
 
 def _away(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
@@ -87,9 +122,11 @@ def weight(node: NodeKey, item: bytes) -> bytes:
 
 def _choosing(beats: Beats, backlog: Backlog, now: Now) -> int:
     """How many claims of other nodes were made just now."""
-    order = backlog.store.order
-    return sum(
-        milliseconds(claim.hlc) > now.wall_ms - _CROWD_MS
-        and order(dot_entry(claim.at))[0] != beats.signer.public
-        for claim in backlog.held.lately
-    )
+    return len(_recent_claimants(beats, backlog, now.wall_ms - _CROWD_MS))
+
+
+def _recent_claimants(beats: Beats, backlog: Backlog, since_ms: int) -> list[NodeKey]:
+    """Return the author of each recent claim by another node."""
+    recent = (claim for claim in backlog.held.lately if milliseconds(claim.hlc) > since_ms)
+    authors = (backlog.store.order(dot_entry(claim.at))[0] for claim in recent)
+    return [author for author in authors if author != beats.signer.public]

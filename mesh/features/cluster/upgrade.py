@@ -14,6 +14,7 @@ from mesh.operations.args import UpgradeArgs
 from mesh.operations.context import Context
 from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES
 from mesh.replica.replica import RULES_VERSION
+from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.worknode.node_profile import has_left
@@ -24,6 +25,7 @@ _LACKS: Final = {
     FEATURE_LOANS: "lends no log: who joins a large mesh through it waits for minutes",
     FEATURE_STATES: "lends its log only whole: who joins a very large mesh through it waits longer",
     FEATURE_FILES: "does not store, fetch or relay attached files",
+    FEATURE_CONFIRM: "does not confirm claims: under load a task may start twice",
 }
 
 

@@ -17,7 +17,8 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM
 from crdt.classes import frozen
-from mesh.core.errors import BackPressure, Conflict, Denied, Precondition, UsageError
+from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
+from mesh.core.inputs import Confirm
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.features.agents.assignment import assignees, mine
 from mesh.features.agents.authority import has_anywhere
@@ -49,7 +50,6 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import Turns, caught_up
 from mesh.swarm.offers import Choice
-from mesh.swarm.selection import heard_s
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import WaitReason, Waits
 from mesh.worknode.reading import look
@@ -132,12 +132,19 @@ async def claim_best(
             finally:
                 promised.discard(task)
             if node.beats.links:
-                await trio.sleep(heard_s(node.beats))
+                await _confirm(context)
                 await node.settled()
                 refuse_lost(context, task)
             node.waiting.found(session)
             return work_view(context, task)
     return None
+
+
+async def _confirm(context: Context) -> None:
+    """Wait until connected nodes have seen the claim, and their competing claims have arrived."""
+    # The claim is durable, so the caller must learn of it even if the node is too busy to ask.
+    with suppress(MeshError):
+        await context.node.request(Confirm)
 
 
 def _select(

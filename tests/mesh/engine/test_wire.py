@@ -22,6 +22,7 @@ from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_mess
 from mesh.gossip import limits
 from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import Borrow, BorrowPart, Lent
+from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
@@ -168,6 +169,8 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "read": (Read((A, B), 300, b"\x00f", 70_000, 9), [26, [A, B], 300, b"\x00f", 70_000, 9]),
     "chunk": (Chunk((A, B), 300, 70_000, b"data"), [27, [A, B], 300, 70_000, b"data"]),
     "chunk_missing": (Chunk((A, B), 300, None, b""), [27, [A, B], 300, None, b""]),
+    "written": (Written(300), [32, 300]),
+    "seen": (Seen(300, 7), [33, 300, 7]),
     "clock": (m.Clock(300), [18, 300]),
     "beat": (Beat(*BEAT), [19, *BEAT]),
     "relay": (Relay(wanted=True, authors=(A, B)), [22, True, [A, B]]),
@@ -205,7 +208,7 @@ def test_a_message_survives_its_bytes(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 28)]
+    assert sorted(TAGS.values()) == [*range(1, 28), 32, 33]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])
@@ -255,6 +258,8 @@ def wrong_forms() -> list[object]:
         (12, ONE.value(), HEADS[1].value()),
         (2, 1, "x" * 201),
         (18, -1),
+        (32, -1),
+        (33, 1),
         (18, 1, 1),
         (1, *((0,) * 12)),
         (1, *hello_fields(software=long_text)),

@@ -1,0 +1,93 @@
+"""A claim is confirmed once the connected peers have seen it and their own claims have arrived."""
+
+from __future__ import annotations
+
+import pytest
+from attrs import define, field
+
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from crdt.cells import dot_entry
+from mesh.core.effects import Reply
+from mesh.core.inputs import Confirm
+from mesh.core.limits import BEAT_MS
+from mesh.core.writes import ClaimTask, Create
+from mesh.engine import hello
+from mesh.swarm.confirmations import CONFIRM_MS_MAX, FEATURE_CONFIRM
+from mesh.swarm.selection import HEARD_S
+from simulations.host import Host
+from simulations.watch import Watcher
+from simulations.world import World
+
+
+@define(eq=False)
+class Scene(Watcher):
+    """Hosts with heartbeats on links that take the same time in each direction."""
+
+    world: World
+    #: By host and request: when the reply came, and who held each task then.
+    replies: dict[tuple[int, int], float] = field(factory=dict)
+    holders: dict[tuple[int, int], dict[WorknodeId, bytes]] = field(factory=dict)
+    tasks: list[WorknodeId] = field(factory=list)
+
+    @classmethod
+    def of(cls, hosts: int, *, latency_ms: int, tasks: int = 2) -> Scene:
+        world = World(1, latency=lambda *_: 1000 * latency_ms, beat_ms=BEAT_MS)
+        scene = cls(world)
+        founder = world.spawn(hosts)[0]
+        root = founder.running.replica.store.root
+        for key in (b"%d" % number for number in range(tasks)):
+            world.submit(founder, Create(root, "task", shared_key=key))
+            scene.tasks.append(worknode_id(root, CLASS_SHARED, key))
+        scene.run(20)
+        world.watch.add(scene)
+        return scene
+
+    def run(self, seconds: float) -> None:
+        self.world.run(until_s=self.world.now_s + seconds)
+
+    def claim(self, host: Host, task: WorknodeId) -> tuple[int, int]:
+        """Claim a task and ask for its confirmation."""
+        self.world.submit(host, ClaimTask(task, 45_000))
+        request = host.next_request()
+        host.put(Confirm(request))
+        return host.number, request
+
+    def confirmation_s(self, host: Host, task: WorknodeId) -> float:
+        began_s, request = self.world.now_s, self.claim(host, task)
+        self.run(3)
+        return self.replies[request] - began_s
+
+    def answered(self, host: Host, reply: Reply) -> None:
+        store, key = host.running.replica.store, (host.number, reply.request)
+        claims = {task: store.course(task).holder for task in self.tasks}
+        self.replies[key] = self.world.now_s
+        self.holders[key] = {t: store.order(dot_entry(c.at))[0] for t, c in claims.items() if c}
+
+
+@pytest.mark.parametrize("latency_ms", [1, 150, 700])
+def test_concurrent_claimants_agree_on_the_winner_when_confirmed(latency_ms: int) -> None:
+    scene = Scene.of(3, latency_ms=latency_ms)
+    task = scene.tasks[0]
+    requests = [scene.claim(host, task) for host in scene.world.hosts]
+    scene.run(3)
+    assert len({scene.holders[request][task] for request in requests}) == 1
+
+
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_it_takes_no_fixed_time(hosts: int) -> None:
+    scene = Scene.of(hosts, latency_ms=1)
+    assert scene.confirmation_s(scene.world.hosts[0], scene.tasks[0]) < HEARD_S
+
+
+def test_a_peer_that_does_not_answer_is_awaited_once() -> None:
+    scene = Scene.of(2, latency_ms=1)
+    scene.world.partition({0}, {1})
+    first, second = (scene.confirmation_s(scene.world.hosts[0], task) for task in scene.tasks)
+    assert first == pytest.approx(CONFIRM_MS_MAX / 1000, abs=0.1)
+    assert second < HEARD_S
+
+
+def test_older_peers_are_given_a_fixed_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hello, "FEATURES", hello.FEATURES & ~FEATURE_CONFIRM)
+    scene = Scene.of(2, latency_ms=1)
+    assert HEARD_S <= scene.confirmation_s(scene.world.hosts[0], scene.tasks[0]) < 2 * HEARD_S

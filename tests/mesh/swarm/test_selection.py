@@ -1,0 +1,37 @@
+"""Nodes with idle workers pick disjoint tasks; a node without competitors keeps the order."""
+
+from __future__ import annotations
+
+from random import Random
+
+from capability.ids import WorknodeId
+from mesh.core.inputs import Idle
+from mesh.swarm.offers import Offers
+from mesh.worknode.backlog import Backlog
+from simulations.host import Host
+from tests.mesh.swarm.test_confirmations import Scene
+
+
+def picks(host: Host, count: int) -> list[WorknodeId]:
+    """Return what *count* workers select before any claim has been replicated."""
+    backlog, found = Backlog(host.running.replica.store), []
+    for _ in range(count):
+        offers = Offers(host.running.machines.beats, backlog, host.now, Random(0))
+        task, _ = offers.best(waited_ms=0, waits=True)
+        assert task is not None
+        backlog.promised.add(task)
+        found.append(task)
+    return found
+
+
+def test_the_order_is_strict_while_no_other_node_has_workers() -> None:
+    host = Scene.of(3, latency_ms=1, tasks=30).world.hosts[0]
+    assert picks(host, 30) == list(Backlog(host.running.replica.store).ready(host.now.wall_ms))
+
+
+def test_nodes_with_idle_workers_pick_disjoint_tasks() -> None:
+    scene = Scene.of(3, latency_ms=1, tasks=200)
+    for host in scene.world.hosts:
+        scene.world.tell(host, Idle(33))
+    scene.run(2)
+    assert len({task for host in scene.world.hosts for task in picks(host, 33)}) == 99
