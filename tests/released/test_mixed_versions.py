@@ -95,3 +95,33 @@ def test_command_drives_a_node_of_the_other_version_with_a_warning(machines):
     client.ok("down")
     assert not node.ok("status")["running"]
     assert node.ok("show", task)["status"] == "completed"
+
+
+def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_review(tmp_path):
+    new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old")
+    try:
+        new.ok("init", "--name", "acme")
+        new.ok("up", *APART)
+        new.ok("gate", "add", "read", "--human")
+        delivered, bypassed = (new.ok("create", title)["id"] for title in ("Delivered", "Bypassed"))
+        new.ok("create", "Dependant", "--after", bypassed)
+        swarm = new.ok("create", "Swarm", "--kind", "swarm")["id"]
+        new.ok("create", "Paused", "--under", swarm)
+        new.ok("pause", swarm)
+        new.ok("claim", delivered, "--session", "ada")
+        new.ok("done", delivered, "--session", "ada")
+        old.ok("join", new.ok("invite")["tickets"][0], "--name", "old", *APART)
+        assert [task["title"] for task in old.ok("ready")] == ["Bypassed"]
+
+        old.ok("update", bypassed, "--set", "status=completed")
+        converge(old, new)
+        assert {task["title"] for task in new.ok("review")} == {"Delivered", "Bypassed"}
+        assert new.ok("ready") == []
+        new.ok("review", delivered, "--approve", "--session", "eve")
+        new.ok("resume", swarm)
+        converge(new, old)
+        assert old.ok("show", delivered)["status"] == "completed"
+        assert "Paused" in [task["title"] for task in old.ok("ready")]
+    finally:
+        new.end()
+        old.end()

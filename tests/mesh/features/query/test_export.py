@@ -35,7 +35,8 @@ async def test_a_title_stays_text_in_every_form(tmp_path: Path) -> None:
 
         lines = [json.loads(line) for line in (await export(mesh)).splitlines()]
         assert {*FORMULAS, MARKUP} < {line["title"] for line in lines}
-        assert await mesh.do("show", node=project) in lines
+        shown = await mesh.do("show", node=project)
+        assert [line for line in lines if line.items() <= shown.items()] == [lines[1]]
 
         rows = list(csv.DictReader(io.StringIO(await export(mesh, format="csv"), newline="")))
         assert [row["id"] for row in rows] == [line["id"] for line in lines]
