@@ -9,6 +9,7 @@ import pytest
 
 from mesh.core.errors import Conflict, Precondition
 from mesh.worknode.kinds import TASK_STATUSES
+from mesh.worknode.stage import Stage
 from tests.mesh.features.tasks.test_lifecycle import Desk, desk
 
 PAGE = (Path(__file__).parents[4] / "docs/guides/tasks.md").read_text()
@@ -39,11 +40,9 @@ async def do(mesh: Desk, task: str, typed: str) -> str:
     return str((await mesh.do("show", node=task))["status"])
 
 
-def test_every_status_is_on_the_page() -> None:
-    states = PAGE.partition("## States")[2].partition("## Steps")[0]
-    named = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|([^|]+)\|", states, re.MULTILINE))))
-    # What is ready is told by `mesh ready`: only people write it down.
-    assert named == set(TASK_STATUSES) - {"ready"}
+def test_every_stage_and_status_is_on_the_page() -> None:
+    section = PAGE.partition("## Stages")[2].partition("\n## ")[0]
+    assert {*Stage, *TASK_STATUSES} <= set(re.findall(r"`(\w+)`", section))
     assert {before for before, _, _ in STEPS} == set(WAYS)
 
 

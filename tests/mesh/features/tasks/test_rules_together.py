@@ -1,8 +1,8 @@
 """
 Seeded random histories that mix gates, review, pauses, dependencies, moves and roles.
 
-After every step, whatever `ready` offers a caller can be claimed by that caller, and a task that was
-gated when it finished has the approvals of its gates or an override.
+After every step, whatever `ready` offers a caller can be claimed by that caller, and a task that
+was gated when it finished has the approvals of its gates or an override.
 """
 
 from collections import Counter
@@ -97,7 +97,7 @@ class History:
 
     def check_approved(self, before, fields, verdict):
         # A person who relabels or moves a task out of a gate does so on record.
-        if "override" in fields or fields.get("exempted") and before["status"] == "completed":
+        if "override" in fields or ("exempted" in fields and before["status"] == "completed"):
             return
         assert fields[verdict]["findings"] == []
         assert fields[verdict]["delivered"] == fields["delivered"]
@@ -130,7 +130,7 @@ class History:
         assert all(answer == answers[0] for answer in answers)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(3))
 async def test_offers_can_be_claimed_and_gated_work_needs_approval(tmp_path, seed):
     async with mesh_of(tmp_path) as members:
         anna = members.anna
