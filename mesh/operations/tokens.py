@@ -20,6 +20,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.errors import BackPressure, Conflict, NotFound, StorageError
 from mesh.operations.spec import Operation
 from mesh.operations.specs import OPERATIONS
+from mesh.storage.fsync import full_fsync
 
 FILE: Final = "tokens.json"
 #: Tokens of one home. A guess: more than one machine has programs.
@@ -153,7 +154,7 @@ class Tokens:
             with os.fdopen(handle, "w", encoding="utf-8") as file:
                 json.dump([asdict(token) for token in tokens], file)
                 file.flush()
-                os.fsync(handle)
+                full_fsync(handle)
             new.replace(self._path)
         except OSError as error:
             raise StorageError(f"{self._path} cannot be written: {error}") from error

@@ -197,4 +197,4 @@ def _append(file: BinaryIO, offset: int, data: bytes) -> None:
     file.write(data)
     if (offset + len(data)) // SYNC_BYTES > offset // SYNC_BYTES:
         file.flush()
-        os.fsync(file.fileno())
+        full_fsync(file.fileno())
