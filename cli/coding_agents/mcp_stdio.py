@@ -28,17 +28,33 @@ _ASLEEP: Final = "the node of the mesh does not run on this machine; `mesh up` i
 def run(app: App, _: Operation, __: dict[str, Any]) -> int:
     """Answer one message after the other until standard input ends."""
     initial, process = find_session(app.home.path)
+
+    def answer(message: str) -> dict[str, Any] | None:
+        # The agent may have resumed or cleared its session since it started this server.
+        current = _codex_session(message) or session_in(app.home.path, process)
+        who = {"session": app.session or current or initial, "process": process}
+        where = {"branch": current_branch(), "folder": _folder()}
+        return _ask(app, {**who, **where, "message": message})
+
     for line in sys.stdin.buffer:
-        if line.strip():
-            message = line.decode(errors="replace")
-            # The agent may have resumed or cleared its session since it started this server.
-            current = _codex_session(message) or session_in(app.home.path, process)
-            who = {"session": app.session or current or initial, "process": process}
-            where = {"branch": current_branch(), "folder": _folder()}
-            reply = _ask(app, {**who, **where, "message": message})
-            if reply is not None:
+        if text := line.decode(errors="replace").strip():
+            batch = _batch(text)
+            if reply := list(filter(None, map(answer, batch))) if batch else answer(text):
                 app.raw(json.dumps(reply, ensure_ascii=False) + "\n")
     return 0
+
+
+def _batch(text: str) -> list[str]:
+    """The messages of a JSON-RPC batch; empty for any other line."""
+    if not text.startswith("["):
+        return []
+    from mesh.api.mcp.protocol import is_batch  # noqa: PLC0415 - rarely needed
+
+    try:
+        messages = json.loads(text)
+        return list(map(json.dumps, messages)) if is_batch(messages) else []
+    except (ValueError, RecursionError):
+        return []
 
 
 def _folder() -> str | None:

@@ -1,8 +1,7 @@
 """
-The Model Context Protocol by HTTP: `POST /mcp`, one message and its answer.
+The Model Context Protocol over HTTP: `POST /mcp`, one request and its response.
 
-Neither generation needs a stream or a session here: tools answer at once, and the token says who
-asks.
+No revision needs a stream or a session here: tools answer at once, and the token names the caller.
 
 Source: modelcontextprotocol.io, "Streamable HTTP", revisions 2025-03-26 to 2026-07-28.
 """
@@ -19,48 +18,73 @@ from starlette.routing import Route
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
 from mesh.api.http.request import answering, ask, body_of
-from mesh.api.mcp.protocol import HANDSHAKES, MODERN
+from mesh.api.mcp import protocol
 from mesh.operations.envelope import dump
 from mesh.operations.version import JSON_TYPE
 
 _PATH: Final = "/mcp"
-_HEADER_MISMATCH: Final = -32020
+_BAD_REQUEST: Final = frozenset(
+    {protocol.INVALID_REQUEST, protocol.HEADER_MISMATCH, protocol.UNSUPPORTED_REVISION}
+)
 
 
 @frozen(eq=False)
 class McpDoor:
-    """The tools of one node."""
+    """The MCP endpoint of one node."""
 
     calls: Calls
 
     def routes(self) -> list[Route]:
-        return [Route(_PATH, answering(self.answer), methods=["POST"])]
+        return [
+            Route(_PATH, answering(self.answer), methods=["POST"]),
+            Route(_PATH, _no_stream_or_session, methods=["GET", "DELETE"]),
+        ]
 
     async def answer(self, request: Request) -> Response:
-        message = await body_of(request, operation_of("mcp").bytes_max)
-        if wrong := _mismatch(request, message):
-            known = message.get("id") if isinstance(message, dict) else None
-            error = {"code": _HEADER_MISMATCH, "message": wrong}
-            document = {"jsonrpc": "2.0", "id": known, "error": error}
-            return Response(dump(document), 400, media_type=JSON_TYPE)
-        found = await ask(self.calls, request, "mcp", {"message": json.dumps(message)})
-        if found["reply"] is None:
+        body = await body_of(request, operation_of("mcp").bytes_max)
+        # A client that sends no header uses the first revision of this transport.
+        revision = request.headers.get("mcp-protocol-version", protocol.BATCH_REVISION)
+        reply: Any
+        if revision == protocol.BATCH_REVISION and protocol.is_batch(body):
+            reply = [one for message in body if (one := await self._reply(request, message))]
+        else:
+            reply = await self._reply(request, body)
+        if not reply:
             return Response(status_code=202)
-        return Response(dump(found["reply"]), media_type=JSON_TYPE)
+        return Response(dump(reply), _status(reply, revision), media_type=JSON_TYPE)
+
+    async def _reply(self, request: Request, message: object) -> Any:
+        if error := _header_error(request, message):
+            return error
+        return (await ask(self.calls, request, "mcp", {"message": json.dumps(message)}))["reply"]
 
 
-def _mismatch(request: Request, message: Any) -> str:
-    """What of the headers is not so; whoever stands between reads them instead of the message."""
+async def _no_stream_or_session(_: Request) -> Response:
+    return Response(status_code=405, headers={"Allow": "POST"})
+
+
+def _status(reply: Any, revision: str) -> int:
+    code = reply.get("error", {}).get("code") if isinstance(reply, dict) else None
+    # In earlier revisions 404 means that the session has ended.
+    if code == protocol.METHOD_NOT_FOUND and revision in protocol.MODERN:
+        return 404
+    return 400 if code in _BAD_REQUEST else 200
+
+
+def _header_error(request: Request, message: object) -> dict[str, Any] | None:
+    """Check the headers against the message, because proxies route and authorize by them."""
     revision = request.headers.get("mcp-protocol-version")
     if revision is None:
-        return ""
-    if revision not in (*HANDSHAKES, *MODERN):
-        return f"revision {revision!r:.40} is not spoken here"
-    if revision not in MODERN or not isinstance(message, dict):
-        return ""
-    params = message.get("params")
-    name = params.get("name") if isinstance(params, dict) else None
-    for header, said in (("mcp-method", message.get("method")), ("mcp-name", name)):
-        if said is not None and request.headers.get(header) != said:
-            return f"the header {header} is not what the message says"
-    return ""
+        return None
+    expected = {"mcp-protocol-version": protocol.revision_of(message)}
+    if revision in protocol.MODERN and isinstance(message, dict):
+        params = message.get("params")
+        expected["mcp-method"] = message.get("method")
+        expected["mcp-name"] = params.get("name") if isinstance(params, dict) else None
+    for header, value in expected.items():
+        if value is not None and request.headers.get(header) != value:
+            text = f"the header {header} does not match the message, which has {value!r:.80}"
+            return protocol.error_reply(message, protocol.HEADER_MISMATCH, text)
+    if revision not in (*protocol.HANDSHAKES, *protocol.MODERN):
+        return protocol.unsupported(message, revision[:64])
+    return None

@@ -11,7 +11,7 @@ Source: modelcontextprotocol.io, revisions 2024-11-05 to 2026-07-28.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeGuard
 
 from mesh.operations.version import VERSION
 
@@ -21,8 +21,16 @@ MODERN: Final = ("2026-07-28",)
 #: The tools change with the version of the node alone.
 LISTS_LAST_MS: Final = 3_600_000
 
+#: The revision that has JSON-RPC batches, and the number of messages in one.
+BATCH_REVISION: Final = "2025-03-26"
+BATCH_MESSAGES_MAX: Final = 100
+INVALID_REQUEST: Final = -32600
+METHOD_NOT_FOUND: Final = -32601
+INVALID_PARAMS: Final = -32602
+HEADER_MISMATCH: Final = -32020
+UNSUPPORTED_REVISION: Final = -32022
+
 _META: Final = "io.modelcontextprotocol"
-_INVALID_REQUEST, _NO_METHOD, _INVALID_PARAMS, _UNSUPPORTED = -32600, -32601, -32602, -32022
 _SERVER: Final = {"name": "worknode-mesh", "version": VERSION}
 _CAPABILITIES: Final[dict[str, Any]] = {"tools": {}}
 INSTRUCTIONS: Final = (
@@ -145,15 +153,18 @@ def read(message: object) -> Call | dict[str, Any] | None:
     """The answer to *message*, the tool that it calls, or None where none is expected."""
     if not isinstance(message, dict) or not isinstance(method := message.get("method"), str):
         is_answer = isinstance(message, dict) and ("result" in message or "error" in message)
-        return None if is_answer else _error(message, _INVALID_REQUEST, "this is no request")
+        return (
+            None
+            if is_answer
+            else error_reply(message, INVALID_REQUEST, "this is not a valid request")
+        )
     if "id" not in message:
         return None
     given = message.get("params")
     params: dict[str, Any] = given if isinstance(given, dict) else {}
-    revision = _revision(params)
+    revision = revision_of(message)
     if revision is not None and revision not in MODERN:
-        data = {"supported": list(MODERN), "requested": revision}
-        return _error(message, _UNSUPPORTED, f"revision {revision} is not spoken here", data)
+        return unsupported(message, revision)
     match method:
         case "initialize":
             asked = params.get("protocolVersion")
@@ -168,7 +179,7 @@ def read(message: object) -> Call | dict[str, Any] | None:
             return _result(message, {"tools": _listed()}, is_kept=True)
         case "tools/call":
             return _call(message, params)
-    return _error(message, _NO_METHOD, f"no method {method!r:.80}")
+    return error_reply(message, METHOD_NOT_FOUND, f"no method {method!r:.80}")
 
 
 _ABOUT: Final = {"capabilities": _CAPABILITIES, "instructions": INSTRUCTIONS}
@@ -178,7 +189,7 @@ def _call(message: Mapping[str, Any], params: dict[str, Any]) -> Call | dict[str
     name, arguments = params.get("name"), params.get("arguments") or {}
     if not isinstance(name, str) or name not in TOOLS or not isinstance(arguments, dict):
         known = ", ".join(TOOLS)
-        return _error(message, _INVALID_PARAMS, f"no tool {name!r:.80}; there are {known}")
+        return error_reply(message, INVALID_PARAMS, f"no tool {name!r:.80}; there are {known}")
     return Call(message, name, arguments)
 
 
@@ -192,9 +203,21 @@ def answer(call: Call, text: str, *, is_error: bool = False) -> dict[str, Any]:
     return _result(call.request, {"content": content, "isError": is_error})
 
 
-def _revision(params: Mapping[str, Any]) -> str | None:
-    """The revision that a request names; None of one that came after `initialize`."""
-    meta = params.get("_meta")
+def is_batch(message: object) -> TypeGuard[list[object]]:
+    """Whether *message* is a batch. Transports answer its members one by one, in an array."""
+    return isinstance(message, list) and 0 < len(message) <= BATCH_MESSAGES_MAX
+
+
+def unsupported(message: object, revision: str) -> dict[str, Any]:
+    """The error for an unknown revision, from which a client learns which one to use."""
+    data = {"supported": list(MODERN), "requested": revision}
+    return error_reply(message, UNSUPPORTED_REVISION, f"revision {revision} is not supported", data)
+
+
+def revision_of(message: object) -> str | None:
+    """The revision that a request names; None in the revisions that use `initialize`."""
+    params = message.get("params") if isinstance(message, Mapping) else None
+    meta = params.get("_meta") if isinstance(params, dict) else None
     found = meta.get(f"{_META}/protocolVersion") if isinstance(meta, dict) else None
     return None if found is None else str(found)[:64]
 
@@ -202,17 +225,15 @@ def _revision(params: Mapping[str, Any]) -> str | None:
 def _result(
     message: Mapping[str, Any], result: dict[str, Any], *, is_kept: bool = False
 ) -> dict[str, Any]:
-    params = message.get("params")
-    if message["method"] == "server/discover" or _revision(
-        params if isinstance(params, dict) else {}
-    ):
+    if message["method"] == "server/discover" or revision_of(message):
         result = {**result, "resultType": "complete", "_meta": {f"{_META}/serverInfo": _SERVER}}
         if is_kept:
             result |= {"ttlMs": LISTS_LAST_MS, "cacheScope": "public"}
     return {"jsonrpc": "2.0", "id": message["id"], "result": result}
 
 
-def _error(message: object, code: int, text: str, data: object = None) -> dict[str, Any]:
+def error_reply(message: object, code: int, text: str, data: object = None) -> dict[str, Any]:
+    """A JSON-RPC error in reply to *message*."""
     known = message.get("id") if isinstance(message, dict) else None
     error = {"code": code, "message": text, **({} if data is None else {"data": data})}
     return {"jsonrpc": "2.0", "id": known, "error": error}

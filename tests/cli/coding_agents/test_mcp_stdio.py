@@ -26,14 +26,16 @@ def test_without_a_node_the_server_stays(founded: Machine) -> None:
             {"method": "notifications/initialized"},
             {"id": 2, "method": "tools/call", "params": {"name": "prime"}},
         )
-        + "nonsense\n",
+        + "nonsense\n"
+        + '[{"id": 3, "method": "ping"}, {"method": "notifications/initialized"}]\n',
     )
     assert (run.returncode, run.stderr) == (0, "")
-    first, second, third = map(json.loads, run.stdout.splitlines())
+    first, second, third, batch = map(json.loads, run.stdout.splitlines())
     assert first["result"]["serverInfo"]
     assert second["result"]["isError"]
     assert "`mesh up`" in second["result"]["content"][0]["text"]
     assert third["error"]["code"] == -32600
+    assert batch == [{"jsonrpc": "2.0", "id": 3, "result": {}}]
 
 
 @pytest.mark.parametrize("mode", ["legacy", "auto"])

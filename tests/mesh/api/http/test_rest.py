@@ -121,4 +121,43 @@ async def test_headers_that_say_something_else_are_refused(tmp_path: Path) -> No
             assert (await at.ask("POST", "/mcp", message, **headers)).status == status, headers
         del message["id"]
         assert (await at.ask("POST", "/mcp", message)).status == 202
-        assert (await at.ask("GET", "/mcp")).status == 404
+        assert (await at.ask("GET", "/mcp")).status == 405
+
+
+@pytest.mark.parametrize(
+    ("header", "body", "method", "status", "code"),
+    [
+        ("2099-01-01", "2099-01-01", "ping", 400, -32022),
+        ("1999-01-01", None, "ping", 400, -32022),
+        ("2025-11-25", "2026-07-28", "ping", 400, -32020),
+        ("2026-07-28", "2099-01-01", "ping", 400, -32020),
+        ("2026-07-28", "2026-07-28", "prompts/list", 404, -32601),
+        # To these clients 404 would mean that their session has ended.
+        ("2025-11-25", None, "prompts/list", 200, -32601),
+    ],
+)
+async def test_mcp_errors_have_the_status_of_their_revision(
+    tmp_path: Path, *, header: str, body: str | None, method: str, status: int, code: int
+) -> None:
+    meta = {"io.modelcontextprotocol/protocolVersion": body}
+    message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": {"_meta": meta}}
+    async with site(tmp_path) as at:
+        reply = await at.ask(
+            "POST", "/mcp", message, MCP_Protocol_Version=header, Mcp_Method=method
+        )
+    error = json.loads(reply.body)["error"]
+    assert (reply.status, error["code"]) == (status, code)
+    if code == -32022:
+        assert error["data"] == {"supported": ["2026-07-28"], "requested": header}
+
+
+async def test_mcp_batches_are_answered_in_the_revision_that_has_them(tmp_path: Path) -> None:
+    notification = {"jsonrpc": "2.0", "method": "notifications/initialized"}
+    batch = [{"id": 1, "method": "ping"}, notification, {"id": 2, "method": "tools/list"}]
+    async with site(tmp_path) as at:
+        replies = json.loads((await at.ask("POST", "/mcp", batch)).body)
+        assert [(one["id"], "result" in one) for one in replies] == [(1, True), (2, True)]
+        assert (await at.ask("POST", "/mcp", [notification])).status == 202
+        assert (await at.ask("POST", "/mcp", batch * 34)).status == 400
+        newer = await at.ask("POST", "/mcp", batch, MCP_Protocol_Version="2025-06-18")
+        assert newer.status == 400
