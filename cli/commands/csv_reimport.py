@@ -1,14 +1,13 @@
 """
-What `mesh export --format csv` wrote and people have edited: each change goes where it belongs.
+Importing the table of `mesh export --format csv` after it was edited in a spreadsheet.
 
-The table is compared with what the same export would say now, so only what was edited is written.
-What others have changed since the export is left to them, field by field.
+The table is compared with a fresh export, so only edited cells are written. A field that has
+changed in the mesh since the export keeps that change.
 """
 
 from __future__ import annotations
 
 import csv
-import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -20,8 +19,10 @@ from attrs import asdict, define, field
 from cli.app import App
 from cli.commands.export import EXPORT_S_MAX
 from mesh.core.errors import Conflict, MeshError, NotFound, UsageError
-from mesh.features.imports.items import Item
-from mesh.features.imports.lists.texts import Names, decoded
+from mesh.features.imports.items import Item, TitleKeys
+from mesh.features.imports.lists import ParsedList
+from mesh.features.imports.lists.exported import read_views
+from mesh.features.imports.lists.texts import decoded
 from mesh.node.clock import wall_ms
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs.worknodes import ENTRIES_MAX
@@ -31,26 +32,28 @@ from mesh.worknode.kinds import TASK_STATUSES
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.text import iso
 
-#: Columns by which such a table is known.
-_KNOWN: Final = frozenset({"id", "kind", "path", "updated"})
-#: Columns that people may change; the others say what is.
-_EDITED: Final = (
+#: Columns by which such a table is recognized.
+_REQUIRED: Final = frozenset({"id", "kind", "path", "updated"})
+_EDITABLE: Final = (
     *("title", "status", "priority", "labels", "assignees", "due", "progress", "description"),
 )
+_EXPORTED: Final = _REQUIRED | {*_EDITABLE, "created", "created_by", "updated_by"}
 _LISTS: Final = frozenset({"labels", "assignees"})
-_STAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z")
-#: An apostrophe that keeps a spreadsheet from taking a text for a formula.
+_TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z")
+#: An apostrophe that keeps a spreadsheet from reading text as a formula.
 _GUARD: Final = re.compile(r"^'(?=[=+\-@])")
 
 Row = dict[str, str]
+#: Rows with the lines on which they end.
+Rows = list[tuple[int, Row]]
 
 
 @define
-class _Told:
-    """What became of the rows, as every import says it."""
+class _Report:
+    """The keys that every import reports."""
 
     dry_run: bool
-    #: The top of the tree: there is no folder of this import.
+    #: The root of the tree, as this import has no folder.
     root: str
     created: int = 0
     updated: int = 0
@@ -60,26 +63,34 @@ class _Told:
     skipped: list[dict[str, Any]] = field(factory=list)
     warnings: list[dict[str, Any]] = field(factory=list)
 
+    def warn(self, line: int, reason: str) -> None:
+        self.warnings.append({"line": line, "reason": reason})
 
-def table_of(data: bytes) -> list[tuple[int, Row]]:
-    """The rows of an exported table, each with the line on which it ends; none of another one."""
+
+def exported_rows(data: bytes) -> Rows:
+    """The rows of an exported table; none for any other file."""
     text = decoded(data)
+    csv.field_size_limit(max(len(text), csv.field_size_limit()))
     for delimiter in ",;\t":
         reader = csv.DictReader(StringIO(text), delimiter=delimiter)
-        if set(reader.fieldnames or ()) >= _KNOWN:
-            return [(reader.line_num, _clean(row)) for row in reader]
+        if set(reader.fieldnames or ()) >= _REQUIRED:
+            rows = ((reader.line_num, _clean(row)) for row in reader)
+            return [(line, row) for line, row in rows if any(row.values())]
     return []
 
 
 def _clean(row: dict[Any, Any]) -> Row:
-    return {name: (cell or "").strip() for name, cell in row.items() if name}
+    surplus = ", ".join(filter(None, row.pop(None, ())))
+    cells = {name or "(no heading)": (cell or "").strip() for name, cell in row.items()}
+    return cells | ({"(after the last heading)": surplus} if surplus else {})
 
 
-def bring_back(app: App, data: bytes, where: dict[str, Any]) -> dict[str, Any] | None:
-    """Write what was edited; None if this is no table of Worknodes that are here."""
-    rows = table_of(data)
-    if not rows:
-        return None
+def _added_cells(row: Row) -> Row:
+    return {name: cell for name, cell in row.items() if cell and name not in _EXPORTED}
+
+
+def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any] | None:
+    """Write what was edited, and return the report; None if the table is from another mesh."""
     parts: list[bytes] = []
     app.call(
         "export",
@@ -87,54 +98,71 @@ def bring_back(app: App, data: bytes, where: dict[str, Any]) -> dict[str, Any] |
         timeout_s=EXPORT_S_MAX,
         told=lambda part: parts.append(part["text"].encode()),
     )
-    here = {row["id"]: row for _, row in table_of(b"".join(parts))}
-    if not any(row["id"] in here for _, row in rows):
+    current = {row["id"]: row for _, row in exported_rows(b"".join(parts))}
+    if not any(row["id"] in current for _, row in rows):
         return None
-    # A new row names where it is to stand, or a task beside which that is.
-    tasks = {row["path"] for row in here.values() if row["kind"] in CLAIMABLE}
-    told, names = _Told(where["dry_run"], next(iter(here))), Names()
+    # A new row's path names its parent, or a task to put it beside.
+    tasks = {row["path"] for row in current.values() if row["kind"] in CLAIMABLE}
+    report, keys = _Report(options["dry_run"], next(iter(current))), TitleKeys()
+    for name in dict.fromkeys(name for _, row in rows for name in _added_cells(row)):
+        report.warn(0, f"the column {name!r:.60} is not part of the export; left out")
     for line, row in rows:
         try:
-            if row["id"] in here:
-                _update(app, told, line, row, here[row["id"]])
+            if row["id"] in current:
+                _update(app, report, line, row, current[row["id"]])
             elif row["id"]:
-                raise UsageError(f"{row['id'][:8]} is not here, or archived")
+                raise UsageError(f"{row['id'][:8]} is not in this mesh, or is archived")
             elif row.get("title"):
                 path = row["path"].rpartition("/")[0] if row["path"] in tasks else row["path"]
-                _create(app, told, row, path or where["under"], names.of(row["title"]))
+                _create(app, report, row, path or options["under"], keys.next(row["title"]))
+            else:
+                raise UsageError("the row has no id and no title")
         except MeshError as error:
-            told.skipped.append({"line": line, "reason": f"{error.message}; {error.hint}"})
-    return asdict(told)
+            reason = "; ".join(filter(None, (error.message, error.hint)))
+            report.skipped.append({"line": line, "reason": reason})
+    return asdict(report)
 
 
-def lines_of(data: bytes) -> bytes:
-    """The table of another mesh as the lines that `mesh export` has; empty if it is none."""
-    rows = [row for _, row in table_of(data) if row["id"]]
-    ids = {row["path"]: row["id"] for row in rows}
-    lines = []
-    for row in rows:
-        path = row["path"].rpartition("/")[0]
-        row |= {name: _meant(name, row.get(name, "")) for name in _EDITED}
-        fields = {name: value for name, value in _fields(row, [*_EDITED]) if value}
+def read_foreign(rows: Rows) -> ParsedList:
+    """Read a table that another mesh exported."""
+    ids = {row["path"]: row["id"] for _, row in reversed(rows) if row["id"]}
+    views, untitled, keys = [], [], TitleKeys()
+    for line, raw in rows:
+        row = raw | {name: _normalized(name, raw.get(name, "")) for name in _EDITABLE}
+        if not row["id"] and not row["title"]:
+            untitled.append(line)
+            continue
+        fields = {name: value for name, value in _fields(row, [*_EDITABLE]) if value}
+        extra = _added_cells(row)
         for name in {"priority", "progress"} & fields.keys():
-            fields[name] = int(fields[name]) if fields[name].isdecimal() else None
-        view = {
-            "id": row["id"],
-            "short": row["id"][:8],
-            "kind": row["kind"],
-            "title": fields.get("title"),
-            # What stands in a mesh without being its root has something above it.
-            "parent": ids.get(path, path or None),
-            "status": row["status"] or None,
-            "fields": fields,
-            "created": {"at": row.get("created")},
-        }
-        lines.append(json.dumps(view))
-    return "\n".join(lines).encode()
+            if fields[name].isdecimal():
+                fields[name] = int(fields[name])
+            else:
+                extra[name] = fields.pop(name)
+        # The path of a row that was added by hand is that of its parent. Only the root has none.
+        path = row["path"].rpartition("/")[0] if row["id"] else row["path"] or "/"
+        views.append(
+            {
+                "id": row["id"] or keys.next(row["title"]),
+                "short": row["id"][:8],
+                "kind": row["kind"] or "task",
+                "title": fields.get("title"),
+                "parent": ids.get(path, path or None),
+                "status": row["status"] or None,
+                "fields": fields | ({"source_extra": extra} if extra else {}),
+                "created": {"at": row.get("created")},
+                "line": line,
+            }
+        )
+    parsed = read_views(views)
+    parsed.extra_columns = {name: None for _, row in rows for name in _added_cells(row)}
+    for line in untitled:
+        parsed.skip(line, "the row has no id and no title")
+    return parsed
 
 
 def refuse_own(app: App, items: list[Item]) -> None:
-    """Raise Conflict where the lines of an export would stand beside what they were made from."""
+    """Raise Conflict if these exported items came from this mesh, where they would be copies."""
     with suppress(NotFound):
         if items and app.call("show", {"node": items[0].id}):
             raise Conflict(
@@ -143,24 +171,33 @@ def refuse_own(app: App, items: list[Item]) -> None:
             )
 
 
-def _update(app: App, told: _Told, line: int, row: Row, now: Row) -> None:
-    edited = [name for name in _EDITED if _meant(name, row.get(name, now[name])) != now[name]]
-    if edited and row["updated"] != now["updated"]:
-        for name in sorted(_written_since(app, row).intersection(edited)):
+def _update(app: App, report: _Report, line: int, row: Row, current: Row) -> None:
+    edited = [
+        name
+        for name in _EDITABLE
+        if _normalized(name, row.get(name, current[name])) != current[name]
+    ]
+    if row["updated"] == current["updated"]:
+        # The last part of a path follows the title.
+        is_moved = row["path"].rpartition("/")[0] != current["path"].rpartition("/")[0]
+        if is_moved or row["kind"] != current["kind"]:
+            report.warn(line, f"{current['title']}: path and kind cannot be changed by an import")
+    elif edited:
+        for name in sorted(_changed_since_export(app, row).intersection(edited)):
             edited.remove(name)
-            reason = f"{now['title']}: {name} was changed here since the export, and is left so"
-            told.warnings.append({"line": line, "reason": reason})
+            reason = f"{current['title']}: {name} was changed here since the export; not imported"
+            report.warn(line, reason)
     if not edited:
-        told.unchanged += 1
+        report.unchanged += 1
         return
-    if not told.dry_run:
-        given = {"node": row["id"], "set": list(_fields(row, edited))}
-        app.call("update", given, is_write=not told.updated)
-    told.updated += 1
+    if not report.dry_run:
+        arguments = {"node": row["id"], "set": list(_fields(row, edited))}
+        app.call("update", arguments, is_write=not report.updated)
+    report.updated += 1
 
 
-def _meant(name: str, cell: str) -> str:
-    """A cell as the export would have it, so that what was said in other words is no change."""
+def _normalized(name: str, cell: str) -> str:
+    """A cell as the export would write it, so that another spelling is not an edit."""
     with suppress(UsageError):
         if name == "due" and cell:
             return iso(parse_instant(cell, wall_ms(), LocalZone()))
@@ -175,19 +212,19 @@ def _members(cell: str) -> list[str]:
     return sorted({one for part in cell.split(",") if (one := part.strip())})
 
 
-def _create(app: App, told: _Told, row: Row, under: str | None, key: str) -> None:
-    """A row without an id is new; its key keeps a second import from making it again."""
-    filled = [name for name in _EDITED if row.get(name) and name != "title"]
-    given = {
+def _create(app: App, report: _Report, row: Row, under: str | None, key: str) -> None:
+    """Create the task of a row without an id. *key* keeps a second import from repeating it."""
+    filled = [name for name in _EDITABLE if row.get(name) and name != "title"]
+    arguments = {
         "title": _GUARD.sub("", row["title"]),
         "kind": row["kind"] or "task",
         "under": under,
         "key": key,
         "set": list(_fields(row, filled)),
     }
-    existed = False if told.dry_run else app.call("create", given)["existed"]
-    told.created += not existed
-    told.unchanged += existed
+    existed = False if report.dry_run else app.call("create", arguments)["existed"]
+    report.created += not existed
+    report.unchanged += existed
 
 
 def _fields(row: Row, names: list[str]) -> Iterator[list[Any]]:
@@ -198,11 +235,11 @@ def _fields(row: Row, names: list[str]) -> Iterator[list[Any]]:
             yield [name, _GUARD.sub("", row[name]) or None]
 
 
-def _written_since(app: App, row: Row) -> set[str]:
-    """The fields that somebody has written after the export."""
-    if not _STAMP.fullmatch(row["updated"]):
+def _changed_since_export(app: App, row: Row) -> set[str]:
+    """The fields that were written in the mesh after the row was exported."""
+    if not _TIMESTAMP.fullmatch(row["updated"]):
         raise UsageError(
-            f"updated is {row['updated']!r:.40}, and not what was exported",
+            f"the column updated has {row['updated']!r:.40}, which is not the exported value",
             hint="have the spreadsheet keep that column as text",
         )
     writes = app.call("history", {"node": row["id"], "limit": ENTRIES_MAX})

@@ -1,4 +1,4 @@
-"""`mesh export`: all that there is, on standard output."""
+"""`mesh export`: stream the tree to standard output."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ EXPORT_S_MAX: Final = 3_600.0
 
 
 @by_hand("export")
-def export(app: App, operation: Operation, given: dict[str, Any]) -> int:
+def export(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if app.is_json:
-        app.done(app.call(operation.name, given, timeout_s=EXPORT_S_MAX))
+        app.done(app.call(operation.name, args, timeout_s=EXPORT_S_MAX))
         return 0
-    is_seen = sys.stdout.isatty()
+    is_terminal = sys.stdout.isatty()
 
-    def told(part: dict[str, Any]) -> None:
-        # A file gets what was written, a terminal nothing that steers it.
-        app.raw(printable(part["text"]) if is_seen else part["text"])
+    def write(part: dict[str, Any]) -> None:
+        # A file gets the exact text; a terminal gets no control characters.
+        app.raw(printable(part["text"]) if is_terminal else part["text"])
 
-    app.call(operation.name, given, timeout_s=EXPORT_S_MAX, told=told)
+    app.call(operation.name, args, timeout_s=EXPORT_S_MAX, told=write)
     return 0

@@ -1,12 +1,13 @@
-"""`mesh import`: other trackers' exports."""
+"""`mesh import` and `mesh migrate`: read a source and send it to the node."""
 
 from __future__ import annotations
 
 import base64
 import json
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import click
 
@@ -14,22 +15,25 @@ from cli.app import App
 from cli.output.imports import imported
 from cli.parsing.options import command, global_options
 from mesh.core.errors import MeshError, UsageError
+from mesh.operations.specs.imports import CLAUDE_FLOW, IMPORT_BYTES_MAX
 
 if TYPE_CHECKING:
     from mesh.features.imports.items import Item
+    from mesh.features.imports.lists import ParsedList
 
-#: The node's own bound on what it takes at once.
-IMPORT_BYTES_MAX = 64 * 1024 * 1024
 #: A large export on a slow disk takes minutes.
-IMPORT_S_MAX = 3_600.0
-#: An issue with a long description is one line.
-_LINE_CHARACTERS_MAX = 1024 * 1024
-#: Items of a list by which it is known again; of a longer one some from everywhere.
-_LOOKED_AT = 200
+IMPORT_S_MAX: Final = 3_600.0
+#: How much of the first line is read to recognize beads.
+_FIRST_LINE_CHARACTERS: Final = 1024 * 1024
+#: The number of items by which a renamed list is recognized.
+_SAMPLE_SIZE: Final = 200
+
+_under = click.option("--under", metavar="ITEM", help="Parent of the import. Default: the root.")
+_dry_run = click.option("--dry-run", is_flag=True, help="Report what would change; write nothing.")
 
 
 class _Sources(click.Group):
-    """The commands by source; a file that is named in place of one is a list."""
+    """One command per source. A file in place of a command is imported by its format."""
 
     def resolve_command(
         self, context: click.Context, args: list[str]
@@ -37,63 +41,54 @@ class _Sources(click.Group):
         path = Path(args[0])
         if args[0] in self.commands:
             return super().resolve_command(context, args)
-        if path.is_file():
-            source = "beads" if _has_issues(path) else "list"
+        if args[0] == "-" or path.is_file():
+            source = "beads" if _is_beads(path) else "list"
             return super().resolve_command(context, [source, *args])
         if path.suffix or len(path.parts) > 1:
             context.fail(f"there is no file {args[0]!r:.200}")
         return super().resolve_command(context, args)
 
 
-def _has_issues(path: Path) -> bool:
-    """Whether it begins with an issue as beads exports them, which no other source has."""
-    with suppress(OSError, ValueError), path.open(encoding="utf-8-sig") as file:
-        first = json.loads(file.readline(_LINE_CHARACTERS_MAX))
+def _is_beads(path: Path) -> bool:
+    with suppress(OSError, ValueError, RecursionError), path.open(encoding="utf-8-sig") as file:
+        first = json.loads(file.readline(_FIRST_LINE_CHARACTERS))
         return isinstance(first, dict) and first.keys() >= {"id", "title", "issue_type"}
     return False
 
 
-class _ExportType(click.File):
-    """A file; of a repository, or of its folder `.beads`, the export that is in it."""
+class _BeadsFile(click.File):
+    """A file, or the export in a repository or its `.beads` folder."""
 
     def convert(self, value: Any, param: Any, ctx: Any) -> Any:
         if isinstance(value, str) and Path(value).is_dir():
             names = ("issues.jsonl", ".beads/issues.jsonl", "beads.jsonl", ".beads/beads.jsonl")
-            found = [path for name in names if (path := Path(value) / name).is_file()]
-            if not found:
+            files = [path for name in names if (path := Path(value) / name).is_file()]
+            if not files:
                 self.fail(f"{value!r:.200} has no issues.jsonl: bd export -o issues.jsonl")
-            value = str(found[0])
+            value = str(files[0])
         return super().convert(value, param, ctx)
 
 
-@click.group("import", cls=_Sources, short_help="Bring in another tracker's export, or a list.")
+@click.group("import", cls=_Sources, short_help="Import tasks from another tracker or a list.")
 @global_options
 def import_() -> None:
-    """Bring in another tracker's export, or a list. Run twice, nothing doubles."""
+    """
+    Import tasks from another tracker or a list.
+
+    `mesh import FILE` detects the format. Running an import again creates no duplicates.
+    """
 
 
 @command("beads")
-@click.argument("file", type=_ExportType("rb"))
-@click.option("--under", metavar="NODE", help="Where it goes. Default: the root.")
-def beads(app: App, file: Any, under: str | None) -> None:
-    """Import FILE (or -, or a repository): issues as JSON lines. Bad lines are named."""
-    data = _read(file)
-
-    def told(progress: dict[str, Any]) -> None:
-        app.progress(f"importing {progress['issues']} issues: {progress.get('percent', 0)}%")
-
-    arguments = {"content": base64.b64encode(data).decode(), "under": under}
-    found = app.call("import_beads", arguments, is_write=True, timeout_s=IMPORT_S_MAX, told=told)
-    app.done(found, imported(found))
-
-
-def _read(file: Any) -> bytes:
-    data: bytes = file.read(IMPORT_BYTES_MAX + 1)
-    if len(data) > IMPORT_BYTES_MAX:
-        raise UsageError(
-            f"the file has more than {IMPORT_BYTES_MAX} bytes", hint="import it in parts"
-        )
-    return data
+@click.argument("file", type=_BeadsFile("rb"))
+@_under
+def beads(app: App, file: IO[bytes], under: str | None) -> None:
+    """Import a beads export from FILE, a repository, or - for standard input."""
+    arguments = {"content": base64.b64encode(_read(file)).decode(), "under": under}
+    report = app.call(
+        "import_beads", arguments, is_write=True, timeout_s=IMPORT_S_MAX, told=_progress(app)
+    )
+    app.done(report, imported(report))
 
 
 @command("list")
@@ -101,107 +96,130 @@ def _read(file: Any) -> bytes:
 @click.option(
     "--format",
     "form",
-    type=click.Choice(["csv", "markdown", "task-master"]),
-    help="Default: what it looks like.",
+    type=click.Choice(["csv", "markdown", "task-master", "github", "trello"]),
+    help="Default: detected from the file.",
 )
-@click.option("--under", metavar="NODE", help="Where it goes. Default: the root.")
-@click.option("--dry-run", is_flag=True, help="Only say what would be done.")
-def list_(app: App, file: Any, form: str | None, **where: Any) -> None:
-    """Import FILE (or -): a table, a list in Markdown, tasks.json, or another mesh's export."""
-    from cli.commands.csv_reimport import bring_back, lines_of, refuse_own  # noqa: PLC0415 - only here
+@click.option(
+    "--name", metavar="NAME", help="Identifies the list in later imports. Default: the file's name."
+)
+@_under
+@_dry_run
+def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **options: Any) -> None:
+    """
+    Import a list of tasks from FILE, or - for standard input.
+
+    Reads CSV from a spreadsheet, Jira or Linear; Markdown, including spec-kit's tasks.md; JSON from
+    `gh issue list`, Trello or task-master; and the output of `mesh export`.
+    """
+    from cli.commands import csv_reimport  # noqa: PLC0415 - slow to import
     from mesh.features.imports.lists import read_list  # noqa: PLC0415 - as above
     from mesh.features.imports.lists.exported import is_export  # noqa: PLC0415 - as above
     from mesh.features.imports.lists.texts import decoded  # noqa: PLC0415 - as above
 
-    path, data = Path(file.name), _read(file)
-    if form in {None, "csv"} and (found := bring_back(app, data, where)):
-        app.done(found, imported(found))
+    path, data = Path(file.name).absolute(), _read(file)
+    rows = csv_reimport.exported_rows(data) if form in {None, "csv"} else []
+    if rows and (report := csv_reimport.apply_edits(app, rows, options)):
+        app.done(report, imported(report))
         return
-    lines = lines_of(data) if form in {None, "csv"} else b""
-    items = read_list(lines, path.name) if lines else read_list(data, path.name, form)
-    if form is None and not lines and is_export(decoded(data)):
-        refuse_own(app, items)
-    # A file of the same name in another folder is another list.
-    where["name"] = "/".join(path.absolute().parts[-2:]) if path.is_file() else "list"
-    if path.is_file() and (former := _former(app, items, path.absolute(), where)):
-        app.note(f"taken for {former} by another name; for a list of its own: --under NODE")
-        where["name"] = former
-    bring(app, items, where, [])
+    parsed = csv_reimport.read_foreign(rows) if rows else read_list(data, path.name, form)
+    if form is None and is_export(decoded(data)):
+        csv_reimport.refuse_own(app, parsed.items)
+    name = name or _list_name(app, parsed, path, options["under"])
+    report = _send(app, parsed.items, name, options)
+    _add_remarks(report, "skipped", (remark.to_json() for remark in parsed.skipped))
+    _add_remarks(report, "warnings", (remark.to_json() for remark in parsed.warnings))
+    report["extra_columns"] = list(parsed.extra_columns)
+    app.done(report, imported(report))
 
 
-def _former(app: App, items: list[Item], path: Path, where: dict[str, Any]) -> str | None:
-    """The name in this folder by which most of a list came in, if no file has that any more."""
-    from mesh.features.imports.items import Item, pack  # noqa: PLC0415 - only here
+def _list_name(app: App, parsed: ParsedList, path: Path, under: str | None) -> str:
+    """The file's folder and name, or its previous name if it was renamed."""
+    from mesh.features.imports.items import Item, pack  # noqa: PLC0415 - slow to import
 
-    some = items[:: len(items) // _LOOKED_AT + 1]
-    asked = {
-        "content": base64.b64encode(pack(Item(one.id, one.title) for one in some)).decode(),
-        "name": where["name"],
-        "under": where["under"],
-    }
-    names: list[str] = []
-    with suppress(MeshError):  # Of an earlier version, or a place that is told of by the import.
-        names = app.call("import_known", asked)
-    for name in names:
-        folder, _, file = name.rpartition("/")
-        if folder == path.parent.name and not path.with_name(file).exists():
-            return name
-    return None
+    if not path.is_file():
+        return parsed.name or "list"
+    name = "/".join(path.parts[-2:])
+    sample = parsed.items[:: len(parsed.items) // _SAMPLE_SIZE + 1]
+    content = base64.b64encode(pack(Item(one.id, one.title) for one in sample)).decode()
+    # An older node lacks the operation, and the import itself reports a wrong --under.
+    with suppress(MeshError):
+        for former in app.call("import_known", {"content": content, "name": name, "under": under}):
+            folder, _, file = former.rpartition("/")
+            if folder == path.parent.name and not path.with_name(file).exists():
+                app.note(f"treating this as {former}, renamed; for a separate list use --name")
+                return str(former)
+    return name
 
 
 @command("claude-flow")
 @click.argument("path", type=click.Path(path_type=Path))
-@click.option("--under", metavar="NODE", help="Where it goes. Default: the root.")
-@click.option("--dry-run", is_flag=True, help="Only say what would be done.")
-def claude_flow(app: App, path: Path, **where: Any) -> None:
-    """Import what Claude Flow has at PATH: a project, a folder of projects, or one file."""
-    from mesh.features.imports.claude_flow import read_all  # noqa: PLC0415 - only here
+@_under
+@_dry_run
+def claude_flow(app: App, path: Path, **options: Any) -> None:
+    """Import Claude Flow's stores from PATH: a project, a folder of projects, or one file."""
+    from mesh.features.imports.claude_flow import read_all  # noqa: PLC0415 - slow to import
 
-    found = read_all(path, lambda count: app.progress(f"reading {count} rows"))
-    skipped = [{"line": 0, "reason": reason} for reason in found.skipped]
-    bring(app, found.items, {"name": "Claude Flow", **where}, skipped, counts=found.counts)
+    stores = read_all(path, lambda count: app.progress(f"reading {count} rows"))
+    report = _send(app, stores.items, CLAUDE_FLOW, options) | {"counts": stores.counts}
+    _add_remarks(report, "skipped", ({"line": 0, "reason": reason} for reason in stores.skipped))
+    app.done(report, imported(report))
 
 
 @command("migrate")
 @click.argument("file", type=click.Path(path_type=Path))
-@click.option("--under", metavar="NODE", help="Where it goes. Default: the root.")
-@click.option("--force", is_flag=True, help="Also what somebody works on.")
-@click.option("--dry-run", is_flag=True, help="Only say what would be done.")
-def migrate(app: App, file: Path, *, force: bool, **where: Any) -> None:
-    """Move the tasks of FILE, as `mesh.connect("sqlite:FILE")` keeps them, into this mesh."""
-    from mesh.api.sdk.sqlite.migrate import SOURCE, leave  # noqa: PLC0415 - only here
+@_under
+@click.option("--force", is_flag=True, help="Also move claimed tasks, releasing their claims.")
+@_dry_run
+def migrate(app: App, file: Path, *, force: bool, **options: Any) -> None:
+    """Move the tasks of FILE, created by `mesh.connect("sqlite:FILE")`, into this mesh."""
+    from mesh.api.sdk.sqlite.migrate import SOURCE, leave  # noqa: PLC0415 - slow to import
 
-    # A mesh that is not there is said before the file is closed.
+    # Fail before the file is retired if there is no mesh.
     app.call("status")
-    items = leave(file, is_forced=force, is_dry=where["dry_run"])
-    bring(app, items, {"name": SOURCE, **where}, [])
+    report = _send(app, leave(file, is_forced=force, is_dry=options["dry_run"]), SOURCE, options)
+    app.done(report, imported(report))
 
 
-def bring(
-    app: App, items: list[Item], where: dict[str, Any], skipped: list[dict[str, Any]], **more: Any
-) -> None:
-    """Hand items to the node, and show what became of them."""
-    from mesh.features.imports.items import pack  # noqa: PLC0415 - only here
+def _read(file: IO[bytes]) -> bytes:
+    data = file.read(IMPORT_BYTES_MAX + 1)
+    if len(data) > IMPORT_BYTES_MAX:
+        raise UsageError(
+            f"the file has more than {IMPORT_BYTES_MAX} bytes", hint="import it in parts"
+        )
+    return data
+
+
+def _progress(app: App) -> Callable[[dict[str, Any]], None]:
+    return lambda step: app.progress(f"importing {step['issues']} items: {step.get('percent', 0)}%")
+
+
+def _send(app: App, items: list[Item], name: str, options: dict[str, Any]) -> dict[str, Any]:
+    """Have the node import *items*, and return its report."""
+    from mesh.features.imports.items import pack  # noqa: PLC0415 - slow to import
 
     data = pack(items)
     if len(data) > IMPORT_BYTES_MAX:
         raise UsageError(
-            f"packed, this has more than {IMPORT_BYTES_MAX} bytes", hint="import it in parts"
+            f"the items exceed {IMPORT_BYTES_MAX} bytes compressed", hint="import them in parts"
         )
-
-    def told(progress: dict[str, Any]) -> None:
-        app.progress(f"importing {progress['issues']} items: {progress.get('percent', 0)}%")
-
-    arguments = {"content": base64.b64encode(data).decode(), **where}
-    done = app.call(
+    report = app.call(
         "import_items",
-        arguments,
-        is_write=not where["dry_run"],
+        {"content": base64.b64encode(data).decode(), "name": name, **options},
+        is_write=not options["dry_run"],
         timeout_s=IMPORT_S_MAX,
-        told=told,
+        told=_progress(app),
     )
-    done |= {**more, "skipped": [*done["skipped"], *skipped], "dry_run": where["dry_run"]}
-    app.done(done, imported(done))
+    return {**report, "dry_run": options["dry_run"]}
+
+
+def _add_remarks(report: dict[str, Any], key: str, remarks: Iterable[object]) -> None:
+    """Put a reader's remarks before the node's, within the same limit."""
+    from mesh.features.imports.report import REMARKS_MAX  # noqa: PLC0415 - slow to import
+
+    combined = [*remarks, *report[key]]
+    report[key] = combined[:REMARKS_MAX]
+    if hidden := len(combined[REMARKS_MAX:]) + report.get(f"{key}_not_shown", 0):
+        report[f"{key}_not_shown"] = hidden
 
 
 import_.add_command(beads)

@@ -1,4 +1,4 @@
-"""What people are shown of an import."""
+"""The report of an import, as text."""
 
 from __future__ import annotations
 
@@ -8,26 +8,34 @@ from typing import Any
 from cli.output.render import one_line
 
 
-def imported(data: dict[str, Any]) -> str:
-    """What an import did, with all that it has to say."""
-    counts = [f"{data[key]} {key}" for key in ("created", "updated", "unchanged")]
-    would = "would be: " if data.get("dry_run") else "✓ "
-    lines = [f"{would}{', '.join(counts)}, {len(data['skipped'])} skipped"]
-    if "counts" in data:
-        found = [f"{count} {name}" for name, count in data["counts"].items() if type(count) is int]
+def imported(report: dict[str, Any]) -> str:
+    """The counts, followed by everything that was not imported as written."""
+    counts = [f"{report[key]} {key}" for key in ("created", "updated", "unchanged")]
+    counts.append(f"{len(report['skipped']) + report.get('skipped_not_shown', 0)} skipped")
+    if report["superseded"]:
+        counts.append(f"{report['superseded']} superseded by newer lines")
+    lines = [("would be: " if report.get("dry_run") else "✓ ") + ", ".join(counts)]
+    if "counts" in report:
+        found = [f"{n} {name}" for name, n in report["counts"].items() if type(n) is int]
         lines.append(f"found: {', '.join(found)}")
-    for name, of in (("skipped", "left out"), ("warnings", "to look at")):
-        if data[name]:
-            lines.append(f"{of}:")
-        lines += [f"  {_place(item)}{one_line(item['reason'])}" for item in data[name]]
-        if rest := data.get(f"{name}_not_shown"):
-            lines.append(f"  and {rest} more")
-    if absent := data.get("absent"):
-        count = len(absent) + data.get("absent_not_shown", 0)
-        lines.append(f"imported before and no longer in the file, left as they are ({count}):")
-        lines += wrap(one_line(", ".join(absent)), 100, initial_indent="  ", subsequent_indent="  ")
+    for key in ("skipped", "warnings"):
+        if report[key]:
+            lines.append(f"{key}:")
+        lines += [f"  {_line(remark)}{one_line(remark['reason'])}" for remark in report[key]]
+        if hidden := report.get(f"{key}_not_shown"):
+            lines.append(f"  and {hidden} more")
+    if columns := report.get("extra_columns"):
+        lines += ["kept in the field source_extra:", *_indented(columns)]
+    if absent := report.get("absent"):
+        count = len(absent) + report.get("absent_not_shown", 0)
+        lines.append(f"imported before and no longer in the file, left unchanged ({count}):")
+        lines += _indented(absent)
     return "\n".join(lines)
 
 
-def _place(item: dict[str, Any]) -> str:
-    return f"line {item['line']}: " if item["line"] else ""
+def _line(remark: dict[str, Any]) -> str:
+    return f"line {remark['line']}: " if remark["line"] else ""
+
+
+def _indented(names: list[str]) -> list[str]:
+    return wrap(one_line(", ".join(names)), 100, initial_indent="  ", subsequent_indent="  ")

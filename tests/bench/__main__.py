@@ -31,6 +31,7 @@ QUESTIONS = (
     "load",
     "revoking",
     "backends",
+    "imports",
 )
 #: Questions with a picture of their own, and what their sizes count.
 PICTURES = {"backends": "agents"}

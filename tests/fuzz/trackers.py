@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from mesh.features.imports.beads import BATCH_WRITES_MAX, plan_import, read_lines
+from mesh.features.imports.batches import BATCH_WRITES_MAX
+from mesh.features.imports.plan import plan_import
+from mesh.features.imports.records import read_lines
 from mesh.worknode.kinds import KindRegistry
 from tests.fuzz.target import KIB, Broken, Target
 from tests.mesh.features.tracker import a_node, child, issue, lines, link

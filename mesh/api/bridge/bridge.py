@@ -187,7 +187,8 @@ class Bridge:
             if not twice or self._node(item.id) not in twice
         ]
         if items or not self._stamp:
-            await self._import(items)
+            for remark in (await self._import(items))["skipped"]:
+                self.tell(f"not carried: {remark['reason']}")
             self._known.update((item.id, digest(item)) for item in items)
             if not self._stamp and self.share is not None:
                 await keep(self.mesh, self._root, self.share)

@@ -1,4 +1,4 @@
-"""Writes in batches that fit one group of the log."""
+"""Batching of writes, so that each batch fits into one log entry."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from crdt.classes import define, field
 from crdt.codec import encode
 from mesh.core.writes import Write
 
-#: Writes, and encoded bytes, of one batch: one group of the log takes both.
+#: The number of writes and of encoded bytes in one batch.
 BATCH_WRITES_MAX: Final = 500
 BATCH_BYTES_MAX: Final = 48 * 1024
-#: What a write costs besides its value. A guess on the safe side.
+#: The size of a write without its value. A generous guess.
 _WRITE_BYTES: Final = 96
 
 Batch = tuple[Write, ...]
@@ -20,13 +20,13 @@ Batch = tuple[Write, ...]
 
 @define
 class Batcher:
-    """Collects writes into batches within their bounds; the writes of one `put` stay together."""
+    """Collects writes into batches within the limits."""
 
     _writes: list[Write] = field(factory=list, init=False)
     _bytes: int = field(default=0, init=False)
 
     def put(self, writes: Sequence[Write]) -> Iterator[Batch]:
-        """Take writes; what is full comes out first. Only what fits no batch is taken apart."""
+        """Add writes and yield full batches. The writes stay together if they fit in one batch."""
         sizes = [_size(write) for write in writes]
         if not self._fits(len(writes), sum(sizes)):
             yield from self.flush()
@@ -42,7 +42,7 @@ class Batcher:
         )
 
     def flush(self) -> Iterator[Batch]:
-        """What was collected, if anything."""
+        """Yield the unfinished batch, if there is one."""
         if self._writes:
             batch, self._writes, self._bytes = tuple(self._writes), [], 0
             yield batch

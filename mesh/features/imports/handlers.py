@@ -1,4 +1,4 @@
-"""Operations that bring in other trackers' exports."""
+"""Handlers of the import operations."""
 
 from __future__ import annotations
 
@@ -7,131 +7,168 @@ import binascii
 from typing import Final
 
 import trio
+from attrs import evolve
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
-from mesh.core.errors import Unavailable, UsageError
-from mesh.features.imports.beads import (
-    BEADS,
-    ImportPlan,
-    Issue,
-    Remark,
-    Source,
-    plan_import,
-    read_lines,
-)
+from mesh.core.errors import Conflict, Precondition, Unavailable, UsageError
+from mesh.core.writes import Create, Write
+from mesh.features.imports.batches import Batch
+from mesh.features.imports.identity import is_keyed_by_title, stored_fingerprints, with_stored_keys
 from mesh.features.imports.items import unpack
+from mesh.features.imports.plan import BEADS, ISSUES_PER_STEP, ImportPlan, Source, plan_import
+from mesh.features.imports.records import Issue, Remark, read_lines
 from mesh.features.imports.report import ImportResult
 from mesh.operations.args import ImportBeadsArgs, ImportItemsArgs, ImportKnownArgs
 from mesh.operations.context import Context
+from mesh.operations.specs.imports import CLAUDE_FLOW
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import shared_key
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import title_of
 from mesh.worknode.resolve import resolve
 
-#: Ends the title of the folder into which a source is imported.
-_IMPORT: Final = " import"
+_FOLDER_SUFFIX: Final = " import"
 
 
 async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
-    """
-    Import the lines in `content`; each batch is durable before the next is planned.
-
-    When it ends early, what was done stays, and the same import again does the rest.
-    """
-    if args["under"]:
-        resolve(context.node.replica, args["under"])
-    # Megabytes of lines would hold up the links' heart-beats.
+    """Import a beads export. An interrupted import is completed by running it again."""
+    under = _parent(context, args["under"])
+    # Parsing megabytes on the event loop would delay heartbeats.
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues, skipped = await trio.to_thread.run_sync(read_lines, data)
     if skipped and not issues:
         raise UsageError(
             f"no issue in this file: line {skipped[0].line} is {skipped[0].reason}",
-            hint="give an export as JSON lines or a JSON array, such as .beads/issues.jsonl",
+            hint="use an export in JSON lines or a JSON array, such as .beads/issues.jsonl",
         )
-    plan = await _planned(context, args["under"], issues, skipped)
-    await _carry_out(context, plan, len(issues))
+    plan = await _plan(context, under, issues, skipped, BEADS)
+    await _apply(context, plan, len(issues))
     if not data.strip():
         plan.report.warnings.append(Remark(1, "the file is empty"))
     return plan.report.to_json()
 
 
 async def import_items(context: Context, args: ImportItemsArgs) -> ImportResult:
-    """Import packed items of any source, or say what would be done."""
+    """Import packed items, or only report what would change."""
+    under, source = _parent(context, args["under"]), _source(args["name"])
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues = await trio.to_thread.run_sync(unpack, data)
-    name = args["name"]
-    source = Source(_key(name), f"{name}{_IMPORT}")
-    plan = await _planned(context, args["under"], issues, [], source=source)
+    issues = await _match(context, issues, worknode_id(under, CLASS_SHARED, source.key))
+    plan = await _plan(context, under, issues, [], source)
     if args["dry_run"]:
         for _ in plan.preview():
             await trio.lowlevel.checkpoint()
     else:
-        await _carry_out(context, plan, len(issues))
+        await _apply(context, plan, len(issues))
     return plan.report.to_json()
 
 
 async def import_known(context: Context, args: ImportKnownArgs) -> list[str]:
     """
-    The other names by which most of these items came in, if nothing came in by this one.
+    Find other source names under which most of these items were imported, best match first.
 
-    A source is known by its name, so what was only renamed would come in twice.
+    A source is identified by its name, so a renamed file would otherwise be imported twice.
     """
     issues = unpack(await trio.to_thread.run_sync(_decode, args["content"]))
+    replica, under = context.node.replica, _parent(context, args["under"])
+    if replica.store.exists(worknode_id(under, CLASS_SHARED, _source(args["name"]).key)):
+        return []
+    matches: list[tuple[int, str]] = []
+    for folder in replica.store.siblings(under):
+        name = title_of(replica, folder).removesuffix(_FOLDER_SUFFIX)
+        if folder == worknode_id(under, CLASS_SHARED, _source(name).key):
+            count = sum(_contains(replica, folder, issue) for issue in issues)
+            if 2 * count > len(issues):
+                matches.append((-count, name))
+    return [name for _, name in sorted(matches)]
+
+
+def _parent(context: Context, under: str | None) -> WorknodeId:
     replica = context.node.replica
-    under = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    found: list[tuple[int, str]] = []
-    if not replica.store.exists(worknode_id(under, CLASS_SHARED, _key(args["name"]))):
-        for folder in replica.store.siblings(under):
-            name = title_of(replica, folder).removesuffix(_IMPORT)
-            if folder == worknode_id(under, CLASS_SHARED, _key(name)):
-                same = sum(_has(replica, folder, issue) for issue in issues)
-                if 2 * same > len(issues):
-                    found.append((-same, name))
-    return [name for _, name in sorted(found)]
+    return resolve(replica, under) if under else replica.store.root
 
 
-def _key(name: str) -> bytes:
-    """The birth key of the folder into which a source of this *name* is imported."""
-    return shared_key(f"items {name}")
+def _source(name: str) -> Source:
+    source = Source(shared_key(f"items {name}"), f"{name}{_FOLDER_SUFFIX}")
+    if name == CLAUDE_FLOW:
+        return evolve(source, project_of=lambda key: key.partition("/")[0])
+    return source
 
 
-def _has(replica: Replica, folder: WorknodeId, issue: Issue) -> bool:
-    """Whether an issue came into *folder*, by its id and its title: numbers alone say little."""
+def _contains(replica: Replica, folder: WorknodeId, issue: Issue) -> bool:
+    """Whether *folder* has this issue. The title must match too: ids may be mere row numbers."""
     item_id = worknode_id(folder, CLASS_SHARED, shared_key(issue.id))
     return replica.store.exists(item_id) and title_of(replica, item_id) == issue.registers["title"]
 
 
-async def _planned(
-    context: Context,
-    under: str | None,
-    issues: list[Issue],
-    skipped: list[Remark],
-    source: Source = BEADS,
-) -> ImportPlan:
-    # What is there is left as it is and reported so: it must be on disk.
+async def _match(context: Context, issues: list[Issue], folder: WorknodeId) -> list[Issue]:
+    """Give rows without an id the keys under which they were imported before."""
     await context.node.settled()
     replica = context.node.replica
-    parent = resolve(replica, under) if under else replica.store.root
+    if not replica.store.exists(folder) or not any(map(is_keyed_by_title, issues)):
+        return issues
+    stored = []
+    for fingerprint in stored_fingerprints(replica, folder):
+        stored.append(fingerprint)
+        if len(stored) % ISSUES_PER_STEP == 0:
+            await trio.lowlevel.checkpoint()
+    return await trio.to_thread.run_sync(with_stored_keys, issues, stored)
+
+
+async def _plan(
+    context: Context, under: WorknodeId, issues: list[Issue], skipped: list[Remark], source: Source
+) -> ImportPlan:
+    # What the report calls unchanged must be on disk.
+    await context.node.settled()
+    replica = context.node.replica
     registry = KindRegistry.from_store(replica.store)
-    return plan_import(replica, registry, issues, under=parent, skipped=skipped, source=source)
+    return plan_import(replica, registry, issues, under=under, skipped=skipped, source=source)
 
 
-async def _carry_out(context: Context, plan: ImportPlan, issues: int) -> None:
+async def _apply(context: Context, plan: ImportPlan, issues: int) -> None:
     writes, replica = 0, context.node.replica
     for batch in plan.steps():
         if batch:
-            await context.submit(batch)
+            await _submit(context, plan, batch)
             writes += len(batch)
-            percent = 50 * plan.looked_at // max(1, issues)
+            percent = 50 * plan.visited // max(1, issues)
             await context.emit({"writes": writes, "issues": issues, "percent": percent})
         else:
             await trio.lowlevel.checkpoint()
         await context.node.settled()
         if context.node.replica is not replica:
             raise Unavailable(
-                "the node has read its state anew meanwhile", hint="import again: nothing doubles"
+                "the node reloaded its state during the import",
+                hint="run the import again; it creates no duplicates",
             )
+
+
+async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
+    """
+    Submit a batch. If a task's rules refuse it, submit its items separately.
+
+    A refused item is left as it is, with its old digests, so the next import tries it again.
+    """
+    writes = [one for one in batch if isinstance(one, Create) or one.node not in plan.refused]
+    try:
+        if writes:
+            await context.submit(writes)
+    except (Conflict, Precondition):
+        store = context.node.replica.store
+        updates: dict[WorknodeId, list[Write]] = {}
+        creations = []
+        for write in writes:
+            if isinstance(write, Create) or not store.exists(write.node):
+                creations.append(write)
+            else:
+                updates.setdefault(write.node, []).append(write)
+        if creations:
+            await context.submit(creations)
+        for item_id, update in updates.items():
+            try:
+                await context.submit(update)
+            except (Conflict, Precondition) as error:
+                plan.refused[item_id] = "; ".join(filter(None, (error.message, error.hint)))
 
 
 def _decode(content: str) -> bytes:

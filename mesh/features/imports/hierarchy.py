@@ -1,10 +1,9 @@
 """
-The hierarchy that a tracker's export describes: one parent each, no cycles, and all other links.
+Parents and links of imported issues: one parent each, and no cycles.
 
-An issue `P.1` is a child of `P` unless it names another parent: the tracker keeps no row for that.
-Of several parents the first stands and the others become links; an edge that would close a cycle
-becomes a link too. Links to issues that are nowhere are kept as text. Everything that is not taken
-as it stands is reported.
+In beads, `P.1` is a child of `P` unless it names another parent. Of several parents the first is
+used and the others become links, as does an edge that would close a cycle. Links to unknown issues
+are kept as text. Each such change is reported.
 """
 
 from __future__ import annotations
@@ -18,37 +17,39 @@ from mesh.features.imports.records import Issue, Link, Remark
 from mesh.worknode.fuzzy_match import as_choice
 
 PARENT: Final = "parent-child"
-#: The source's words for links, and the sets that hold them here.
+OTHER_PARENTS: Final = "also_child_of"
+#: Fields by link type. As in beads, a link of type `blocks` belongs to the issue that waits.
 LINK_FIELDS: Final[Mapping[str, str]] = {
     "blocks": "depends_on",
     "discovered-from": "discovered_from",
     "related": "related",
     "relates-to": "related",
+    "blocker-of": "blocks",
+    "waived": "waived",
+    "also-child-of": OTHER_PARENTS,
 }
-OTHER_PARENTS: Final = "also_child_of"
 TEXT_LINKS: Final = "external_links"
 #: An id that names its parent.
 _CHILD: Final = re.compile(r"(.+)\.[0-9]+")
-#: Levels of parents that are taken. A guess: people's trackers are less deep, broken ones more.
+#: Levels of nesting. A guess: only broken trackers are deeper.
 DEPTH_MAX: Final = 64
 
 
 def newest(issues: Iterable[Issue]) -> tuple[dict[str, Issue], int]:
     """
-    Per id the line with the greatest `updated_at`, of equal ones the last; how many others.
+    The newest version of each issue, in file order, and the number of other versions.
 
-    The order is that of the lines that stand.
+    Of versions with equal `updated_at`, the last one wins.
     """
-    found: dict[str, Issue] = {}
+    latest: dict[str, Issue] = {}
     count = 0
     for issue in issues:
         count += 1
-        known = found.get(issue.id)
+        known = latest.get(issue.id)
         if known is None or (issue.updated_ns or 0) >= (known.updated_ns or 0):
-            found.pop(issue.id, None)
-            found[issue.id] = issue
-    ordered = sorted(found.values(), key=lambda issue: issue.line)
-    return {issue.id: issue for issue in ordered}, count - len(found)
+            latest.pop(issue.id, None)
+            latest[issue.id] = issue
+    return latest, count - len(latest)
 
 
 @define
@@ -74,12 +75,12 @@ class Hierarchy:
     def __attrs_post_init__(self) -> None:
         for issue in self.issues.values():
             for link in issue.links:
-                # An export may name a link with its other end, too.
+                # An export may list a link at either end.
                 owner = self.issues.get(link.owner)
                 if owner is None:
                     self._remark(issue, f"a dependency of {link.owner} is left out")
                 else:
-                    self._take(owner, link)
+                    self._add_link(owner, link)
         for source_id in self.issues if self.is_tracker else ():
             above = _CHILD.fullmatch(source_id)
             if above and source_id not in self.parents and self._is_known(above[1]):
@@ -91,21 +92,21 @@ class Hierarchy:
     def _is_known(self, source_id: str) -> bool:
         return source_id in self.issues or self.known(source_id)
 
-    def _take(self, issue: Issue, link: Link) -> None:
+    def _add_link(self, issue: Issue, link: Link) -> None:
         type_ = as_choice(link.type).replace("_", "-")
         if not self._is_known(link.target):
-            said = type_ if type_ in {PARENT, *LINK_FIELDS} else link.type
-            self._remark(issue, f"{said} {link.target}: no such issue, kept as text")
-            self._link(issue, TEXT_LINKS, f"{said} {link.target}")
+            name = type_ if type_ in {PARENT, *LINK_FIELDS} else link.type
+            self._remark(issue, f"{name} {link.target}: no such issue, kept as text")
+            self._link(issue, TEXT_LINKS, f"{name} {link.target}")
         elif type_ == PARENT:
-            self._take_parent(issue, link.target)
+            self._add_parent(issue, link.target)
         elif type_ in LINK_FIELDS:
             self._link(issue, LINK_FIELDS[type_], link.target)
         else:
-            self._remark(issue, f"link type {link.type!r:.40} is not known, kept as text")
+            self._remark(issue, f"link type {link.type!r:.40} is unknown, kept as text")
             self._link(issue, TEXT_LINKS, f"{link.type} {link.target}")
 
-    def _take_parent(self, issue: Issue, parent: str) -> None:
+    def _add_parent(self, issue: Issue, parent: str) -> None:
         if self.parents.get(issue.id, parent) != parent:
             self._remark(issue, f"second parent {parent} becomes a link")
             self._link(issue, OTHER_PARENTS, parent)
@@ -118,7 +119,7 @@ class Hierarchy:
         self._link(issue, OTHER_PARENTS, parent)
 
     def _cut_cycles(self) -> None:
-        """Of each cycle the edge that stands last in the file. Cost: O(issues)."""
+        """Cut each cycle at the edge that is last in the file. Cost: O(issues)."""
         place = {source_id: at for at, source_id in enumerate(self.issues)}
         seen: dict[str, str] = {}
         for start in self.issues:

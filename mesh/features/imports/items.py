@@ -1,8 +1,8 @@
 """
-Items: what any source has, said in one form, and read as the issues of an import.
+Items: the common form of everything that is imported, other than beads.
 
-A reader of files makes items; they travel to the node as lines of JSON, packed, and the plan that
-imports a tracker's lines imports them. So each source has only its own reading.
+Readers produce items in the command's process. They travel to the node as compressed JSON lines and
+become the issues of an import plan there.
 """
 
 from __future__ import annotations
@@ -22,27 +22,27 @@ from crdt.classes import define, field
 from crdt.codec import encode
 from crdt.errors import CrdtError
 from mesh.core.errors import UsageError
-from mesh.features.imports.records import ID_BYTES_MAX, KEPT_BYTES_MAX, Issue, Link, cut
+from mesh.features.imports.hierarchy import PARENT
+from mesh.features.imports.records import ID_BYTES_MAX, KEPT_BYTES_MAX, Issue, Link, cut, split_text
 from mesh.worknode.compose import TITLE_BYTES_MAX
 from mesh.worknode.kinds import SHIPPED
 from mesh.worknode.text import from_json, instant_value
 
-#: What the packed items of one import may unpack to.
+#: The size of the items of one import, decompressed.
 ITEMS_BYTES_MAX: Final = 1024 * 1024 * 1024
-#: The field that holds a source's own record whole.
+#: The field that holds the source's complete record.
 LEGACY: Final = "legacy"
-_PARENT: Final = "parent-child"
-_LINES_A_PIECE: Final = 1_000
+_LINES_PER_CHUNK: Final = 1_000
 
 
 @define
 class Item:
     """
-    One thing of a source.
+    One record of a source.
 
-    `fields` are registers by name, instants in ms; `sets` are labels and the like. `links` are
-    (type, id of the target) with the types of the `hierarchy` module. Comments are objects
-    of `text`, and maybe `at` in ms, `author` and `legacy`.
+    `fields` are registers by name, with instants in ms. `links` are (type, target id), with the
+    types of `hierarchy.LINK_FIELDS`. A comment has `text`, and optionally `at` in ms, `author` and
+    other keys. Released nodes reject unknown attributes, so add none.
     """
 
     id: str
@@ -57,133 +57,160 @@ class Item:
     warnings: list[str] = field(factory=list)
 
     def label(self, text: object) -> None:
-        """Add a label, once; nothing if there is no text."""
+        """Add a label, unless it is empty or present."""
         labels = self.sets.setdefault("labels", [])
-        said = " ".join(str(text or "").split())
-        if said and said not in labels:
-            labels.append(said)
+        label = " ".join(str(text or "").split())
+        if label and label not in labels:
+            labels.append(label)
 
 
-_NAMES: Final = tuple(each.name for each in fields(Item))
+_ATTRIBUTES: Final = tuple(each.name for each in fields(Item))
+
+
+def title_key(title: str) -> str:
+    """The key of a row that has no id. Stored data depends on it."""
+    return " ".join(title.split()).casefold()[:200]
+
+
+@define
+class TitleKeys:
+    """Issues unique keys: `title_key`, followed by a number where that is taken."""
+
+    taken: set[str] = field(factory=set)
+    _numbers: dict[str, int] = field(factory=dict, init=False)
+
+    def next(self, title: str) -> str:
+        """An unused key for a row with this title."""
+        return self.unique(title_key(title))
+
+    def unique(self, base: str) -> str:
+        """*base* if it is unused, else *base* with the next free number."""
+        key = base
+        while key in self.taken:
+            self._numbers[base] = self._numbers.get(base, 1) + 1
+            key = f"{base} ({self._numbers[base]})"
+        self.taken.add(key)
+        return key
 
 
 def pack(items: Iterable[Item]) -> bytes:
-    """The items as they travel. Half of a surrogate pair, which no text may have, becomes `?`."""
-    packer, packed, lines = zlib.compressobj(1), [], []
+    """Encode items for the node. An unpaired surrogate becomes `?`."""
+    compressor, chunks, lines = zlib.compressobj(1), [], []
     for item in items:
-        said = {name: getattr(item, name) for name in _NAMES}
-        lines.append(json.dumps(said, ensure_ascii=False, separators=(",", ":")))
-        if len(lines) == _LINES_A_PIECE:
-            packed.append(packer.compress(_bytes(lines)))
+        record = {name: getattr(item, name) for name in _ATTRIBUTES}
+        lines.append(json.dumps(record, ensure_ascii=False, separators=(",", ":")))
+        if len(lines) == _LINES_PER_CHUNK:
+            chunks.append(compressor.compress(_encode(lines)))
             lines = []
-    return b"".join((*packed, packer.compress(_bytes(lines)), packer.flush()))
+    return b"".join((*chunks, compressor.compress(_encode(lines)), compressor.flush()))
 
 
-def _bytes(lines: list[str]) -> bytes:
+def _encode(lines: list[str]) -> bytes:
     return "".join(f"{line}\n" for line in lines).encode(errors="replace")
 
 
 def unpack(data: bytes) -> list[Issue]:
     """
-    The issues that packed items stand for.
+    Decode packed items as issues.
 
     Raises:
-        UsageError: These are no packed items, or too many.
+        UsageError: The data is malformed or too large.
     """
-    unpacker = zlib.decompressobj()
+    decompressor = zlib.decompressobj()
     try:
-        text = unpacker.decompress(data, ITEMS_BYTES_MAX)
-        if unpacker.unconsumed_tail:
-            raise UsageError(f"items of more than {ITEMS_BYTES_MAX} bytes", hint="import in parts")
+        text = decompressor.decompress(data, ITEMS_BYTES_MAX)
+        if decompressor.unconsumed_tail:
+            raise UsageError(f"the items exceed {ITEMS_BYTES_MAX} bytes", hint="import in parts")
         return [_issue(Item(**json.loads(line))) for line in text.split(b"\n") if line]
     except (zlib.error, ValueError, TypeError, AttributeError, KeyError) as error:
-        raise UsageError(f"these are no packed items: {error}") from None
+        raise UsageError(f"content is not valid packed items: {error}") from None
 
 
 def _issue(item: Item) -> Issue:
     if not item.id or len(item.id.encode()) > ID_BYTES_MAX:
-        raise ValueError(f"an id has 1 to {ID_BYTES_MAX} bytes: {item.id!r:.40}")
-    title = cut(" ".join(item.title.split()), TITLE_BYTES_MAX)[0]
+        raise ValueError(f"an id must have 1 to {ID_BYTES_MAX} bytes: {item.id!r:.40}")
+    title, rest = cut(" ".join(item.title.split()), TITLE_BYTES_MAX)
+    if rest:
+        item.fields["source_title"] = item.title
+        item.warnings.append("the title is too long; all of it is in source_title")
     registers: dict[str, Value] = {"title": title or item.id, "source_id": item.id}
-    for name, said in item.fields.items():
-        registers |= dict(_register(item, name, said))
-    links = [Link(type_, target, item.id) for type_, target in item.links if target != item.id]
-    if item.parent and item.parent != item.id:
-        links.append(Link(_PARENT, item.parent, item.id))
+    for name, value in item.fields.items():
+        registers |= _registers(item, name, value)
+    links = [*item.links, *([(PARENT, item.parent)] if item.parent else [])]
+    if any(target == item.id for _, target in links):
+        item.warnings.append("a link to itself is left out")
+    if any(cut(text, KEPT_BYTES_MAX)[1] for texts in item.sets.values() for text in texts):
+        item.warnings.append(f"a label or name is cut to {KEPT_BYTES_MAX} bytes")
     return Issue(
         line=item.line,
         id=item.id,
         updated_ns=None,
         registers=registers,
-        sets={name: _members(said) for name, said in item.sets.items()},
-        links=tuple(links),
-        comments=tuple(made for said in item.comments for made in _comments(said)),
+        sets={name: _members(texts) for name, texts in item.sets.items()},
+        links=tuple(Link(type_, target, item.id) for type_, target in links if target != item.id),
+        comments=tuple(part for comment in item.comments for part in _comment_parts(comment)),
         warnings=tuple(item.warnings),
         kind=item.kind,
     )
 
 
-def _members(said: Iterable[str]) -> tuple[Value, ...]:
-    return tuple(sorted({cut(text, KEPT_BYTES_MAX)[0] for text in said if text}))
+def _members(texts: Iterable[str]) -> tuple[Value, ...]:
+    return tuple(sorted({cut(text, KEPT_BYTES_MAX)[0] for text in texts if text}))
 
 
 @cache
-def _values(kind: str) -> Mapping[str, str]:
-    known = SHIPPED.get(kind) or SHIPPED["task"]
-    return {field.name: field.value for field in known.fields}
+def _value_types(kind: str) -> Mapping[str, str]:
+    return {field.name: field.value for field in (SHIPPED.get(kind) or SHIPPED["task"]).fields}
 
 
-def _register(item: Item, name: str, said: Any) -> Iterator[tuple[str, Value]]:
+def _registers(item: Item, name: str, value: Any) -> dict[str, Value]:
+    """The register for one field, or several if its text is too long for one."""
     name = cut(name, NAME_BYTES_MAX - 8)[0]
-    if said is None or said == "":
-        return
-    if type(said) is int and _values(item.kind).get(name) == "instant":
-        yield name, instant_value(said)
-        return
-    if not isinstance(said, str):
-        value = _whole(said)
-        if value is not None:
-            yield name, value
-            return
-        said = json.dumps(said, ensure_ascii=False)
-    yield from _parts(name, said)
+    if value is None or value == "":
+        return {}
+    if type(value) is int and _value_types(item.kind).get(name) == "instant":
+        return {name: instant_value(value)}
+    if not isinstance(value, str):
+        if (structured := _structured(value)) is not None:
+            return {name: structured}
+        value = json.dumps(value, ensure_ascii=False)
+    return split_text(name, value, item.warnings)
 
 
-def _parts(name: str, text: str) -> Iterator[tuple[str, Value]]:
-    """A text; what is too long for one field goes on in `name_2` and so on."""
-    number = 1
-    while text:
-        head, text = cut(text, KEPT_BYTES_MAX)
-        yield name if number == 1 else f"{name}_{number}", head
-        number += 1
-
-
-def _whole(said: Any) -> Value:
-    """Numbers, lists and objects as they are; None if one value cannot hold them."""
+def _structured(document: Any) -> Value:
+    """A number, list or object as one value; None if it does not fit."""
     try:
-        value = from_json(said)
+        value = from_json(document)
         check_value(value)
         return value if len(encode(value)) <= KEPT_BYTES_MAX else None
     except (UsageError, CrdtError, FormError):
         return None
 
 
-def _comments(said: Mapping[str, Any]) -> Iterator[Value]:
-    pairs: list[Value] = []
-    if type(said.get("at")) is int:
-        pairs.append(("at", instant_value(said["at"])))
-    if said.get("author"):
-        pairs.append(("author", cut(str(said["author"]), TITLE_BYTES_MAX)[0]))
-    legacy = said.get(LEGACY)
-    rest, kept = str(said.get("text") or "-"), None if legacy is None else _whole(legacy)
-    if legacy is not None and kept is None:
-        rest = f"{rest}\n\n{json.dumps(legacy, ensure_ascii=False)}"
-    if kept is not None and len(rest.encode()) + len(encode(kept)) <= KEPT_BYTES_MAX:
-        yield (TAG_PAIRS, *pairs, (LEGACY, kept), ("text", rest))
-        return
-    if kept is not None:
-        yield (TAG_PAIRS, *pairs, (LEGACY, kept), ("text", "-"))
-    # A long one becomes several.
+def _comment_parts(comment: Mapping[str, Any]) -> Iterator[Value]:
+    """The log records of one comment: several if it is too long for one."""
+    header: dict[str, Value] = {}
+    if type(comment.get("at")) is int:
+        header["at"] = instant_value(comment["at"])
+    if comment.get("author"):
+        header["author"] = cut(str(comment["author"]), TITLE_BYTES_MAX)[0]
+
+    def record(text: str, more: Mapping[str, Value]) -> Value:
+        return (TAG_PAIRS, *sorted({**header, **more, "text": text}.items()))
+
+    rest = str(comment.get("text") or "-")
+    extra: dict[str, Value] = {}
+    for name, value in comment.items():
+        if name in {"at", "author", "text"} or value is None:
+            continue
+        structured = _structured(value)
+        if structured is None or len(encode((*extra.values(), structured))) > KEPT_BYTES_MAX:
+            rest += f"\n\n{json.dumps(value, ensure_ascii=False)}"
+        else:
+            extra[name] = structured
+    if extra and len(rest.encode()) + len(encode(tuple(extra.values()))) > KEPT_BYTES_MAX:
+        yield record("-", extra)
+        extra = {}
     while rest:
         text, rest = cut(rest, KEPT_BYTES_MAX)
-        yield (TAG_PAIRS, *pairs, ("text", text))
+        yield record(text, extra)

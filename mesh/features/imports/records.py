@@ -1,9 +1,8 @@
 """
-Documents of a tracker's export as issues: what each says, in values of the mesh.
+Issues, the input of an import plan, and the reader that makes them from a beads export.
 
-Nothing in a file may stop an import, and nothing that stands there is lost for its form: a field
-that cannot be read as what it is keeps its place among the keys that the mesh has no field for, and
-is named. So only a document without an id is left out.
+Nothing in a file stops an import. A value of the wrong type is kept in `source_extra` and reported,
+so only a document without an id is left out.
 """
 
 from __future__ import annotations
@@ -24,14 +23,14 @@ from mesh.worknode.compose import TITLE_BYTES_MAX
 from mesh.worknode.fuzzy_match import choice_of, priority_of
 from mesh.worknode.text import from_json, instant_value, parse_nanoseconds
 
-#: Issues that one file may hold; what comes after is reported and left out.
+#: Issues per file; further ones are reported and left out.
 ISSUES_MAX: Final = 1_000_000
-#: Source ids beyond this are a mistake, not ids.
+#: A longer source id is rejected.
 ID_BYTES_MAX: Final = 1_024
-#: Longer texts go on in a further field. Below the bound of one value by its overhead.
+#: Longer text continues in another field. This is the limit of a value, less its overhead.
 KEPT_BYTES_MAX: Final = TEXT_BYTES_MAX - 1_024
 
-#: The tracker's words for the state of an issue, and what they become here.
+#: Statuses by their names in beads.
 STATUSES: Final[Mapping[str, str]] = {
     "open": "pending",
     "in_progress": "pending",
@@ -48,8 +47,8 @@ _TEXTS: Final = {
     "issue_type": "type",
     "status": "source_status",
 }
-#: Of these spaces at the ends say nothing.
-_WORDS: Final = frozenset({"external_ref", "issue_type", "status"})
+#: Keys whose values are stripped of surrounding space.
+_STRIPPED: Final = frozenset({"external_ref", "issue_type", "status"})
 _INSTANTS: Final = {
     "created_at": "created_at",
     "updated_at": "updated_at",
@@ -62,7 +61,7 @@ _READ: Final = frozenset(
     | _TEXTS.keys()
     | _INSTANTS.keys()
 )
-#: How a time that nobody has set is written by programs in Go.
+#: How Go writes an unset time.
 _NO_TIME: Final = "0001-01-01T00:00:00"
 
 
@@ -75,19 +74,19 @@ class RemarkView(TypedDict):
 
 @frozen
 class Remark:
-    """What is to be said about one line of the file."""
+    """A message about one line of the file."""
 
     line: int
     reason: str
 
     def to_json(self) -> RemarkView:
-        """The form of the command line's report."""
+        """The JSON form."""
         return {"line": self.line, "reason": self.reason}
 
 
 @frozen
 class Link:
-    """A dependency of the source: of the issue *owner* on *target*, by the source's word for it."""
+    """A link from the issue *owner* to *target*, with the source's name for its type."""
 
     type: str
     target: str
@@ -96,7 +95,7 @@ class Link:
 
 @frozen
 class Issue:
-    """One document of the file, in values of the mesh."""
+    """One record of the source, converted to the mesh's values."""
 
     line: int
     id: str
@@ -110,15 +109,15 @@ class Issue:
 
 
 class BadLine(ValueError):
-    """A document cannot be taken for an issue; the message is the reason for people."""
+    """A document is not an issue; the message says why."""
 
 
 def read_lines(source: bytes | Iterable[bytes]) -> tuple[list[Issue], list[Remark]]:
     """
-    All issues of a file, and what was left out and why.
+    Read the issues of a file, and report the lines that are left out.
 
     Args:
-        source: The whole file, or pieces of it of any size, such as a file opened in binary mode.
+        source: The whole file, or chunks of any size, such as a file opened in binary mode.
     """
     issues: list[Issue] = []
     skipped: list[Remark] = []
@@ -131,21 +130,21 @@ def read_lines(source: bytes | Iterable[bytes]) -> tuple[list[Issue], list[Remar
         if len(issues) < ISSUES_MAX:
             issues.append(issue)
         else:
-            reason = f"after the {ISSUES_MAX} issues that one import takes"
+            reason = f"beyond the limit of {ISSUES_MAX} issues per import"
             skipped.append(Remark(document.line, reason))
     return issues, skipped
 
 
 def read_issue(document: Document) -> Issue:
     """
-    One document as an issue.
+    Convert one document.
 
     Raises:
-        BadLine: It is none; the message says why.
+        BadLine: It is not an issue.
     """
     if document.reason:
         raise BadLine(document.reason)
-    source = _Source(document.found, list(document.warnings))
+    source = _Source(document.content, list(document.warnings))
     source_id = source.text("id")
     if not source_id:
         raise BadLine("no id")
@@ -158,7 +157,8 @@ def read_issue(document: Document) -> Issue:
         "estimate": _estimate(source),
     }
     for key, name in _TEXTS.items():
-        registers |= _parts(source, key, name)
+        text = source.text(key) or ""
+        registers |= split_text(name, text.strip() if key in _STRIPPED else text, source.warnings)
     times = {name: source.instant(key) for key, name in _INSTANTS.items()}
     for name, nanoseconds in times.items():
         if nanoseconds is not None:
@@ -167,7 +167,7 @@ def read_issue(document: Document) -> Issue:
     assignee = (source.text("assignee") or "").strip()
     links, comments = tuple(_links(source, source_id)), tuple(_comments(source))
     labels = _labels(source)
-    # The last one: it takes what the others could not read.
+    # Last, because it collects what the others could not read.
     registers["source_extra"] = _extra(source)
     return Issue(
         line=document.line,
@@ -183,34 +183,34 @@ def read_issue(document: Document) -> Issue:
 
 @define
 class _Source:
-    """The keys of one document; what has another form than expected is noted as *odd*."""
+    """The keys of one document. Those with unexpected values are collected in `invalid`."""
 
-    found: Mapping[str, Any]
+    document: Mapping[str, Any]
     warnings: list[str]
     kept: str = "kept in source_extra"
-    odd: dict[str, None] = attribute(factory=dict)
+    invalid: dict[str, None] = attribute(factory=dict)
 
-    def misfit(self, key: str, expected: str) -> None:
-        """Keep what stands under *key* as it is, and say so."""
-        if key not in self.odd:
+    def reject(self, key: str, expected: str) -> None:
+        """Keep the value of *key* unchanged, with a warning."""
+        if key not in self.invalid:
             self.warnings.append(
-                f"{key} is not {expected} but {self.found[key]!r:.40}, {self.kept}"
+                f"{key} is not {expected} but {self.document[key]!r:.40}, {self.kept}"
             )
-        self.odd[key] = None
+        self.invalid[key] = None
 
     def text(self, key: str) -> str | None:
-        value = self.found.get(key)
+        value = self.document.get(key)
         if isinstance(value, int | float) and not isinstance(value, bool):
             value = str(value)
         if value is not None and not isinstance(value, str):
-            self.misfit(key, "a text")
+            self.reject(key, "text")
             return None
         return value or None
 
     def rows(self, key: str) -> list[Any]:
-        rows = self.found.get(key)
+        rows = self.document.get(key)
         if rows is not None and not isinstance(rows, list):
-            self.misfit(key, "a list")
+            self.reject(key, "a list")
             return []
         return rows or []
 
@@ -218,14 +218,14 @@ class _Source:
         text = self.text(key)
         if text is None or text.startswith(_NO_TIME):
             return None
-        found = _nanoseconds(text)
-        if found is None:
-            self.misfit(key, "an instant")
-        return found
+        parsed = _nanoseconds(text)
+        if parsed is None:
+            self.reject(key, "an instant")
+        return parsed
 
 
 def _nanoseconds(text: str) -> int | None:
-    """Of an instant; one without a zone is in UTC, as databases write them."""
+    """Parse an instant. Without a zone it is in UTC, as databases write it."""
     for zone in ("", "+00:00"):
         try:
             return parse_nanoseconds(text.strip() + zone)
@@ -235,7 +235,7 @@ def _nanoseconds(text: str) -> int | None:
 
 
 def cut(text: str, most: int) -> tuple[str, str]:
-    """The beginning of *text* that has at most so many bytes, and the rest."""
+    """Split *text* after at most *most* bytes, between characters."""
     if len(text) <= most // 4:
         return text, ""
     head = text.encode()[:most].decode(errors="ignore")
@@ -246,62 +246,60 @@ def _title(source: _Source, source_id: str) -> str:
     line = " ".join((source.text("title") or "").split())
     title, rest = cut(line, TITLE_BYTES_MAX)
     if rest:
-        source.misfit("title", f"{TITLE_BYTES_MAX} bytes or shorter")
+        source.reject("title", f"{TITLE_BYTES_MAX} bytes or shorter")
     return title or source_id
 
 
-def _parts(source: _Source, key: str, name: str) -> Iterator[tuple[str, Value]]:
-    """The field *name*; what is too long for one value goes on in `name_2` and so on."""
-    rest, number = source.text(key), 1
-    if key in _WORDS:
-        rest = (rest or "").strip()
-    while rest:
-        text, rest = cut(rest, KEPT_BYTES_MAX)
-        if number == 2:
-            source.warnings.append(f"{key} is longer than one field holds: it goes on in {name}_2")
-        yield name if number == 1 else f"{name}_{number}", text
-        number += 1
+def split_text(name: str, text: str, warnings: list[str]) -> dict[str, Value]:
+    """The field *name*, continued in `name_2` and so on if *text* is too long for one value."""
+    parts: dict[str, Value] = {}
+    while text:
+        part_name = f"{name}_{len(parts) + 1}" if parts else name
+        parts[part_name], text = cut(text, KEPT_BYTES_MAX)
+    if len(parts) > 1:
+        warnings.append(f"{name} is too long for one field; it continues in {name}_2")
+    return parts
 
 
-def _status(said: Value) -> str:
-    if not isinstance(said, str):
+def _status(word: Value) -> str:
+    if not isinstance(word, str):
         return "pending"
-    known = choice_of(said, STATUSES)
+    known = choice_of(word, STATUSES)
     return STATUSES[known] if known else "pending"
 
 
 def _priority(source: _Source) -> int | None:
-    # Exporters of the tracker left zeros out for a time, and its own reader takes absence as zero.
-    given = source.found.get("priority")
-    if given is None:
+    # Some versions of beads omit zeros, and beads itself reads a missing priority as 0.
+    raw = source.document.get("priority")
+    if raw is None:
         return 0
-    found = None if isinstance(given, bool) else priority_of(str(given))
-    if found is None or found > 4:
-        source.misfit("priority", "0 to 4")
+    parsed = None if isinstance(raw, bool) else priority_of(str(raw))
+    if parsed is None or parsed > 4:
+        source.reject("priority", "0 to 4")
         return None
-    return found
+    return parsed
 
 
 def _estimate(source: _Source) -> int | None:
-    given = source.found.get("estimated_minutes")
-    if given is None:
+    raw = source.document.get("estimated_minutes")
+    if raw is None:
         return None
     try:
-        minutes = -1 if isinstance(given, bool) else round(float(given))
+        minutes = -1 if isinstance(raw, bool) else round(float(raw))
     except (TypeError, ValueError, OverflowError):
         minutes = -1
     if not 0 <= minutes < 1 << 40:
-        source.misfit("estimated_minutes", "a number of minutes")
+        source.reject("estimated_minutes", "a number of minutes")
         return None
     return 60 * minutes
 
 
 def _labels(source: _Source) -> tuple[Value, ...]:
-    given = source.found.get("labels")
-    rows = given.split(",") if isinstance(given, str) else source.rows("labels")
+    raw = source.document.get("labels")
+    rows = raw.split(",") if isinstance(raw, str) else source.rows("labels")
     labels = {str(row).strip() for row in rows if isinstance(row, str | int | float)}
     if any(not isinstance(row, str | int | float) for row in rows):
-        source.misfit("labels", "a list of texts")
+        source.reject("labels", "a list of strings")
     return tuple(sorted(cut(label, KEPT_BYTES_MAX)[0] for label in labels if label))
 
 
@@ -309,16 +307,16 @@ def _links(source: _Source, source_id: str) -> dict[Link, None]:
     """All dependencies that the document names, in their order."""
     links: dict[Link, None] = {}
     for row in source.rows("dependencies"):
-        # What the tracker prints for one issue names the others whole, not only by their ids.
+        # `bd show --json` lists whole issues instead of links.
         row = {"depends_on_id": row} if isinstance(row, str) else row  # noqa: PLW2901
         if not isinstance(row, dict):
-            source.misfit("dependencies", "a list of links")
+            source.reject("dependencies", "a list of links")
             continue
         target = row.get("depends_on_id") or row.get("id")
         type_ = row.get("type") if "depends_on_id" in row else row.get("dependency_type")
         owner = row.get("issue_id") or source_id
         if not isinstance(target, str) or not isinstance(owner, str):
-            source.misfit("dependencies", "a list of links")
+            source.reject("dependencies", "a list of links")
         elif target == owner:
             source.warnings.append("a dependency on itself is left out")
         else:
@@ -332,31 +330,35 @@ def _links(source: _Source, source_id: str) -> dict[Link, None]:
 def _comments(source: _Source) -> Iterator[Value]:
     for row in source.rows("comments"):
         if not isinstance(row, dict | str):
-            source.misfit("comments", "a list of comments")
+            source.reject("comments", "a list of comments")
             continue
-        found = {"text": row} if isinstance(row, str) else row
-        said = _Source(found, source.warnings, "left out of a comment")
-        at, author, rest = said.instant("created_at"), said.text("author"), said.text("text")
+        record = {"text": row} if isinstance(row, str) else row
+        comment = _Source(record, source.warnings, "left out of a comment")
+        at, author, rest = (
+            comment.instant("created_at"),
+            comment.text("author"),
+            comment.text("text"),
+        )
         pairs: list[Value] = []
         if at is not None:
             pairs.append(("at", instant_value(at // 1_000_000)))
         if author is not None:
             pairs.append(("author", cut(author, TITLE_BYTES_MAX)[0]))
-        # A long one becomes several.
+        # A long comment is split.
         while rest:
             text, rest = cut(rest, KEPT_BYTES_MAX)
             yield (TAG_PAIRS, *pairs, ("text", text))
 
 
 def _extra(source: _Source) -> Value:
-    """What the file says and the mesh has no field for: kept as it stands."""
+    """The keys that have no field in the mesh, unchanged."""
     rest: dict[str, Value] = {}
     sizes: dict[str, int] = {}
-    for key, said in source.found.items():
-        if said is None or (key in _READ and key not in source.odd):
+    for key, value in source.document.items():
+        if value is None or (key in _READ and key not in source.invalid):
             continue
         try:
-            rest[key] = from_json(said, depth=11)
+            rest[key] = from_json(value, depth=11)
             sizes[key] = len(encode((key, rest[key]))) + 8
         except (UsageError, CrdtError) as error:
             rest.pop(key, None)

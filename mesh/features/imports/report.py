@@ -1,4 +1,4 @@
-"""What an import tells of itself, in the form of the command line."""
+"""The report of an import."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from crdt.classes import define, field
 from mesh.features.imports.records import Remark, RemarkView
 from mesh.worknode.text import id_text
 
-#: Remarks that a report holds; the rest is counted.
+#: Entries in each list of a report; further ones are only counted.
 REMARKS_MAX: Final = 1_000
 
 
@@ -31,7 +31,7 @@ class ImportResult(TypedDict):
 
 @define
 class Report:
-    """What an import did. It is complete when the last batch was taken."""
+    """What an import did. It is complete once the plan's last batch was taken."""
 
     root: WorknodeId
     skipped: list[Remark]
@@ -41,12 +41,12 @@ class Report:
     unchanged: int = 0
     #: Lines that a later line of the same id replaces.
     superseded: int = 0
-    #: Ids of issues that earlier imports brought in and this file does not have.
+    #: Ids of issues from earlier imports that this file does not have.
     absent: list[str] = field(factory=list)
 
     def to_json(self) -> ImportResult:
-        """The keys that the command line documents, and more."""
-        found: ImportResult = {
+        """The JSON form, with each list cut to `REMARKS_MAX`."""
+        result: ImportResult = {
             "created": self.created,
             "updated": self.updated,
             "unchanged": self.unchanged,
@@ -57,9 +57,9 @@ class Report:
             "absent": self.absent[:REMARKS_MAX],
         }
         if len(self.skipped) > REMARKS_MAX:
-            found["skipped_not_shown"] = len(self.skipped) - REMARKS_MAX
+            result["skipped_not_shown"] = len(self.skipped) - REMARKS_MAX
         if len(self.warnings) > REMARKS_MAX:
-            found["warnings_not_shown"] = len(self.warnings) - REMARKS_MAX
+            result["warnings_not_shown"] = len(self.warnings) - REMARKS_MAX
         if len(self.absent) > REMARKS_MAX:
-            found["absent_not_shown"] = len(self.absent) - REMARKS_MAX
-        return found
+            result["absent_not_shown"] = len(self.absent) - REMARKS_MAX
+        return result

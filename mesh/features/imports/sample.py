@@ -1,8 +1,8 @@
 """
-A small tracker that nobody has: lines for the demo and the tests, the same for the same seed.
+A generated beads export for the demo and the tests.
 
-It has what real exports have: epics within epics, children before their parents, lines of an
-issue's past, a second parent, comments, labels, and a link to an issue that is nowhere.
+Like real exports, it has nested epics, children before their parents, old versions of issues, a
+second parent, comments, labels, and a link to a missing issue.
 """
 
 from __future__ import annotations
@@ -37,35 +37,35 @@ _PEOPLE: Final = ("ana", "ben", "chloe", "dev")
 
 @define
 class _Sample:
-    dice: random.Random
+    rng: random.Random
     records: list[dict[str, Any]] = field(factory=list)
 
     def time(self, hours: int) -> str:
         return (_START + timedelta(hours=hours)).isoformat()
 
     def issue(self, source_id: str, title: str, type_: str, hours: int) -> dict[str, Any]:
-        status = self.dice.choice(_STATUSES)
-        touched = hours + self.dice.randrange(1, 200)
+        status = self.rng.choice(_STATUSES)
+        touched = hours + self.rng.randrange(1, 200)
         record: dict[str, Any] = {
             "id": source_id,
             "title": title,
             "description": f"{title}, so that nobody has to think about it again.",
             "status": status,
-            "priority": self.dice.randrange(5),
+            "priority": self.rng.randrange(5),
             "issue_type": type_,
             "created_at": self.time(hours),
             "updated_at": self.time(touched),
         }
         if status == "closed":
             record["closed_at"] = self.time(touched)
-        if self.dice.random() < 0.5:
-            record["labels"] = sorted(self.dice.sample(_LABELS, self.dice.randrange(1, 3)))
-        if self.dice.random() < 0.3:
+        if self.rng.random() < 0.5:
+            record["labels"] = sorted(self.rng.sample(_LABELS, self.rng.randrange(1, 3)))
+        if self.rng.random() < 0.3:
             record["comments"] = [
                 {
                     "id": 1,
                     "issue_id": source_id,
-                    "author": self.dice.choice(_PEOPLE),
+                    "author": self.rng.choice(_PEOPLE),
                     "text": "Looks right to me.",
                     "created_at": self.time(touched),
                 }
@@ -75,7 +75,7 @@ class _Sample:
 
     def link(self, record: dict[str, Any], target: str, type_: str) -> None:
         row = {"issue_id": record["id"], "depends_on_id": target, "type": type_}
-        row |= {"created_at": record["created_at"], "created_by": self.dice.choice(_PEOPLE)}
+        row |= {"created_at": record["created_at"], "created_by": self.rng.choice(_PEOPLE)}
         record.setdefault("dependencies", []).append(row)
 
     def epics(self) -> list[str]:
@@ -89,21 +89,21 @@ class _Sample:
     def tasks(self, epics: list[str], count: int) -> None:
         names = [f"wm-{at:03}" for at in range(count)]
         for at, name in enumerate(names):
-            title = f"{self.dice.choice(_VERBS)} {self.dice.choice(_THINGS)}"
-            record = self.issue(name, title, self.dice.choice(_TYPES), 10 + at)
-            if self.dice.random() < 0.8:
-                self.link(record, self.dice.choice(epics), "parent-child")
-            if at and self.dice.random() < 0.4:
-                kind = self.dice.choice(("blocks", "blocks", "discovered-from", "related"))
-                self.link(record, names[self.dice.randrange(at)], kind)
-        # Two that a reader of such files must bear: a second parent and a link into nowhere.
+            title = f"{self.rng.choice(_VERBS)} {self.rng.choice(_THINGS)}"
+            record = self.issue(name, title, self.rng.choice(_TYPES), 10 + at)
+            if self.rng.random() < 0.8:
+                self.link(record, self.rng.choice(epics), "parent-child")
+            if at and self.rng.random() < 0.4:
+                kind = self.rng.choice(("blocks", "blocks", "discovered-from", "related"))
+                self.link(record, names[self.rng.randrange(at)], kind)
+        # A second parent, and a link to a missing issue.
         self.link(self.records[-1], epics[0], "parent-child")
         self.link(self.records[-1], epics[1], "parent-child")
         self.link(self.records[-2], "wm-gone", "blocks")
 
     def past(self, count: int) -> list[dict[str, Any]]:
         """Earlier lines of some issues, which later ones replace."""
-        chosen = self.dice.sample(self.records, count)
+        chosen = self.rng.sample(self.records, count)
         return [
             {**record, "status": "open", "updated_at": record["created_at"], "title": "(draft)"}
             for record in chosen
@@ -112,16 +112,16 @@ class _Sample:
 
 def sample_tracker(*, seed: int = 7, issues: int = 60) -> bytes:
     """
-    The export of a made-up tracker.
+    Generate an export.
 
     Args:
         seed: The same seed gives the same bytes.
-        issues: How many, at least 10, epics among them; a few more lines are of their past.
+        issues: The number of issues, at least 10. Old versions add a few more lines.
     """
     assert issues >= 10, issues
-    # Not a secret: the demo must show everybody the same.
+    # Seeded, so that the demo is reproducible.
     sample = _Sample(random.Random(seed))  # noqa: S311
     sample.tasks(sample.epics(), issues - len(_EPICS))
     lines = sample.records + sample.past(max(1, issues // 12))
-    sample.dice.shuffle(lines)
+    sample.rng.shuffle(lines)
     return b"".join(json.dumps(line).encode() + b"\n" for line in lines)

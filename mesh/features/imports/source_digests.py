@@ -1,12 +1,12 @@
 """
-The shadow of an import: digests of what the source said last time, kept with the Worknode.
+Source digests: hashes of what the last import read, stored with each Worknode.
 
-A field is written when the *source* has changed since, and not when the mesh has: what people here
-have changed survives the next import of an unchanged export. Of sets each member has a digest, so
-that a member that the source dropped is taken out and one that was added here stays.
+A field is written when the source has changed, not when the mesh has, so local edits survive the
+next import. Each member of a set has its own digest: a member that the source dropped is removed,
+and one that was added here stays.
 
-It is a multi-value: machines that import while apart leave one each, and the next import sees what
-only an older export has said.
+The digests are a multi-value. Concurrent imports leave one each, from which the next import learns
+what only an older export contained.
 """
 
 from __future__ import annotations
@@ -25,25 +25,25 @@ from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.worknode.reading import Readable, members, register
 
-#: The fields of the door that hold it; views do not show them.
-SHADOW: Final = "_import"
-SHADOW_PARENT: Final = "_import_parent"
-_BYTES: Final = 8
+#: Hidden fields: the digests, and the source id of the parent that the last import applied.
+DIGESTS_FIELD: Final = "_import"
+PARENT_FIELD: Final = "_import_parent"
+_DIGEST_BYTES: Final = 8
 
 
-def mark(value: Value) -> bytes:
-    """A short digest: it tells changes of one field apart, it protects nothing."""
-    return hashlib.blake2b(encode(value), digest_size=_BYTES).digest()
+def digest(value: Value) -> bytes:
+    """A short hash for detecting changes. It is not a security measure."""
+    return hashlib.blake2b(encode(value), digest_size=_DIGEST_BYTES).digest()
 
 
 @frozen
-class Shadow:
-    """What the source said: when, and digests by field and set."""
+class SourceDigests:
+    """One version of an issue in its source: its time, and digests by register and set."""
 
     updated_ms: int | None
     registers: Mapping[str, bytes]
     sets: Mapping[str, frozenset[bytes]]
-    #: The source's id of the parent, empty without one.
+    #: The source id of the parent, or empty.
     parent: str = ""
 
     @classmethod
@@ -53,29 +53,29 @@ class Shadow:
         registers: Mapping[str, Value],
         sets: Mapping[str, Iterable[Value]],
         parent: str = "",
-    ) -> Shadow:
-        """The shadow of what a source says."""
+    ) -> SourceDigests:
+        """Compute the digests of these values."""
         return cls(
             None if updated_ns is None else updated_ns // 1_000_000,
-            {name: mark(value) for name, value in registers.items()},
-            {name: found for name, rows in sets.items() if (found := frozenset(map(mark, rows)))},
+            {name: digest(value) for name, value in registers.items()},
+            {name: keys for name, rows in sets.items() if (keys := frozenset(map(digest, rows)))},
             parent,
         )
 
     @classmethod
-    def joined(cls, found: Sequence[Shadow]) -> Shadow:
-        """The first, with the members of all: what only others have said is to be taken out."""
+    def joined(cls, versions: Sequence[SourceDigests]) -> SourceDigests:
+        """The first version with the set members of all, so that outdated members get removed."""
         sets: dict[str, frozenset[bytes]] = {}
-        for each in found:
-            for name, marks in each.sets.items():
-                sets[name] = sets.get(name, frozenset()) | marks
-        return evolve(found[0], sets=sets)
+        for version in versions:
+            for name, digests in version.sets.items():
+                sets[name] = sets.get(name, frozenset()) | digests
+        return evolve(versions[0], sets=sets)
 
     def to_value(self) -> Value:
-        """What the register holds."""
+        """The stored form."""
         at: Value = None if self.updated_ms is None else (TAG_INSTANT, self.updated_ms)
         sets: dict[str, Value] = {
-            name: (TAG_LIST, *sorted(marks)) for name, marks in self.sets.items()
+            name: (TAG_LIST, *sorted(digests)) for name, digests in self.sets.items()
         }
         registers: Value = (TAG_PAIRS, *sorted(self.registers.items()))
         members: Value = (TAG_PAIRS, *sorted(sets.items()))
@@ -83,24 +83,23 @@ class Shadow:
         return (TAG_PAIRS, ("at", at), *parent, ("registers", registers), ("sets", members))
 
     @classmethod
-    def from_value(cls, value: Value) -> Shadow | None:
-        """Read a shadow; None if there is none, or what a peer has put there is none."""
-        found = _pairs(value)
-        at = found.get("at")
+    def from_value(cls, value: Value) -> SourceDigests | None:
+        """Parse the stored form, which any peer may have written; None if it is not one."""
+        pairs = _pairs(value)
+        if not pairs:
+            return None
+        at, parent = pairs.get("at"), pairs.get("parent")
         updated = at[1] if isinstance(at, tuple) and at[0] == TAG_INSTANT else None
         registers = {
-            name: digest
-            for name, digest in _pairs(found.get("registers")).items()
-            if isinstance(digest, bytes)
+            name: one
+            for name, one in _pairs(pairs.get("registers")).items()
+            if isinstance(one, bytes)
         }
         sets = {
-            name: frozenset(digest for digest in marks[1:] if isinstance(digest, bytes))
-            for name, marks in _pairs(found.get("sets")).items()
-            if isinstance(marks, tuple) and marks[0] == TAG_LIST
+            name: frozenset(one for one in digests[1:] if isinstance(one, bytes))
+            for name, digests in _pairs(pairs.get("sets")).items()
+            if isinstance(digests, tuple) and digests[0] == TAG_LIST
         }
-        if not found:
-            return None
-        parent = found.get("parent")
         return cls(
             updated if isinstance(updated, int) else None,
             registers,
@@ -109,29 +108,29 @@ class Shadow:
         )
 
 
-def shadows(replica: Readable, worknode_id: WorknodeId) -> list[Shadow]:
-    """What imports have left of one Worknode, that of the newest export first."""
-    found = [
-        shadow
-        for value in members(replica, worknode_id, NS_PLAIN, SHADOW, MULTI)
-        if (shadow := Shadow.from_value(value)) is not None
+def stored_digests(replica: Readable, worknode_id: WorknodeId) -> list[SourceDigests]:
+    """The digests that imports left on a Worknode, the newest export first."""
+    versions = [
+        version
+        for value in members(replica, worknode_id, NS_PLAIN, DIGESTS_FIELD, MULTI)
+        if (version := SourceDigests.from_value(value)) is not None
     ]
-    # The first version kept one, and the parent beside it.
-    old = Shadow.from_value(register(replica, worknode_id, NS_PLAIN, SHADOW))
+    # The first release used a register, and kept the parent separately.
+    old = SourceDigests.from_value(register(replica, worknode_id, NS_PLAIN, DIGESTS_FIELD))
     if old is not None:
-        parent = register(replica, worknode_id, NS_PLAIN, SHADOW_PARENT)
-        found.append(evolve(old, parent=parent if isinstance(parent, str) else ""))
-    return sorted(
-        found, key=lambda each: (each.updated_ms or 0, mark(each.to_value())), reverse=True
-    )
+        parent = register(replica, worknode_id, NS_PLAIN, PARENT_FIELD)
+        versions.append(evolve(old, parent=parent if isinstance(parent, str) else ""))
+    if len(versions) > 1:
+        versions.sort(key=lambda one: (one.updated_ms or 0, digest(one.to_value())), reverse=True)
+    return versions
 
 
 def _pairs(value: Value) -> dict[str, Value]:
-    """The pairs of a value, which the value grammar has checked; empty if it is none."""
+    """A value of pairs as a dictionary; empty for any other value."""
     if not isinstance(value, tuple) or not value or value[0] != TAG_PAIRS:
         return {}
-    found: dict[str, Value] = {}
+    pairs: dict[str, Value] = {}
     for pair in value[1:]:
         assert isinstance(pair, tuple) and isinstance(pair[0], str), "the grammar checked pairs"
-        found[pair[0]] = pair[1]
-    return found
+        pairs[pair[0]] = pair[1]
+    return pairs

@@ -1,4 +1,4 @@
-"""Rows: operations that bring in other trackers' exports."""
+"""Operation specs for imports."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-#: Bytes of one import; a larger export is imported in parts, since nothing doubles.
+#: Bytes of one import. A larger export can be imported in parts.
 IMPORT_BYTES_MAX: Final = 64 * 1024 * 1024
-#: The same in base64, in which bytes travel in JSON.
+#: The same in base64.
 _TEXT_BYTES_MAX: Final = IMPORT_BYTES_MAX // 3 * 4 + 4
+#: The source name that all Claude Flow projects share.
+CLAUDE_FLOW: Final = "Claude Flow"
 
 FAMILY: Final = Family(
     "imports",
@@ -25,12 +27,12 @@ FAMILY: Final = Family(
                     bytes_max=_TEXT_BYTES_MAX,
                     help="The export's bytes, in base64.",
                 ),
-                Argument("under", value="NODE", help="Where it goes. Default: the root."),
+                Argument("under", value="ITEM", help="Parent of the import. Default: the root."),
             ),
             effect="write",
             bytes_max=_TEXT_BYTES_MAX + 64 * 1024,
             is_command=False,
-            help="What `mesh import beads` does.",
+            help="Import a beads export.",
             answer="`created, updated, unchanged, skipped, superseded, warnings, absent, root`",
             needs="CREATE, WRITE",
         ),
@@ -44,16 +46,14 @@ FAMILY: Final = Family(
                     bytes_max=_TEXT_BYTES_MAX,
                     help="Packed items (`mesh.features.imports.items`), in base64.",
                 ),
-                Argument(
-                    "name", required=True, help="Of the source; another one is another import."
-                ),
-                Argument("under", value="NODE", help="Where it goes. Default: the root."),
-                Argument("dry_run", type="flag", help="Only say what would be done."),
+                Argument("name", required=True, help="Identifies the source in later imports."),
+                Argument("under", value="ITEM", help="Parent of the import. Default: the root."),
+                Argument("dry_run", type="flag", help="Report what would change; write nothing."),
             ),
             effect="write",
             bytes_max=_TEXT_BYTES_MAX + 64 * 1024,
             is_command=False,
-            help="What the other imports do, once they have read their files.",
+            help="Import items that a reader has produced from a file.",
             answer="as `import_beads`",
             needs="CREATE, WRITE",
         ),
@@ -65,15 +65,15 @@ FAMILY: Final = Family(
                     "content",
                     required=True,
                     bytes_max=_TEXT_BYTES_MAX,
-                    help="Some of the items, packed as for `import_items`.",
+                    help="A sample of the items, packed as for `import_items`.",
                 ),
-                Argument("name", required=True, help="Of the source, as it is called now."),
-                Argument("under", value="NODE", help="Where it is to go. Default: the root."),
+                Argument("name", required=True, help="The source's current name."),
+                Argument("under", value="ITEM", help="Parent of the import. Default: the root."),
             ),
             effect="read",
             is_command=False,
-            help="By which other names most of a source has come in before.",
-            answer="a list of names, the best first; none if there was an import by this one",
+            help="Find the names under which most of a source was imported before.",
+            answer="a list of names, best match first; empty if this name was imported before",
         ),
     ),
 )

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cli.app import App
-from cli.commands.csv_reimport import bring_back, lines_of, refuse_own
+from cli.commands.csv_reimport import apply_edits, exported_rows, read_foreign, refuse_own
 from mesh.core.errors import Conflict, UsageError
 from mesh.features.imports.lists import read_list
 from tests.mesh.node.test_node import founded
@@ -41,14 +41,14 @@ def test_only_what_was_edited_is_written_where_it_belongs(tmp_path: Path) -> Non
         {"title": "Drei", "path": "/acme/Zwei", "labels": "b, a"},
     )
     app.call("update", {"node": one["id"], "set": [["priority", "0"]]})
-    found = bring_back(app, data, where)
+    found = apply_edits(app, exported_rows(data), where)
     assert found is not None and found.keys() >= {"root", "superseded", "absent", "skipped"}
     assert [found[name] for name in ("created", "updated", "unchanged")] == [1, 2, 1]
     assert ["priority was changed here" in one["reason"] for one in found["warnings"]] == [True]
     now = {row["path"]: row for row in csv.DictReader(StringIO(table()))}
     assert now["/acme/Maß"]["priority"] == "0" and now["/acme/Zwei"]["status"] == "completed"
     assert now["/acme/Drei"]["labels"] == "a, b", "beside the task whose path it has"
-    again = bring_back(app, data, where)
+    again = apply_edits(app, exported_rows(data), where)
     assert again is not None and (again["created"], again["updated"]) == (0, 0)
 
 
@@ -56,7 +56,8 @@ def test_other_tables_are_lists(tmp_path: Path) -> None:
     app = App()
     app.set_home(founded(tmp_path / "a"))
     for text in ("title,status\na,open\n", "id,kind,path,updated,title\n1,task,/b/a,x,a\n"):
-        assert bring_back(app, text.encode(), {"dry_run": False, "under": None}) is None
+        rows = exported_rows(text.encode())
+        assert apply_edits(app, rows, {"dry_run": False, "under": None}) is None
 
 
 def test_an_export_goes_into_another_mesh_whole(tmp_path: Path) -> None:
@@ -68,9 +69,10 @@ def test_an_export_goes_into_another_mesh_whole(tmp_path: Path) -> None:
     app.call("create", given)
     app.call("create", {"title": "ada", "kind": "agent"})
     lines = app.call("export", {"format": "jsonl"})["text"].encode()
-    table = lines_of(app.call("export", {"format": "csv"})["text"].encode())
-    for data in (lines, table):
-        items = read_list(data, "all.jsonl")
+    table = exported_rows(app.call("export", {"format": "csv"})["text"].encode())
+    for parsed in (read_list(lines, "all.jsonl"), read_foreign(table)):
+        assert ["'ada'" in remark.reason for remark in parsed.skipped] == [True]
+        items = parsed.items
         assert [(item.title, item.kind) for item in items] == [
             ("Book", "project"),
             ("=1", "task"),
@@ -79,8 +81,25 @@ def test_an_export_goes_into_another_mesh_whole(tmp_path: Path) -> None:
         assert [item.parent for item in items] == ["", book, book]
         assert items[1].fields["due"] == 1_798_135_200_000
         assert items[2].fields["status"] == "pending", "nobody there holds it"
-    assert read_list(lines, "all.jsonl")[2].links == [("blocks", one)]
-    with pytest.raises(UsageError, match="line 2 is not as it was exported"):
+    assert read_list(lines, "all.jsonl").items[2].links == [("blocks", one)]
+    with pytest.raises(UsageError, match="line 2 is not a valid line"):
         read_list(lines.splitlines()[0] + b'\n{"id": 1', "all.jsonl")
     with pytest.raises(Conflict, match="in this mesh already"):
-        refuse_own(app, read_list(lines, "all.jsonl"))
+        refuse_own(app, read_list(lines, "all.jsonl").items)
+
+
+def test_edits_that_cannot_be_applied_are_reported(tmp_path: Path) -> None:
+    app = App()
+    app.set_home(founded(tmp_path / "a"))
+    app.call("create", {"title": "One"})
+    rows = exported_rows(app.call("export", {"format": "csv"})["text"].encode())
+    rows[1][1].update(path="/acme/Elsewhere/One", Room="4")
+    rows.append((4, dict.fromkeys(rows[0][1], "") | {"description": "no title"}))
+    report = apply_edits(app, rows, {"dry_run": False, "under": None})
+    assert report is not None
+    column, path = (warning["reason"] for warning in report["warnings"])
+    assert "'Room'" in column and "path" in path
+    assert [remark["line"] for remark in report["skipped"]] == [4]
+    foreign = read_foreign(rows)
+    assert foreign.items[0].fields["source_extra"] == {"Room": "4"}
+    assert [remark.line for remark in foreign.skipped] == [4]

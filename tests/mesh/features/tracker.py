@@ -7,7 +7,9 @@ from typing import Any
 
 from crdt.codec import encode
 from mesh.core.limits import GROUP_BYTES_MAX
-from mesh.features.imports.beads import BATCH_WRITES_MAX, ImportPlan, plan_import, read_lines
+from mesh.features.imports.batches import BATCH_WRITES_MAX
+from mesh.features.imports.plan import ImportPlan, plan_import
+from mesh.features.imports.records import read_lines
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.view import worknode_view
 from tests.mesh.replica.world import Mesh, Node, new_mesh, node_of

@@ -1,4 +1,4 @@
-"""Claude Flow: where its stores are, what their rows say, and what becomes of them here."""
+"""Import from Claude Flow: finding its stores, reading their rows and mapping them to items."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """
-What becomes of rows: swarms, agents, tasks with their results, decisions, notes and comments.
+Mapping of rows to items: swarms, agents, tasks, results, decisions, notes and comments.
 
-Tables are told by their columns, since one file mixes those of several versions. Each row is kept
-whole on what it became. A row that has no place becomes a document of its own under its store.
+One file may mix the tables of several versions, so columns have several names. Each item keeps its
+complete row. A row of an unknown type becomes a document in its store's folder.
 """
 
 from __future__ import annotations
@@ -46,15 +46,15 @@ _AGENT_STATES: Final = {"idle": "idle", "error": "failed"} | dict.fromkeys(
 _NOTHING: Final = frozenset({"", "null", "{}", "[]", '""'})
 
 
-def first(said: dict[str, Any], *names: str) -> Any:
-    """The first of these columns that says something."""
-    return next((said[name] for name in names if said.get(name) not in (None, "")), None)
+def first(record: dict[str, Any], *names: str) -> Any:
+    """The value of the first of these columns that is not empty."""
+    return next((record[name] for name in names if record.get(name) not in (None, "")), None)
 
 
-def holders_of(said: dict[str, Any]) -> list[str]:
-    """The agents that a task names as its own, whether or not they live."""
-    claimant = fields_of(said.get("claimant"))
-    found = [one for name in _HOLDERS for one in _names(said.get(name))]
+def holders_of(record: dict[str, Any]) -> list[str]:
+    """The agents assigned to a task, whether or not they are alive."""
+    claimant = fields_of(record.get("claimant"))
+    found = [one for name in _HOLDERS for one in _names(record.get(name))]
     return [*found, *_names(first(claimant, "agentId", "userId"))]
 
 
@@ -75,7 +75,7 @@ class _Task:
 
 @define
 class Mapping:
-    """Takes rows, and at the end says what they amount to. Cost: O(rows)."""
+    """Collects rows, and resolves their references in `finish`. Cost: O(rows)."""
 
     items: dict[str, Item] = field(factory=dict)
     counts: dict[str, int] = field(factory=lambda: dict.fromkeys(COUNTED, 0))
@@ -84,15 +84,15 @@ class Mapping:
     _swarms: dict[tuple[str, str], str] = field(factory=dict)
     _agents: dict[tuple[str, str], str] = field(factory=dict)
     _named: dict[tuple[str, str], list[str]] = field(factory=dict)
-    #: What is to be said of (project, store, swarm, task), once that is known.
-    _remarks: list[tuple[Row, str, str, dict[str, Any]]] = field(factory=list)
+    #: (row, task, swarm, comment), attached once all tasks and swarms are known.
+    _comments: list[tuple[Row, str, str, dict[str, Any]]] = field(factory=list)
     _sessions: dict[tuple[str, str], str] = field(factory=dict)
-    _homeless: list[tuple[Item, Row, str]] = field(factory=list)
+    _unplaced: list[tuple[Item, Row, str]] = field(factory=list)
 
-    def add(self, row: Row, table: str, said: dict[str, Any], ident: str, item: Item) -> Item:
-        """Keep *item* under the key of its row; of a row that was read before its first reading."""
+    def add(self, row: Row, table: str, record: dict[str, Any], ident: str, item: Item) -> Item:
+        """Store *item* under its row's key. If that key exists, return the earlier item."""
         store = _home(row.store)
-        swarm = text(first(said, "swarm_id", "swarmId"))
+        swarm = text(first(record, "swarm_id", "swarmId"))
         key = "/".join(part for part in (store, table, swarm, ident or _digest(row)) if part)
         legacy = {"store": row.store, "table": row.table, "row": _plain(row.columns)}
         known = self.items.get(key)
@@ -106,49 +106,52 @@ class Mapping:
         self.counts[table] += 1
         return item
 
-    # -- what rows are --------------------------------------------------------------------------
+    # -- types of rows --------------------------------------------------------------------------
 
-    def swarm(self, row: Row, said: dict[str, Any]) -> None:
-        ident, word = text(first(said, "id", "swarmId")), state(said.get("status"))
-        goal = text(first(said, "objective", "description"))
-        title = text(said.get("name")) or _line(goal) or ident
-        item = Item("", title, "swarm", fields=_times(said))
+    def swarm(self, row: Row, record: dict[str, Any]) -> None:
+        ident, word = text(first(record, "id", "swarmId")), state(record.get("status"))
+        goal = text(first(record, "objective", "description"))
+        title = text(record.get("name")) or _line(goal) or ident
+        item = Item("", title, "swarm", fields=_times(record))
         item.fields |= {"description": goal, "source_status": word}
         item.fields["status"] = _SWARM_STATES.get(word, "closed" if word else "active")
         made = self.add(row, "swarms", {}, ident, item)
         self._swarms.setdefault((_project(row), ident), made.id)
 
-    def agent(self, row: Row, said: dict[str, Any]) -> None:
-        ident, word = text(first(said, "id", "agent_id", "agentId")), state(said.get("status"))
-        title = text(said.get("name")) or ident
-        item = Item("", title, "agent", fields=_times(said))
+    def agent(self, row: Row, record: dict[str, Any]) -> None:
+        ident, word = text(first(record, "id", "agent_id", "agentId")), state(record.get("status"))
+        title = text(record.get("name")) or ident
+        item = Item("", title, "agent", fields=_times(record))
         item.fields |= {"source_status": word, "status": _AGENT_STATES.get(word, "active")}
-        item.fields |= {"type": text(first(said, "type", "agentType")), "model": said.get("model")}
-        item.fields["role"] = text(said.get("role"))
-        item.sets["capabilities"] = texts_of(said.get("capabilities"))
-        self.add(row, "agents", said, ident, item)
+        item.fields |= {
+            "type": text(first(record, "type", "agentType")),
+            "model": record.get("model"),
+        }
+        item.fields["role"] = text(record.get("role"))
+        item.sets["capabilities"] = texts_of(record.get("capabilities"))
+        self.add(row, "agents", record, ident, item)
         self._agents.setdefault((_project(row), ident), word)
-        self._homeless.append((item, row, text(first(said, "swarm_id", "swarmId"))))
+        self._unplaced.append((item, row, text(first(record, "swarm_id", "swarmId"))))
 
-    def task(self, row: Row, said: dict[str, Any]) -> None:
-        ident = text(first(said, "id", "task_id", "taskId", "issueId"))
-        swarm = text(first(said, "swarm_id", "swarmId"))
-        about = text(first(said, "description", "task", "objective"))
-        title = text(first(said, "name", "title")) or _line(about) or ident
-        item = Item("", title, fields=_times(said))
-        item.fields |= {"description": about, "priority": priority(said.get("priority"))}
-        progress = said.get("progress")
+    def task(self, row: Row, record: dict[str, Any]) -> None:
+        ident = text(first(record, "id", "task_id", "taskId", "issueId"))
+        swarm = text(first(record, "swarm_id", "swarmId"))
+        about = text(first(record, "description", "task", "objective"))
+        title = text(first(record, "name", "title")) or _line(about) or ident
+        item = Item("", title, fields=_times(record))
+        item.fields |= {"description": about, "priority": priority(record.get("priority"))}
+        progress = record.get("progress")
         if isinstance(progress, int | float) and 0 <= progress <= 100:
             item.fields["progress"] = round(progress)
-        more = fields_of(said.get("metadata"))
-        item.label(said.get("type"))
-        item.label(said.get("strategy"))
+        more = fields_of(record.get("metadata"))
+        item.label(record.get("type"))
+        item.label(record.get("strategy"))
         links = []
-        for tag in (*texts_of(said.get("tags")), *texts_of(more.get("tags"))):
+        for tag in (*texts_of(record.get("tags")), *texts_of(more.get("tags"))):
             item.label(tag)
             if tag.startswith("retry-of:"):
                 links.append(tag.removeprefix("retry-of:"))
-        made = self.add(row, "tasks", said, ident, item)
+        made = self.add(row, "tasks", record, ident, item)
         if made is not item:
             return
         self.tasks[made.id] = _Task(
@@ -156,89 +159,89 @@ class Mapping:
             _project(row),
             _home(row.store),
             swarm,
-            state(said.get("status")),
-            holders_of(said),
-            text(said.get("parent_task_id")),
-            texts_of(said.get("dependencies")),
-            first(said, "result", "error", "error_message"),
+            state(record.get("status")),
+            holders_of(record),
+            text(record.get("parent_task_id")),
+            texts_of(record.get("dependencies")),
+            first(record, "result", "error", "error_message"),
         )
         self._named.setdefault((_home(row.store), ident), []).append(made.id)
         item.links = [("discovered-from", each) for each in links]
 
-    def amend(self, row: Row, ident: str, swarm: str, said: dict[str, Any]) -> bool:
-        """Take what a later row says of a task; whether there is such a task."""
+    def amend(self, row: Row, ident: str, swarm: str, record: dict[str, Any]) -> bool:
+        """Update a task from a later row. Returns whether the task exists."""
         key = self._task(_home(row.store), swarm, ident)
         if key is None:
             return False
         task = self.tasks[key]
-        task.word = state(said.get("status")) or task.word
-        task.holders += _names(said.get("workerId"))
-        task.result = first(said, "result", "error") or task.result
-        task.item.fields |= {name: at for name, at in _times(said).items() if name == "closed_at"}
+        task.word = state(record.get("status")) or task.word
+        task.holders += _names(record.get("workerId"))
+        task.result = first(record, "result", "error") or task.result
+        task.item.fields |= {name: at for name, at in _times(record).items() if name == "closed_at"}
         legacy = {"store": row.store, "table": row.table, "row": _plain(row.columns)}
         task.item.fields.setdefault("legacy_others", []).append(legacy)
         return True
 
-    def decision(self, row: Row, said: dict[str, Any]) -> None:
-        ident = text(first(said, "id", "proposalId"))
-        proposal = said.get("proposal")
-        topic = text(first(said, "topic", "type") or fields_of(proposal).get("topic"))
-        choice = text(first(said, "decision", "result", "value", "proposal"))
-        word = state(first(said, "status", "result", "decision"))
-        item = Item("", _line(topic) or ident, "decision", fields=_times(said))
+    def decision(self, row: Row, record: dict[str, Any]) -> None:
+        ident = text(first(record, "id", "proposalId"))
+        proposal = record.get("proposal")
+        topic = text(first(record, "topic", "type") or fields_of(proposal).get("topic"))
+        choice = text(first(record, "decision", "result", "value", "proposal"))
+        word = state(first(record, "status", "result", "decision"))
+        item = Item("", _line(topic) or ident, "decision", fields=_times(record))
         item.fields |= {"question": topic, "choice": choice, "source_status": word}
-        if {"approved", "achieved", "completed"} & {word, state(said.get("decision"))}:
+        if {"approved", "achieved", "completed"} & {word, state(record.get("decision"))}:
             item.fields["status"] = "accepted"
-        elif "rejected" in {word, state(said.get("decision"))}:
+        elif "rejected" in {word, state(record.get("decision"))}:
             item.fields["status"] = "rejected"
-        self.add(row, "decisions", said, ident, item)
-        self._homeless.append((item, row, text(first(said, "swarm_id", "swarmId"))))
+        self.add(row, "decisions", record, ident, item)
+        self._unplaced.append((item, row, text(first(record, "swarm_id", "swarmId"))))
 
-    def note(self, row: Row, said: dict[str, Any], body: Any, *, swarm: str = "") -> None:
-        """A row that somebody wrote down to know it later; the namespace is part of its key."""
-        key, space = text(first(said, "key", "title", "id")), text(said.get("namespace"))
-        item = Item("", key or _line(text(body)) or "note", "document", fields=_times(said))
+    def note(self, row: Row, record: dict[str, Any], body: Any, *, swarm: str = "") -> None:
+        """A memory entry. Its namespace is part of its key."""
+        key, space = text(first(record, "key", "title", "id")), text(record.get("namespace"))
+        item = Item("", key or _line(text(body)) or "note", "document", fields=_times(record))
         item.fields |= {"body": text(unpacked(body) if _is_packed(body) else body)}
-        item.fields["type"] = text(first(said, "type", "category"))
+        item.fields["type"] = text(first(record, "type", "category"))
         item.label(space)
-        for tag in texts_of(said.get("tags")):
+        for tag in texts_of(record.get("tags")):
             item.label(tag)
-        ident = text(said.get("id")) or key
+        ident = text(record.get("id")) or key
         self.add(row, "notes", {"swarm_id": swarm or space}, ident, item)
-        self._homeless.append((item, row, swarm))
+        self._unplaced.append((item, row, swarm))
 
-    def comment(self, row: Row, said: dict[str, Any]) -> None:
-        """A log, a message or an event, on what it speaks of."""
+    def comment(self, row: Row, record: dict[str, Any]) -> None:
+        """A log entry, message or event, as a comment on its task or swarm."""
         self.counts["comments"] += 1
-        words = first(said, "message", "content", "event_type", "event_name", "value", "key")
-        made = {"at": _at(said), "text": text(words), LEGACY: _plain(row.columns)}
-        made["author"] = text(first(said, "agent_id", "sender_id", "from_agent_id", "owner_id"))
-        swarm = text(said.get("swarm_id"))
-        swarm = swarm or self._sessions.get((row.store, text(said.get("session_id"))), "")
-        self._remarks.append((row, text(said.get("task_id")), swarm, made))
+        words = first(record, "message", "content", "event_type", "event_name", "value", "key")
+        made = {"at": _at(record), "text": text(words), LEGACY: _plain(row.columns)}
+        made["author"] = text(first(record, "agent_id", "sender_id", "from_agent_id", "owner_id"))
+        swarm = text(record.get("swarm_id"))
+        swarm = swarm or self._sessions.get((row.store, text(record.get("session_id"))), "")
+        self._comments.append((row, text(record.get("task_id")), swarm, made))
 
     def raw(self, row: Row, *, is_counted: bool = True) -> None:
-        """A row that has no place here, kept whole."""
+        """A row of an unknown type, kept whole."""
         if "swarm_id" in row.columns and row.table == "sessions":
             self._sessions[row.store, text(row.columns.get("id"))] = text(row.columns["swarm_id"])
         ident = text(first(row.columns, "id", "key", "sessionId"))
         item = Item("", f"{row.table} {ident}".strip(), "document")
         self.add(row, "raw", {"swarm_id": row.table}, ident, item)
         self.counts["raw"] -= not is_counted
-        self._homeless.append((item, row, ""))
+        self._unplaced.append((item, row, ""))
 
-    # -- what follows from all of them ----------------------------------------------------------
+    # -- references between rows ----------------------------------------------------------------
 
     def finish(self) -> None:
-        """Put each thing where it belongs, and say who holds what."""
+        """Resolve parents, dependencies and assignees."""
         for task in self.tasks.values():
             self._place(task)
-        for item, row, swarm in self._homeless:
-            item.parent = self._swarms.get((_project(row), swarm)) or self._page(row)
-        for row, ident, swarm, said in self._remarks:
+        for item, row, swarm in self._unplaced:
+            item.parent = self._swarms.get((_project(row), swarm)) or self._store_folder(row)
+        for row, ident, swarm, comment in self._comments:
             home = self._task(_home(row.store), swarm, ident) if ident else None
-            home = home or self._swarms.get((_project(row), swarm)) or self._page(row)
-            self.items[home].comments.append(said)
+            home = home or self._swarms.get((_project(row), swarm)) or self._store_folder(row)
+            self.items[home].comments.append(comment)
 
     def _task(self, store: str, swarm: str, ident: str) -> str | None:
         """The task of that id: in the same swarm, else the first of the store."""
@@ -267,14 +270,14 @@ class Mapping:
             item.label(task.word)
         item.fields |= {"status": known, "source_status": task.word}
         item.sets["assignees"] = live if known in HELD else []
-        said = text(unpacked(task.result) if _is_packed(task.result) else task.result)
-        if said.strip() not in _NOTHING:
+        result = text(unpacked(task.result) if _is_packed(task.result) else task.result)
+        if result.strip() not in _NOTHING:
             key = f"{item.id}/result"
-            title = _line(said)[:200]
-            body = {"body": said, "status": "final"}
+            title = _line(result)[:200]
+            body = {"body": result, "status": "final"}
             self.items[key] = Item(key, title, "result", parent=item.id, fields=body)
 
-    def _page(self, row: Row) -> str:
+    def _store_folder(self, row: Row) -> str:
         """The folder of a store, for what belongs to no swarm."""
         if row.store not in self.items:
             self.items[row.store] = Item(row.store, row.store, "folder")
@@ -313,39 +316,39 @@ def _project(row: Row) -> str:
     return row.store
 
 
-def _names(said: Any) -> Iterable[str]:
-    found = unpacked(said)
+def _names(value: Any) -> Iterable[str]:
+    found = unpacked(value)
     return texts_of(found) if isinstance(found, list) else filter(None, [text(found)])
 
 
-def _line(said: str) -> str:
-    return next((line.strip() for line in said.splitlines() if line.strip()), "")
+def _line(body: str) -> str:
+    return next((line.strip() for line in body.splitlines() if line.strip()), "")
 
 
-def _is_packed(said: Any) -> bool:
-    return isinstance(said, str) and said.startswith("__compressed__")
+def _is_packed(value: Any) -> bool:
+    return isinstance(value, str) and value.startswith("__compressed__")
 
 
-def _at(said: dict[str, Any]) -> int | None:
+def _at(record: dict[str, Any]) -> int | None:
     names = ("timestamp", "created_at", "createdAt", "claimedAt", "storedAt", "decidedAt")
-    return instant(first(said, *names, "startedAt", "proposedAt"))
+    return instant(first(record, *names, "startedAt", "proposedAt"))
 
 
-def _times(said: dict[str, Any]) -> dict[str, Any]:
+def _times(record: dict[str, Any]) -> dict[str, Any]:
     return {
-        "created_at": _at(said),
-        "closed_at": instant(first(said, "completed_at", "completedAt", "destroyed_at")),
+        "created_at": _at(record),
+        "closed_at": instant(first(record, "completed_at", "completedAt", "destroyed_at")),
     }
 
 
 def _plain(columns: dict[str, Any]) -> dict[str, Any]:
-    """Columns for JSON; bytes say that they are some."""
+    """Columns as JSON values, with bytes marked as such."""
     return {
-        name: {"bytes": said.hex()} if isinstance(said, bytes) else said
-        for name, said in columns.items()
+        name: {"bytes": value.hex()} if isinstance(value, bytes) else value
+        for name, value in columns.items()
     }
 
 
 def _digest(row: Row) -> str:
-    said = json.dumps(_plain(row.columns), sort_keys=True, default=str)
-    return hashlib.blake2b(said.encode(errors="replace"), digest_size=8).hexdigest()
+    encoded = json.dumps(_plain(row.columns), sort_keys=True, default=str)
+    return hashlib.blake2b(encoded.encode(errors="replace"), digest_size=8).hexdigest()

@@ -1,4 +1,4 @@
-"""Where Claude Flow keeps its stores: in a project, in many, or in a file that somebody names."""
+"""Finding Claude Flow's stores in a project or in a folder of projects."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 
 from mesh.core.errors import NotFound, UsageError
 
-#: From a project's root, what rows stand in before copies of them.
+#: Relative to a project's root. Originals come before copies of their rows.
 _PATTERNS: Final = (
     ".hive-mind/*.db",
     ".hive-mind/memory.json",
@@ -32,7 +32,7 @@ _PATTERNS: Final = (
 )
 _FOLDERS: Final = frozenset({".hive-mind", ".swarm", ".claude-flow"})
 _NOT_SEARCHED: Final = frozenset({"node_modules", "site-packages", "__pycache__", "venv"})
-#: Folders below the given one that are searched for projects. A guess: people sort by customer.
+#: Levels of folders that are searched for projects. A guess.
 DEPTH_MAX: Final = 5
 
 
@@ -48,21 +48,21 @@ def stores(path: Path) -> list[Path]:
         raise NotFound(f"{path} does not exist")
     if not path.is_dir():
         if path.name.endswith(("-wal", "-shm")):
-            raise UsageError(f"{path} belongs to a database", hint=f"give {str(path)[:-4]}")
+            raise UsageError(f"{path} belongs to a database", hint=f"use {str(path)[:-4]}")
         return [path]
     path = path.absolute()
     if path.name in _FOLDERS:
         path = path.parent
-    found = dict.fromkeys(file for folder in _folders(path) for file in _of_project(folder))
-    if not found:
-        # Copies that somebody has put together.
-        found = dict.fromkeys(sorted([*path.glob("*.db"), *path.glob("*.json")]))
-    if not found:
+    files = dict.fromkeys(file for folder in _folders(path) for file in _of_project(folder))
+    if not files:
+        # A folder of copied stores.
+        files = dict.fromkeys(sorted([*path.glob("*.db"), *path.glob("*.json")]))
+    if not files:
         raise UsageError(
             f"no store of Claude Flow in {path}",
-            hint="give a project, a folder of projects, or a file such as .hive-mind/hive.db",
+            hint="name a project, a folder of projects, or a file such as .hive-mind/hive.db",
         )
-    return list(found)
+    return list(files)
 
 
 def _folders(top: Path) -> Iterator[Path]:
@@ -83,7 +83,7 @@ def _of_project(root: Path) -> Iterator[Path]:
 
 
 def project_of(file: Path) -> Path:
-    """The root of the project that a store belongs to; of a loose file its folder."""
+    """The root of a store's project; for a loose file, its folder."""
     for pattern in _PATTERNS:
         if file.match(pattern):
             return file.parents[pattern.count("/")]
@@ -92,9 +92,9 @@ def project_of(file: Path) -> Path:
 
 def names(files: list[Path]) -> dict[Path, str]:
     """
-    What each store is called for ever: `project/.hive-mind/hive.db`, wherever the project lies.
+    Stable names for stores, such as `project/.hive-mind/hive.db`, wherever the project is.
 
-    Of two projects of one name in one search the folders above them tell them apart.
+    Projects with the same name are distinguished by their parent folders.
     """
     roots = dict.fromkeys(project_of(file.absolute()) for file in files)
     named: dict[Path, str] = {}

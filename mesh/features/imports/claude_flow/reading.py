@@ -1,4 +1,4 @@
-"""Which row is what, by its table, its columns and its namespace; and all stores of a path."""
+"""Reading all stores under a path, and classifying rows by table, columns and namespace."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from mesh.features.imports.claude_flow.stores import COPY, REST, Row, is_plain, 
 from mesh.features.imports.claude_flow.values import fields_of, text
 from mesh.features.imports.items import Item
 
-#: Rows of memory that are a log of what happened; all `hooks:…` are besides.
+#: Memory namespaces that are activity logs, in addition to all `hooks:…`.
 _HISTORY: Final = frozenset(
     {"command-history", "command-results", "file-history", "performance-metrics", "sessions"}
 )
 _LOGS: Final = frozenset({"session_logs", "messages", "communications", "events"})
 _MEMORY: Final = frozenset({"memory_entries", "collective_memory", "knowledge_base", "memory"})
-_ROWS_TOLD: Final = 5_000
+_ROWS_PER_UPDATE: Final = 5_000
 
 
 @define
 class Found:
-    """What there is at a path. `skipped` says of each store that cannot be read why."""
+    """The contents of the stores at a path. `skipped` explains each unreadable store."""
 
     items: list[Item]
     counts: dict[str, Any]
@@ -33,9 +33,9 @@ class Found:
     files: list[str] = field(factory=list)
 
 
-def read_all(path: Path, told: Callable[[int], None] = lambda _: None) -> Found:
+def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> Found:
     """
-    Read every store at *path*; *told* hears how many rows there were so far.
+    Read every store at *path*, calling *progress* with the number of rows so far.
 
     Raises:
         UsageError: Nothing there can be read.
@@ -44,18 +44,18 @@ def read_all(path: Path, told: Callable[[int], None] = lambda _: None) -> Found:
     names, mapping, skipped, done = places.names(files), Mapping(), [], []
     number = 0
     for file in files:
-        taken = []
+        file_rows = []
         try:
             for row in rows(file, names[file]):
-                taken.append(row)
+                file_rows.append(row)
                 number += 1
-                if number % _ROWS_TOLD == 0:
-                    told(number)
+                if number % _ROWS_PER_UPDATE == 0:
+                    progress(number)
         except (UsageError, OSError) as error:
             skipped.append(f"{file}: {error}")
             continue
-        # All of a file or nothing: of a damaged one the first rows alone would mislead.
-        for row in taken:
+        # All or nothing: the first rows of a damaged file would be misleading.
+        for row in file_rows:
             take(mapping, row)
         done.append(names[file])
     if skipped and not done:
@@ -65,61 +65,63 @@ def read_all(path: Path, told: Callable[[int], None] = lambda _: None) -> Found:
 
 
 def take(mapping: Mapping, row: Row) -> None:
-    """Put one row where it belongs."""
-    said, table = row.columns, row.table
+    """Pass a row to the method of *mapping* for its type."""
+    columns, table = row.columns, row.table
     if table == "swarms":
-        mapping.swarm(row, said)
+        mapping.swarm(row, columns)
     elif table == "agents":
-        mapping.agent(row, said)
+        mapping.agent(row, columns)
     elif table in {"tasks", "tasks_archive", "claims"}:
-        mapping.task(row, said)
+        mapping.task(row, columns)
     elif table in {"consensus_decisions", "consensus"}:
-        mapping.decision(row, said)
+        mapping.decision(row, columns)
     elif table in _LOGS:
-        mapping.comment(row, said)
+        mapping.comment(row, columns)
     elif table in _MEMORY:
-        _remembered(mapping, row)
+        _memory_row(mapping, row)
     elif table == "memories":
         _hive_memory(mapping, row)
     else:
-        mapping.raw(row, is_counted=table != COPY and not (table == REST and is_plain(said)))
+        mapping.raw(row, is_counted=table != COPY and not (table == REST and is_plain(columns)))
 
 
-def _remembered(mapping: Mapping, row: Row) -> None:
-    """A row of a memory: its namespace says what it is, whatever table it stands in."""
-    said = row.columns
-    space, body = text(said.get("namespace")), first(said, "content", "value")
-    found = fields_of(body)
-    ident = text(first(found, "id", "taskId"))
-    if said.get("status") == "deleted" or (space == "system" and said.get("key") == "active_swarm"):
+def _memory_row(mapping: Mapping, row: Row) -> None:
+    """Classify a row of any memory table by its namespace."""
+    columns = row.columns
+    space, body = text(columns.get("namespace")), first(columns, "content", "value")
+    record = fields_of(body)
+    ident = text(first(record, "id", "taskId"))
+    if columns.get("status") == "deleted" or (
+        space == "system" and columns.get("key") == "active_swarm"
+    ):
         mapping.raw(row)
     elif space == "swarms" and ident:
-        mapping.swarm(row, found)
+        mapping.swarm(row, record)
     elif space == "agents" and ident:
-        mapping.agent(row, found)
+        mapping.agent(row, record)
     elif space in {"tasks", "hooks:pre-task"} and ident:
-        mapping.task(row, found)
+        mapping.task(row, record)
     elif space == "hooks:post-task" and ident:
-        if not mapping.amend(row, ident, "", found):
-            mapping.task(row, found)
+        if not mapping.amend(row, ident, "", record):
+            mapping.task(row, record)
     elif space.startswith("hooks:") or space in _HISTORY:
-        mapping.comment(row, said)
-    elif text(said.get("key")).startswith("decision-") and found:
-        mapping.decision(row, found)
+        mapping.comment(row, columns)
+    elif text(columns.get("key")).startswith("decision-") and record:
+        mapping.decision(row, record)
     else:
-        mapping.note(row, said, body, swarm=text(said.get("swarm_id")))
+        mapping.note(row, columns, body, swarm=text(columns.get("swarm_id")))
 
 
 def _hive_memory(mapping: Mapping, row: Row) -> None:
-    """A row of `.hive-mind/memory.db`: its key says what it is, its namespace is the swarm."""
-    said, swarm = row.columns, text(row.columns.get("namespace"))
-    head, _, ident = text(said.get("key")).partition("-")
-    found = {"swarm_id": swarm, **fields_of(said.get("value"))}
-    if head == "agent" and "id" in found:
-        mapping.agent(row, found)
-    elif head == "task" and "id" in found:
-        mapping.task(row, found)
-    elif head == "decision" and "id" in found:
-        mapping.decision(row, found)
-    elif head not in {"assignment", "result"} or not mapping.amend(row, ident, swarm, found):
-        mapping.note(row, said, said.get("value"), swarm=swarm)
+    """Classify a row of `.hive-mind/memory.db` by its key. Its namespace is the swarm."""
+    columns, swarm = row.columns, text(row.columns.get("namespace"))
+    head, _, ident = text(columns.get("key")).partition("-")
+    record = {"swarm_id": swarm, **fields_of(columns.get("value"))}
+    if head == "agent" and "id" in record:
+        mapping.agent(row, record)
+    elif head == "task" and "id" in record:
+        mapping.task(row, record)
+    elif head == "decision" and "id" in record:
+        mapping.decision(row, record)
+    elif head not in {"assignment", "result"} or not mapping.amend(row, ident, swarm, record):
+        mapping.note(row, columns, columns.get("value"), swarm=swarm)

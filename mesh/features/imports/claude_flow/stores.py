@@ -1,8 +1,8 @@
 """
-Rows of a store, whatever its form: (table, columns) of a SQLite file or of a JSON document.
+The rows of a store, which is a SQLite database or a JSON document.
 
-Databases are read from a copy with their `-wal`: agents may have them in use, some of these refuse
-to write while anybody else has the file open, and reading in place would write beside it.
+A database is read from a copy, with its `-wal`. Some agents refuse to write while another process
+has the file open, and reading in place would create files beside it.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from typing import Any, Final
 from crdt.classes import frozen
 from mesh.core.errors import UsageError
 
-#: A larger JSON document is no store of this tool.
+#: A larger JSON document is not a Claude Flow store.
 JSON_BYTES_MAX: Final = 256 * 1024 * 1024
-#: A copy during which somebody wrote is made again so often.
+#: Attempts to copy a database without a concurrent write.
 COPIES_MAX: Final = 50
 _PAUSE_S: Final = 0.02
-#: The table of what a JSON document says beside its rows, and of whole copies of other stores.
+#: Pseudo-tables for a JSON document's other keys, and for whole copies of other stores.
 REST: Final = "(rest)"
 COPY: Final = "(copy)"
-#: Keys of documents that hold rows, and the tables that these are.
+#: Table names by the document keys that hold rows.
 _LISTS: Final = {
     "swarms": "swarms",
     "agents": "agents",
@@ -40,8 +40,8 @@ _LISTS: Final = {
     "messages": "messages",
 }
 _IDS: Final = frozenset({"id", "key", "taskId", "agentId", "issueId"})
-#: What every document may say of itself.
-_OF_ITSELF: Final = frozenset({"version", "savedAt", "lastUpdated", "metadata"})
+#: Metadata keys of any document.
+_METADATA: Final = frozenset({"version", "savedAt", "lastUpdated", "metadata"})
 _TABLES: Final = frozenset(
     [
         "swarms",
@@ -64,7 +64,7 @@ _TABLES: Final = frozenset(
 
 @frozen
 class Row:
-    """One row as it stands."""
+    """One row, unchanged."""
 
     store: str
     table: str
@@ -91,29 +91,29 @@ def rows(path: Path, store: str) -> Iterator[Row]:
     except (ValueError, RecursionError) as error:
         what = "empty" if not head else f"neither a database nor whole JSON: {error}"
         raise UsageError(what) from None
-    return iter([Row(store, table, found) for table, found in _of_document(document)])
+    return iter([Row(store, table, columns) for table, columns in _of_document(document)])
 
 
 # -- SQLite -------------------------------------------------------------------------------------
 
 
 def _stamp(path: Path) -> tuple[tuple[int, int, int] | None, ...]:
-    found: list[tuple[int, int, int] | None] = []
+    stamps: list[tuple[int, int, int] | None] = []
     for file in (path, Path(f"{path}-wal")):
         try:
-            said = file.stat()
-            found.append((said.st_ino, said.st_size, said.st_mtime_ns))
+            stat = file.stat()
+            stamps.append((stat.st_ino, stat.st_size, stat.st_mtime_ns))
         except FileNotFoundError:
-            found.append(None)
-    return tuple(found)
+            stamps.append(None)
+    return tuple(stamps)
 
 
 def copy_database(path: Path, folder: Path) -> Path:
     """
-    A copy of a database in use, with what its `-wal` has.
+    Copy a database that may be in use, with its `-wal`.
 
     Raises:
-        UsageError: Somebody writes it all the time.
+        UsageError: It changed during every attempt.
     """
     copy = folder / "copy.db"
     for _ in range(COPIES_MAX):
@@ -150,80 +150,86 @@ def _of_database(path: Path, store: str) -> Iterator[Row]:
 
 
 def _of_tables(database: sqlite3.Connection, store: str) -> Iterator[Row]:
-    said = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite\\_%'"
-    names = [name for (name,) in database.execute(said + " ESCAPE '\\' ORDER BY rowid")]
+    query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite\\_%'"
+    names = [name for (name,) in database.execute(query + " ESCAPE '\\' ORDER BY rowid")]
     if not names:
         raise UsageError("a database without tables")
     if not _TABLES & set(names):
         raise UsageError(f"no table of Claude Flow among {', '.join(names)[:200]}")
     for name in names:
         quoted = name.replace('"', '""')
-        found = database.execute(f'SELECT * FROM "{quoted}"')  # noqa: S608 - a name, quoted
-        columns = [column[0] for column in found.description]
-        for row in found:
+        cursor = database.execute(f'SELECT * FROM "{quoted}"')  # noqa: S608 - a name, quoted
+        columns = [column[0] for column in cursor.description]
+        for row in cursor:
             yield Row(store, name, dict(zip(columns, row, strict=True)))
 
 
 # -- JSON ---------------------------------------------------------------------------------------
 
 
-def _of_document(found: Any) -> Iterator[tuple[str, dict[str, Any]]]:
-    """(table, columns) of a document, told by its keys."""
-    if isinstance(found, list) and all(isinstance(row, dict) and "id" in row for row in found):
-        yield from (("tasks", row) for row in found)
+def _of_document(document: Any) -> Iterator[tuple[str, dict[str, Any]]]:
+    """The (table, columns) pairs of a document, recognized by its keys."""
+    if isinstance(document, list) and all(
+        isinstance(row, dict) and "id" in row for row in document
+    ):
+        yield from (("tasks", row) for row in document)
         return
-    if not isinstance(found, dict):
+    if not isinstance(document, dict):
         raise UsageError("no store of Claude Flow: neither an object nor a list of tasks")
-    if "sessionId" in found:
-        yield COPY, found
-    elif {"id", "description", "status"} <= found.keys():
-        yield "tasks", found
-    elif {"id", "type", "status"} <= found.keys():
-        yield "agents", found
-    elif {"consensus", "sharedMemory"} & found.keys():
-        yield from _of_state(found)
-    elif found and all(_is_notes(rows) for rows in found.values()):
-        yield from (("memory_entries", row) for rows in found.values() for row in rows)
-    elif {"tasks", "agents", "claims", "entries"} & found.keys():
-        yield from _of_lists(found)
-    elif found:
-        raise UsageError(f"no store of Claude Flow: it has {', '.join(map(str, found))[:200]}")
+    if "sessionId" in document:
+        yield COPY, document
+    elif {"id", "description", "status"} <= document.keys():
+        yield "tasks", document
+    elif {"id", "type", "status"} <= document.keys():
+        yield "agents", document
+    elif {"consensus", "sharedMemory"} & document.keys():
+        yield from _of_state(document)
+    elif document and all(_is_notes(rows) for rows in document.values()):
+        yield from (("memory_entries", row) for rows in document.values() for row in rows)
+    elif {"tasks", "agents", "claims", "entries"} & document.keys():
+        yield from _of_lists(document)
+    elif document:
+        raise UsageError(f"no store of Claude Flow: it has {', '.join(map(str, document))[:200]}")
 
 
 def _is_notes(rows: Any) -> bool:
     return isinstance(rows, list) and all(isinstance(row, dict) and "key" in row for row in rows)
 
 
-def _of_lists(found: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Rows as lists, or as objects by their ids; what else there is stays together."""
-    rest = {name: said for name, said in found.items() if name not in _LISTS}
-    on_offer = rest.pop("stealable", None)
+def _of_lists(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Rows from lists, or from objects keyed by id. All other keys form one more row."""
+    rest = {name: value for name, value in document.items() if name not in _LISTS}
+    stealable = rest.pop("stealable", None)
     for name, table in _LISTS.items():
-        said = found.get(name) or ()
-        for key, row in said.items() if isinstance(said, dict) else enumerate(said):
+        value = document.get(name) or ()
+        for key, row in value.items() if isinstance(value, dict) else enumerate(value):
             if not isinstance(row, dict):
                 yield table, {"key": str(key), "value": row}
                 continue
             made = row if _IDS & row.keys() else {"id": str(key), **row}
-            if table == "claims" and isinstance(on_offer, dict) and key in on_offer:
-                made = {**made, "stealable": on_offer[key]}
+            if table == "claims" and isinstance(stealable, dict) and key in stealable:
+                made = {**made, "stealable": stealable[key]}
             yield table, made
-    if rest := {name: said for name, said in rest.items() if said}:
+    if rest := {name: value for name, value in rest.items() if value}:
         yield REST, rest
 
 
-def _of_state(found: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
-    votes = found.get("consensus") or {}
+def _of_state(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
+    votes = document.get("consensus") or {}
     for name in ("pending", "history"):
         yield from (("consensus", row) for row in votes.get(name) or ())
-    for key, value in (found.get("sharedMemory") or {}).items():
+    for key, value in (document.get("sharedMemory") or {}).items():
         yield "memory_entries", {"key": key, "value": value, "namespace": "shared"}
     yield (
         REST,
-        {name: said for name, said in found.items() if name not in {"consensus", "sharedMemory"}},
+        {
+            name: value
+            for name, value in document.items()
+            if name not in {"consensus", "sharedMemory"}
+        },
     )
 
 
 def is_plain(columns: dict[str, Any]) -> bool:
-    """Whether what a document says beside its rows is only of itself, such as its version."""
-    return columns.keys() <= _OF_ITSELF
+    """Whether a document's other keys are only metadata, such as its version."""
+    return columns.keys() <= _METADATA

@@ -1,4 +1,4 @@
-"""What single columns say: times, states, priorities and packed texts, in all their spellings."""
+"""Column values in all their spellings: times, statuses, priorities and packed text."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from mesh.worknode.fuzzy_match import as_choice
 
-#: What the words for a task's state become.
+#: Task statuses by their names in Claude Flow.
 STATUSES: Final = {
     "pending": "pending",
     "queued": "pending",
@@ -26,11 +26,11 @@ STATUSES: Final = {
     "cancelled": "cancelled",
     "canceled": "cancelled",
 }
-#: States in which somebody has to hold the task.
+#: Statuses that require a claim.
 HELD: Final = frozenset({"claimed", "in_progress"})
-#: An agent of such a state holds nothing.
+#: An agent with one of these statuses has no claims.
 GONE: Final = frozenset({"offline", "error", "terminated", "disconnected", "dead"})
-#: Texts over 1 KB are packed so.
+#: The prefix of text over 1 KB, which is stored in base64.
 _PACKED: Final = "__compressed__"
 _WORDS: Final = {"critical": 0, "urgent": 0, "high": 1, "medium": 2, "normal": 2, "low": 3}
 #: Numbers from here on are milliseconds: as seconds they are in the year 5138.
@@ -39,80 +39,80 @@ _NUMBER: Final = re.compile(r"\s*-?\d+(\.\d+)?\s*")
 _UNPACKED_TIMES: Final = 3
 
 
-def text(said: Any) -> str:
-    """A column as text: bytes that are no UTF-8 as Windows-1252, what is no text as JSON."""
-    match said:
+def text(value: Any) -> str:
+    """A value as text: invalid UTF-8 is read as Windows-1252, and structures become JSON."""
+    match value:
         case None:
             return ""
         case str():
-            return said
+            return value
         case bytes():
             try:
-                return said.decode()
+                return value.decode()
             except UnicodeDecodeError:
-                return said.decode("cp1252", errors="replace")
+                return value.decode("cp1252", errors="replace")
         case dict() | list() | bool():
-            return json.dumps(said, ensure_ascii=False, default=str)
-    return str(said)
+            return json.dumps(value, ensure_ascii=False, default=str)
+    return str(value)
 
 
-def unpacked(said: Any) -> Any:
-    """What a text of JSON holds, also if it was encoded twice or packed; else what was given."""
+def unpacked(value: Any) -> Any:
+    """Decode JSON text, even if packed or encoded twice. Other values are returned unchanged."""
     for _ in range(_UNPACKED_TIMES):
-        said = text(said) if isinstance(said, bytes) else said
-        if not isinstance(said, str):
-            return said
-        if said.startswith(_PACKED):
+        value = text(value) if isinstance(value, bytes) else value
+        if not isinstance(value, str):
+            return value
+        if value.startswith(_PACKED):
             try:
-                said = base64.b64decode(said.removeprefix(_PACKED), validate=True).decode()
+                value = base64.b64decode(value.removeprefix(_PACKED), validate=True).decode()
             except (binascii.Error, ValueError):
-                return said
-        if said.lstrip()[:1] not in {"{", "[", '"'}:
-            return said
+                return value
+        if value.lstrip()[:1] not in {"{", "[", '"'}:
+            return value
         try:
-            said = json.loads(said)
+            value = json.loads(value)
         except (ValueError, RecursionError):
-            return said
-    return said
+            return value
+    return value
 
 
-def fields_of(said: Any) -> dict[str, Any]:
-    """The object that a text holds; empty if it holds none."""
-    found = unpacked(said)
-    return found if isinstance(found, dict) else {}
+def fields_of(value: Any) -> dict[str, Any]:
+    """The JSON object in a value; empty if there is none."""
+    parsed = unpacked(value)
+    return parsed if isinstance(parsed, dict) else {}
 
 
-def texts_of(said: Any) -> list[str]:
-    """The texts of a list, or the one text; nothing of what cannot be read."""
-    found = unpacked(said)
-    rows = found if isinstance(found, list) else []
+def texts_of(value: Any) -> list[str]:
+    """The strings of a JSON list; empty for any other value."""
+    parsed = unpacked(value)
+    rows = parsed if isinstance(parsed, list) else []
     return [text(row) for row in rows if isinstance(row, str | int) and text(row)]
 
 
-def instant(said: Any) -> int | None:
+def instant(value: Any) -> int | None:
     """
-    Milliseconds of a time in any of the formats, whichever column holds it.
+    Parse a time, and return it in ms.
 
     Seconds or milliseconds as number or text, `YYYY-MM-DD HH:MM:SS` in UTC, ISO-8601.
     """
-    if said is None or isinstance(said, bool):
+    if value is None or isinstance(value, bool):
         return None
-    if isinstance(said, int | float) or _NUMBER.fullmatch(text(said)):
-        number = float(said)
+    if isinstance(value, int | float) or _NUMBER.fullmatch(text(value)):
+        number = float(value)
         if not 0 < number < 1e15:
             return None
         return round(number if number >= _MS_LEAST else number * 1000)
     try:
-        found = datetime.fromisoformat(text(said).strip())
-        found = found if found.tzinfo else found.replace(tzinfo=UTC)
-        return round(found.timestamp() * 1000)
+        parsed = datetime.fromisoformat(text(value).strip())
+        parsed = parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)
+        return round(parsed.timestamp() * 1000)
     except (ValueError, OverflowError):
         return None
 
 
-def priority(said: Any) -> int:
-    """0 critical to 4 backlog: there 10 is the highest; without one it is medium."""
-    word = as_choice(text(said))
+def priority(value: Any) -> int:
+    """Convert a priority, where 10 is the highest, to 0 to 4. The default is medium."""
+    word = as_choice(text(value))
     if word in _WORDS:
         return _WORDS[word]
     try:
@@ -122,6 +122,6 @@ def priority(said: Any) -> int:
     return next((mesh for least, mesh in ((9, 0), (7, 1), (5, 2), (3, 3)) if number >= least), 4)
 
 
-def state(said: Any) -> str:
-    """The word for a state as the keys of `STATUSES` write it."""
-    return as_choice(text(said)).replace("-", "_")
+def state(value: Any) -> str:
+    """A status, spelled like the keys of `STATUSES`."""
+    return as_choice(text(value)).replace("-", "_")

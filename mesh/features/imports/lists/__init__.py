@@ -1,48 +1,72 @@
-"""
-Lists as people keep them: tables, outlines, task-master's file and another mesh's export.
-
-They are told by what is in them.
-"""
+"""Readers for tables, Markdown lists, JSON exports of other tools, and exports of another mesh."""
 
 from __future__ import annotations
 
+import json
+
 from mesh.core.errors import UsageError
-from mesh.features.imports.items import Item
 from mesh.features.imports.lists.exported import is_export, read_export
+from mesh.features.imports.lists.github import is_github, read_github
 from mesh.features.imports.lists.outlines import read_outline
-from mesh.features.imports.lists.tables import read_table
+from mesh.features.imports.lists.parsed import ParsedList
+from mesh.features.imports.lists.table_rows import read_table
+from mesh.features.imports.lists.tables import starts_with_header
 from mesh.features.imports.lists.task_master import read_task_master
 from mesh.features.imports.lists.texts import decoded
+from mesh.features.imports.lists.trello import is_trello, read_trello
 
-FORMATS = ("csv", "markdown", "task-master")
+_JSON_READERS = {"github": read_github, "trello": read_trello, "task-master": read_task_master}
 
 
-def read_list(data: bytes, name: str, form: str | None = None) -> list[Item]:
+def read_list(data: bytes, name: str, form: str | None = None) -> ParsedList:
     """
-    The tasks of a file.
+    Read a file of tasks.
 
     Args:
-        data: Its bytes, in any of the usual encodings.
-        name: Its name, which tells the format where *form* does not.
-        form: One of `FORMATS`.
+        data: Its bytes, in any common encoding.
+        name: Its name, which helps to detect the format.
+        form: `csv`, `markdown`, `github`, `trello` or `task-master`; None to detect it.
 
     Raises:
-        UsageError: It is no such list, or a value may mean two things; the message says where.
+        UsageError: It is not a list of tasks, or a value is ambiguous.
     """
     text = decoded(data)
     if not text.strip():
         raise UsageError(f"{name} is empty")
     if form is None and is_export(text):
         return read_export(text)
-    ending = name.lower().rpartition(".")[2]
-    is_json = ending == "json" or text.lstrip()[0] in "{["
-    if form is None and is_json and ending not in {"md", "markdown", "csv", "txt"}:
-        form = "task-master"
-    if form == "task-master":
-        return read_task_master(text)
-    if form == "csv" or (form is None and ending in {"csv", "tsv", "tab"}):
+    form = form or _detect(text, name.lower().rpartition(".")[2])
+    if form == "csv":
         return read_table(text)
-    return read_outline(text)
+    if form == "markdown":
+        return read_outline(text)
+    return _read_json(text, form)
 
 
-__all__ = ["FORMATS", "read_list"]
+def _detect(text: str, extension: str) -> str:
+    if extension in {"csv", "tsv", "tab"}:
+        return "csv"
+    if extension in {"md", "markdown"}:
+        return "markdown"
+    if extension == "json" or (extension != "txt" and text.lstrip()[0] in "{["):
+        return "json"
+    # A table's cells may contain bullets, so look for its header first.
+    return "csv" if starts_with_header(text) else "markdown"
+
+
+def _read_json(text: str, form: str) -> ParsedList:
+    try:
+        document = json.loads(text, strict=False)
+    except (ValueError, RecursionError) as error:
+        raise UsageError(
+            f"the file is not valid JSON: {error}",
+            hint="for JSON lines with one issue each, use `mesh import beads`",
+        ) from None
+    if form == "json":
+        form = (
+            "trello" if is_trello(document) else "github" if is_github(document) else "task-master"
+        )
+    return _JSON_READERS[form](document)
+
+
+__all__ = ["ParsedList", "read_list"]

@@ -1,104 +1,147 @@
 """
-What `mesh export` has printed as JSON lines, brought into another mesh.
+The JSON lines of `mesh export`, for import into another mesh.
 
-What stands for agents, messages and programs of the mesh from which it comes stays behind, and so
-do its triggers, which would call people twice.
+Agents, messages, alerts and processes belong to the original mesh, and triggers would fire twice,
+so they are left out and reported.
 """
 
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
+from capability.ops import NS_SELF
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
+from mesh.features.imports.lists.parsed import ParsedList
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.schema import Field
 from mesh.worknode.text import parse_nanoseconds
 
-#: What each line has, beside more.
-_KEYS: Final = frozenset({"id", "short", "kind", "title", "parent", "fields"})
-_LEFT: Final = frozenset({"agent", "alert", "message", "process", "trigger"})
-#: Who holds a task does so in the other mesh.
-_HELD: Final = frozenset({"claimed", "in_progress"})
-#: Links between Worknodes, as an import calls them.
-LINKS: Final = {
-    "depends_on": "blocks",
+_View = dict[str, Any]
+_REQUIRED_KEYS: Final = frozenset({"id", "short", "kind", "title", "parent", "fields"})
+_LOCAL_KINDS: Final = frozenset({"agent", "alert", "message", "process", "trigger"})
+#: A claim in the original mesh is not a claim here.
+_CLAIMED: Final = frozenset({"claimed", "in_progress"})
+#: Link types by field.
+_DEPENDENCIES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "waived": "waived"}
+_OTHER_LINKS: Final = {
     "related": "related",
     "discovered_from": "discovered-from",
+    "also_child_of": "also-child-of",
 }
 
 
 def is_export(text: str) -> bool:
-    """Whether this begins with a line of such an export."""
+    """Whether *text* starts with a line of such an export."""
     try:
         first = json.loads(text.lstrip().partition("\n")[0])
-    except ValueError:
+    except (ValueError, RecursionError):
         return False
-    return isinstance(first, dict) and first.keys() >= _KEYS
+    return isinstance(first, dict) and first.keys() >= _REQUIRED_KEYS
 
 
-def read_export(text: str) -> list[Item]:
+def read_export(text: str) -> ParsedList:
     """
-    All that belongs to the work, each with the id that it has in its own mesh.
+    Read an export. Each item keeps its id in the original mesh as its source id.
 
     Raises:
-        UsageError: A line was cut off or changed; it is named.
+        UsageError: A line is truncated or malformed.
     """
-    views: dict[str, dict[str, Any]] = {}
-    items: list[Item] = []
-    number = 0
-    try:
-        for number, line in enumerate(text.split("\n"), 1):
-            if line.strip():
+    views = []
+    for number, line in enumerate(text.split("\n"), 1):
+        if line.strip():
+            with _reading_line(number):
                 view = json.loads(line)
-                views[view["id"]] = {**view, "line": number}
-        # The folders of what stays behind would be empty.
-        filled = {one["parent"] for one in views.values() if one["kind"] not in _LEFT}
-        emptied = {one["parent"] for one in views.values()} - filled
-        for view in views.values():
-            number = view["line"]
-            if view["kind"] not in _LEFT and view["parent"] and view["id"] not in emptied:
-                items.append(_item(view, views))
-    except (ValueError, TypeError, KeyError, AttributeError) as error:
+                if missing := sorted(_REQUIRED_KEYS - view.keys()):
+                    raise KeyError(missing[0])
+                # Fail here, where the line is known, if a value has the wrong type.
+                names = {key: view[key] and str(view[key]) for key in ("id", "kind", "parent")}
+                views.append({**view, **names, "fields": dict(view["fields"]), "line": number})
+    return read_views(views)
+
+
+def read_views(views: list[_View]) -> ParsedList:
+    """Convert the JSON views of Worknodes, each with the key `line` added."""
+    parsed, reasons = ParsedList(), _left_out(views)
+    imported = {view["id"] for view in views} - reasons.keys()
+    for view in views:
+        with _reading_line(view["line"]):
+            if view["id"] in imported:
+                parsed.add(_item(view, view["parent"] if view["parent"] in imported else ""))
+            elif reasons[view["id"]]:
+                parsed.skip(view["line"], reasons[view["id"]], view["title"])
+    return parsed
+
+
+@contextmanager
+def _reading_line(number: int) -> Iterator[None]:
+    try:
+        yield
+    except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise UsageError(
-            f"line {number} is not as it was exported: {error}", hint="export it again: mesh export"
+            f"line {number} is not a valid line of an export: {error}", hint="run mesh export again"
         ) from None
-    return items
 
 
-def _item(view: dict[str, Any], views: dict[str, dict[str, Any]]) -> Item:
-    above = views.get(view["parent"])
-    parent = view["parent"] if above is not None and above["parent"] else ""
-    item = item_of(view["id"], view["title"] or view["short"], view["kind"], parent, view["fields"])
+def _left_out(views: list[_View]) -> dict[str, str]:
+    """The reason for each view that is not imported; empty if nothing is lost."""
+    reasons = {}
+    with_work = {view["parent"] for view in views if view["kind"] not in _LOCAL_KINDS}
+    without_work = {view["parent"] for view in views} - with_work
+    for view in views:
+        key = view["id"]
+        fields = ", ".join(sorted(view["fields"].keys() - {"title", "name"}))
+        if view["kind"] in _LOCAL_KINDS:
+            reasons[key] = f"{view['kind']}s stay in their own mesh"
+        elif not view["parent"]:
+            # The import folder takes the place of the root.
+            reasons[key] = f"the root's fields ({fields})" if fields else ""
+        elif key in without_work and view["kind"] in {"folder", "container"} and not fields:
+            reasons[key] = "a folder whose contents stay in their own mesh"
+    return reasons
+
+
+def _item(view: _View, parent: str) -> Item:
+    fields, status = view["fields"], view["status"]
+    item = item_of(view["id"], view["title"] or view["short"], view["kind"], parent, fields)
     item.line = view["line"]
-    status = view["status"]
-    item.fields |= {
-        "status": "pending" if status in _HELD else status,
-        "created_at": ms_of(view["created"]["at"]),
-    }
-    item.links += [(LINKS["depends_on"], other) for other in view["fields"].get("depends_on", ())]
+    item.fields["status"] = "pending" if status in _CLAIMED else status
+    if view["created"]["at"]:
+        item.fields.setdefault("created_at", _milliseconds(view["created"]["at"]))
+    item.links += _links(fields, _DEPENDENCIES)
     return item
 
 
-def item_of(id_: str, title: str, kind: str, parent: str, said: dict[str, Any]) -> Item:
-    """An item with the fields of a Worknode as JSON shows them; what it waits for is not in it."""
-    types = {field.name: field for field in KindRegistry().get(kind).fields}
-    item = Item(id_, title, kind, parent)
-    for name in said.keys() - {"title", "status", "comments", "blocks", "waived", *LINKS}:
-        field = types.get(name, Field(name, value="any"))
-        if field.type == "set" and field.value != "node":
-            item.sets[name] = said[name]
+def item_of(id_: str, title: str, kind: str, parent: str, fields: dict[str, Any]) -> Item:
+    """An item from the `fields` of a Worknode's JSON view, without status and dependencies."""
+    schema = {field.name: field for field in KindRegistry().get(kind).fields}
+    item = Item(id_, title, kind, parent, links=_links(fields, _OTHER_LINKS))
+    for name, value in fields.items():
+        field = schema.get(name, Field(name, value="any"))
+        if name in {"title", "status", "comments", *_DEPENDENCIES, *_OTHER_LINKS}:
+            continue
+        if field.ns == NS_SELF or field.type == "counter":
+            item.warnings.append(f"{name} ({value!r:.40}) applies only to its own mesh; left out")
+        elif field.type == "set" and all(isinstance(member, str) for member in value):
+            item.sets[name] = value
         else:
-            is_instant = field.value == "instant"
-            item.fields[name] = ms_of(said[name]) if is_instant else said[name]
-    item.comments = [{**each, "at": ms_of(each["at"])} for each in said.get("comments", ())]
-    for name, type_ in LINKS.items():
-        if name != "depends_on":
-            item.links += [(type_, other) for other in said.get(name, ())]
+            item.fields[name] = _milliseconds(value) if field.value == "instant" else value
+    for comment in fields.get("comments", ()):
+        record = comment if isinstance(comment, dict) else {"text": comment}
+        item.comments.append({**record, "at": _milliseconds(record.get("at"))})
     return item
 
 
-def ms_of(text: str) -> int:
-    """Of an instant as JSON has it."""
-    return parse_nanoseconds(text) // 1_000_000
+def _links(fields: dict[str, Any], types: dict[str, str]) -> list[tuple[str, str]]:
+    return [(type_, other) for name, type_ in types.items() for other in fields.get(name, ())]
+
+
+def _milliseconds(value: Any) -> Any:
+    """An ISO 8601 instant in ms; any other value unchanged."""
+    try:
+        return parse_nanoseconds(value) // 1_000_000
+    except (ValueError, TypeError):
+        return value

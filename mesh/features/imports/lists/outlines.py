@@ -1,52 +1,66 @@
 """
-Lists in Markdown: boxes that are ticked or not, bullets, headings above them, and tables.
+Markdown lists: checkboxes, bullets and headings, including spec-kit's `tasks.md`.
 
-If anything has a box, only what has one is a task: other bullets are folders if tasks stand below
-them, and else part of the text of what they stand under.
+If any bullet has a checkbox, only those are tasks; otherwise every bullet is. Headings and other
+bullets with tasks below them become folders. All remaining text goes to the description of the
+enclosing item, or to a document if there is none.
+
+The parser is more lenient than CommonMark about bullets and indentation, as handwritten lists need.
 """
 
 from __future__ import annotations
 
 import re
+import textwrap
 from collections.abc import Iterator
 from typing import Final
 
-from crdt.classes import define
+from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
-from mesh.features.imports.lists.tables import read_table
-from mesh.features.imports.lists.texts import Names, clean
+from mesh.features.imports.lists.parsed import ParsedList
+from mesh.features.imports.lists.table_rows import read_table
+from mesh.features.imports.lists.texts import clean
+from mesh.features.imports.records import Remark
 
 _BULLET: Final = re.compile(r"(\s*)(?:[-*+•]|\d{1,6}[.)])\s+(?:\[(.?)\](?:\s+|$))?(.*)")
-_HEADING: Final = re.compile(r"\s{0,3}(#{1,6})\s+(.*?)\s*#*\s*")
-_FENCE: Final = re.compile(r"\s*(```|~~~)")
+_HEADING: Final = re.compile(r"\s{0,3}(#{1,6})\s+(.*)")
+_FENCE: Final = re.compile(r"\s*(`{3,}(?!.*`)|~{3,})")
+_FRONT_MATTER: Final = re.compile(r"---\n\w[\w-]*:.*?\n---$", re.DOTALL | re.MULTILINE)
 _RULE: Final = re.compile(r"\s*([-*_=]\s*){3,}")
 _ESCAPED: Final = re.compile(r"\\([!-/:-@\[-`{-~])")
 _STRUCK: Final = re.compile(r"~~(.+)~~")
 _BOXES: Final = {"x": "completed", "✓": "completed", "✔": "completed", "-": "cancelled"}
+#: spec-kit: `T012 [P] [US1] Create the model (depends on T010, T003-T005)`.
+_SPEC_KIT_TASK: Final = re.compile(r"\**(T\d{3,}[a-z]?)\b[*:]*((?:\s*\[[\w-]{1,12}\](?!\())*)")
+_SPEC_KIT_NEEDS: Final = re.compile(r"\bdepends(?: on|:)((?:[\s,:&+\u2013-]|and|T\d+[a-z]?)+)")
+_SPEC_KIT_RANGE: Final = re.compile(r"(T\d+[a-z]?)(?:\s*[\u2013-]\s*(T\d+[a-z]?))?")
 
 
 @define
-class _Line:
-    """One bullet or heading; *box* is None where there is none."""
+class _Block:
+    """A heading or bullet. Headings have negative depths, so they enclose every bullet."""
 
-    item: Item
+    title: str
+    line: int
     depth: int
     box: str | None
-    above: _Line | None = None
-    has_tasks: bool = False
+    parent: _Block | None
+    item: Item | None = None
+    text: list[str] = field(factory=list)
 
 
-def read_outline(text: str) -> list[Item]:
+def read_outline(text: str) -> ParsedList:
     """
-    The tasks of a list, below what they stand under.
+    Read a Markdown list, or the tables of a text that has no list.
 
     Raises:
-        UsageError: There is no list in it.
+        UsageError: It has neither.
     """
-    lines = list(_lines(text))
-    with_boxes = any(line.box is not None for line in lines)
-    bullets = [line for line in lines if line.item.kind == "task"]
+    parsed = ParsedList()
+    lines = list(_lines(text, parsed))
+    blocks = [block for _, block, is_start in lines if block is not None and is_start]
+    bullets = [block for block in blocks if block.depth >= 0]
     if not bullets:
         try:
             return read_table(text)
@@ -55,66 +69,115 @@ def read_outline(text: str) -> list[Item]:
                 f"no list in this text: {error}",
                 hint="a task is a line such as `- [ ] Title`, or a row below a header with `title`",
             ) from None
-    for line in bullets:
-        is_task = line.box is not None or not with_boxes
-        above = line.above if is_task else None
-        while above is not None and not above.has_tasks:
-            above.has_tasks, above = True, above.above
-    names, kept = Names(), []
-    for line in lines:
-        item, above = line.item, line.above
-        is_task = line.item.kind == "task" and (line.box is not None or not with_boxes)
-        if not is_task and not line.has_tasks:
-            if above is not None:
-                _tell(above.item, f"- {item.title}" if item.kind == "task" else item.title)
+    for task in [block for block in bullets if block.box is not None] or bullets:
+        task.item = _task(task)
+    for task in bullets:
+        ancestor = task.parent if task.item else None
+        while ancestor is not None and ancestor.item is None:
+            ancestor.item = Item("", ancestor.title, "folder", line=ancestor.line)
+            ancestor = ancestor.parent
+    loose_text = _distribute_text(lines)
+    for block in blocks:
+        if block.item is not None:
+            parent = block.parent.item if block.parent else None
+            block.item.parent = parent.id if parent else ""
+            block.item.fields["description"] = _paragraphs(block.text)
+            parsed.add(block.item)
+    _link_spec_kit_tasks(parsed.items)
+    if loose_text:
+        parsed.add(Item("", "Notes", "document", fields={"body": loose_text}))
+    return parsed
+
+
+def _task(block: _Block) -> Item:
+    struck, box = _STRUCK.fullmatch(block.title), (block.box or "").strip()
+    item = Item("", struck[1] if struck else block.title, line=block.line)
+    item.fields["status"] = _BOXES.get(box.lower()) or ("cancelled" if struck else "pending")
+    if box and box.lower() not in _BOXES:
+        item.fields["source_status"] = f"[{box}]"
+    if numbered := _SPEC_KIT_TASK.match(item.title):
+        item.fields["external_ref"] = numbered[1]
+        for marker in re.findall(r"[\w-]+", numbered[2]):
+            item.label("parallel" if marker == "P" else marker)
+    return item
+
+
+def _link_spec_kit_tasks(items: list[Item]) -> None:
+    tasks = [item for item in items if "external_ref" in item.fields]
+    index = {task.fields["external_ref"]: at for at, task in reversed(list(enumerate(tasks)))}
+    for task in tasks:
+        clauses = " ".join(_SPEC_KIT_NEEDS.findall(task.title.replace("Depends", "depends")))
+        for first, last in _SPEC_KIT_RANGE.findall(clauses):
+            ends = [first, last or first]
+            at = sorted(index[end] for end in ends if end in index)
+            needed = [other.id for other in tasks[at[0] : at[-1] + 1]] if at else []
+            missing = [end for end in dict.fromkeys(ends) if end not in index]
+            task.links += [("blocks", other) for other in needed + missing]
+
+
+def _distribute_text(lines: list[tuple[str, _Block | None, bool]]) -> str:
+    """Give each line that is not an item's title to its nearest item. Returns what has none."""
+    loose: list[str] = []
+    for line, block, is_start in lines:
+        if is_start and block is not None and block.item is not None:
             continue
-        item.id = names.of(item.title)
-        item.kind = "task" if is_task else "folder"
-        item.parent = above.item.id if above is not None else ""
-        if is_task:
-            _state(item, line.box)
-        kept.append(item)
-    return kept
+        owner = block
+        while owner is not None and owner.item is None:
+            owner = owner.parent
+        (loose if owner is None else owner.text).append(line)
+    return _paragraphs(loose)
 
 
-def _state(item: Item, box: str | None) -> None:
-    struck = _STRUCK.fullmatch(item.title)
-    if struck:
-        item.title = struck[1]
-    word = _BOXES.get((box or "").lower())
-    item.fields["status"] = word or ("cancelled" if struck else "pending")
+def _paragraphs(lines: list[str]) -> str:
+    text = re.sub(r"\n{3,}", "\n\n", textwrap.dedent("\n".join(lines))).strip("\n")
+    return "" if _RULE.fullmatch(text) else text
 
 
-def _tell(item: Item, text: str) -> None:
-    item.fields["description"] = f"{item.fields.get('description', '')}\n{text}".strip("\n")
+def _lines(text: str, parsed: ParsedList) -> Iterator[tuple[str, _Block | None, bool]]:
+    """Each line, the block that it belongs to, and whether it starts that block."""
+    current: _Block | None = None
+    follows_blank = False
+    for number, raw, is_literal in _with_literals(text, parsed):
+        line = raw.expandtabs(4).replace("\u00a0", " ")
+        block = None if is_literal else _block(line, number)
+        # Text that follows a blank line belongs to a bullet only if it is indented further.
+        ends_bullets = line and follows_blank and not is_literal
+        if block is not None or ends_bullets:
+            depth = block.depth if block else len(line) - len(line.lstrip())
+            while current is not None and current.depth >= depth:
+                current = current.parent
+        if block is not None:
+            block.parent, current = current, block
+        follows_blank = not line
+        yield raw, current, block is not None
 
 
-def _lines(text: str) -> Iterator[_Line]:
-    """Bullets and headings with what they stand under; other text goes to what is above it."""
-    open_: list[_Line] = []
-    is_code = False
-    for number, written in enumerate(text.expandtabs(4).split("\n"), 1):
-        raw = written.replace("\u00a0", " ").rstrip()
-        if _FENCE.match(raw):
-            is_code = not is_code
-        heading = None if is_code else _HEADING.fullmatch(raw)
-        bullet = None if is_code or _RULE.fullmatch(raw) else _BULLET.fullmatch(raw)
-        if heading is None and bullet is None:
-            if raw.strip() and open_:
-                _tell(open_[-1].item, raw.strip())
-            continue
-        if heading is not None:
-            # Headings stand above every bullet: their depths are below zero.
-            depth, box, title, kind = len(heading[1]) - 7, None, heading[2], "folder"
-        else:
-            assert bullet is not None
-            depth, box, title, kind = len(bullet[1]), bullet[2], bullet[3], "task"
-        title = clean(_ESCAPED.sub(r"\1", title))
-        if not title:
-            continue
-        while open_ and open_[-1].depth >= depth:
-            open_.pop()
-        line = _Line(Item("", title, kind, line=number), depth, box)
-        line.above = open_[-1] if open_ else None
-        open_.append(line)
-        yield line
+def _block(line: str, number: int) -> _Block | None:
+    if heading := _HEADING.fullmatch(line):
+        depth, box, title = len(heading[1]) - 7, None, re.sub(r"\s#+$", "", heading[2])
+    elif not _RULE.fullmatch(line) and (bullet := _BULLET.fullmatch(line)):
+        depth, box, title = len(bullet[1]), bullet[2], bullet[3]
+    else:
+        return None
+    title = clean(_ESCAPED.sub(r"\1", title))
+    return _Block(title, number, depth, box, None) if title else None
+
+
+def _with_literals(text: str, parsed: ParsedList) -> Iterator[tuple[int, str, bool]]:
+    """Numbered lines, and whether each continues front matter, a code block or a comment."""
+    front_matter = _FRONT_MATTER.match(text)
+    front_lines = front_matter[0].count("\n") + 1 if front_matter else 0
+    closer, opened_at = "", 0
+    for number, raw in enumerate(text.split("\n"), 1):
+        line = raw.rstrip()
+        yield number, line, bool(closer) or number <= front_lines
+        if closer:
+            is_closed = closer in line if closer == "-->" else line.lstrip().startswith(closer)
+            closer = "" if is_closed else closer
+        elif fence := _FENCE.match(line):
+            closer, opened_at = fence[1], number
+        elif line.lstrip().startswith("<!--") and "-->" not in line:
+            closer, opened_at = "-->", number
+    if closer:
+        reason = f"no closing {closer}, so the rest of the file is text and not tasks"
+        parsed.warnings.append(Remark(opened_at, reason))

@@ -1,91 +1,115 @@
-"""The `tasks.json` of task-master, with its tags or without."""
+"""The `tasks.json` of task-master, with or without tags."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
+from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.features.imports.claude_flow.values import instant, text
 from mesh.features.imports.items import LEGACY, Item
-from mesh.features.imports.lists.texts import set_status
+from mesh.features.imports.lists.json_record import is_empty
+from mesh.features.imports.lists.parsed import ParsedList
+from mesh.features.imports.lists.vocabulary import set_status
 from mesh.worknode.fuzzy_match import priority_of
 
-_STATES = {"deferred": "blocked", "review": "pending"}
+_STATUSES: Final = {"deferred": "blocked", "review": "pending"}
+_DEFAULT_TAG: Final = "master"
 
 
-def read_task_master(said: str) -> list[Item]:
+def read_task_master(document: object) -> ParsedList:
     """
-    All tasks, each below its tag if there are several, with their subtasks.
+    Read tasks with their subtasks. Every tag but `master` becomes a folder.
 
     Raises:
-        UsageError: It is not such a file.
+        UsageError: The document has no tasks.
     """
-    try:
-        found = json.loads(said)
-    except (ValueError, RecursionError) as error:
+    parsed, has_tasks = ParsedList(), False
+    top = {"tasks": document} if isinstance(document, list) else document
+    for key, value in top.items() if isinstance(top, dict) else ():
+        tag = value if isinstance(value, dict) else {key: value}
+        rows = tag.get("tasks")
+        if isinstance(rows, list) and (not rows or any(map(_is_task, rows))):
+            has_tasks = True
+            _Tag(parsed, _DEFAULT_TAG if key == "tasks" else key).read(tag)
+        elif not is_empty(value):
+            parsed.skip(0, f"{key!r:.60} is not a list of tasks", text(value))
+    if not has_tasks:
         raise UsageError(
-            f"this is not whole JSON: {error}",
-            hint="lines of JSON, one task each: mesh import beads",
-        ) from None
-    lists = dict(_lists(found))
-    if not lists:
-        raise UsageError(
-            "no tasks in this JSON", hint="task-master keeps them in .taskmaster/tasks/tasks.json"
+            "no tasks in this JSON",
+            hint="use task-master's .taskmaster/tasks/tasks.json, a Trello export, "
+            "or the output of `gh issue list --json`",
         )
-    items: list[Item] = []
-    for tag, rows in lists.items():
-        above = ""
-        if tag != "master":
-            above = f"tag {tag}"
-            items.append(Item(above, tag, "folder"))
+    return parsed
+
+
+def _is_task(row: object) -> bool:
+    return isinstance(row, dict) and bool(row.keys() & {"id", "title"})
+
+
+@define
+class _Tag:
+    parsed: ParsedList
+    name: str
+    #: Item ids by the number under which dependencies name them: `3` or `3.1`.
+    ids: dict[str, str] = field(factory=dict)
+    #: (item, its parent's number and a dot, dependency as written)
+    dependencies: list[tuple[Item, str, str]] = field(factory=list)
+
+    def read(self, tag: dict[str, Any]) -> None:
+        extra = {key: value for key, value in tag.items() if key != "tasks" and not is_empty(value)}
+        parent = ""
+        if self.name != _DEFAULT_TAG:
+            folder = Item(f"tag {self.name}", self.name, "folder")
+            folder.fields["source_extra"] = extra or None
+            parent = self.parsed.add(folder).id
+        elif extra:
+            self.parsed.skip(0, f"settings of the tag {self.name}", text(extra))
+        self._read_tasks(tag["tasks"], parent, "")
+        for item, prefix, other in self.dependencies:
+            # In a subtask a plain number means a sibling, if there is one.
+            sibling = self.ids.get(prefix + other) if "." not in other else None
+            target = sibling if sibling not in {None, item.id} else self.ids.get(other, sibling)
+            item.links.append(("blocks", target or f"{self.name} {other}"))
+
+    def _read_tasks(self, rows: list[Any], parent: str, prefix: str) -> None:
         for row in rows:
-            items += _tasks(row, tag, above, "")
-    return items
+            if not _is_task(row):
+                self.parsed.skip(0, "a task without id or title", text(row) or "null")
+                continue
+            own = _number(row.get("id"))
+            item = _item(row, f"{self.name} {prefix}{own}" if own else "", prefix + own)
+            item.parent = parent
+            number = prefix + own.removeprefix(prefix)
+            self.ids.setdefault(number, self.parsed.add(item).id)
+            needs = row.get("dependencies")
+            others = needs if isinstance(needs, list) else _number(needs).replace(",", " ").split()
+            self.dependencies += [(item, prefix, one) for one in map(_number, others) if one]
+            if isinstance(row.get("subtasks"), list):
+                self._read_tasks(row["subtasks"], item.id, f"{prefix}{own or item.id[:40]}.")
 
 
-def _lists(found: Any) -> Iterator[tuple[str, list[dict[str, Any]]]]:
-    if isinstance(found, list):
-        found = {"tasks": found}
-    for tag, said in found.items() if isinstance(found, dict) else ():
-        rows = said.get("tasks") if isinstance(said, dict) else said if tag == "tasks" else None
-        if isinstance(rows, list) and all(isinstance(row, dict) and "id" in row for row in rows):
-            yield ("master" if tag == "tasks" else tag), rows
-
-
-def _tasks(row: dict[str, Any], tag: str, above: str, prefix: str) -> Iterator[Item]:
-    """A task and what is below it. Subtasks are numbered within their task, and so say others."""
-    number = f"{prefix}{_id(row['id'])}"
-    item = Item(f"{tag} {number}", text(row.get("title")) or f"Task {number}", parent=above)
-    below = row.get("subtasks")
-    rows = [each for each in below if isinstance(each, dict)] if isinstance(below, list) else []
-    about = (text(row.get(name)) for name in ("description", "details"))
+def _item(row: dict[str, Any], key: str, number: str) -> Item:
+    item = Item(key, text(row.get("title")) or f"Task {number}")
+    paragraphs = (text(row.get(name)) for name in ("description", "details"))
+    has_subtasks = isinstance(row.get("subtasks"), list)
     item.fields = {
-        "description": "\n\n".join(filter(None, about)),
+        "description": "\n\n".join(filter(None, paragraphs)),
         "acceptance_criteria": text(row.get("testStrategy")),
         "priority": priority_of(text(row.get("priority"))),
         "updated_at": instant(row.get("updatedAt")),
-        LEGACY: {name: said for name, said in row.items() if name != "subtasks"},
+        LEGACY: {name: row[name] for name in row if name != "subtasks" or not has_subtasks},
     }
-    if row.get("priority") and item.fields["priority"] is None:
-        item.warnings.append(f"priority {row['priority']!r:.40} is not understood")
-    word = text(row.get("status"))
-    set_status(item, word)
-    if word in _STATES:
-        item.fields["status"] = _STATES[word]
-    for other in map(_id, row.get("dependencies") or ()):
-        if not other:
-            continue
-        # A plain number in a subtask is a sibling; `3.1` and what stands above are whole.
-        named = other if "." in other or not prefix else f"{prefix}{other}"
-        item.links.append(("blocks", f"{tag} {named}"))
-    yield item
-    for each in rows:
-        if "id" in each:
-            yield from _tasks(each, tag, item.id, f"{number}.")
+    if row.get("priority") and item.fields["priority"] not in range(5):
+        item.fields["priority"] = None
+        item.warnings.append(f"priority {row['priority']!r:.40} is not recognized, kept as text")
+    status = text(row.get("status"))
+    set_status(item, status)
+    if status in _STATUSES:
+        item.fields["status"] = _STATUSES[status]
+    return item
 
 
-def _id(said: Any) -> str:
-    """An id as text: some programs write 3 as 3.0."""
-    return text(int(said) if isinstance(said, float) and said.is_integer() else said)
+def _number(value: object) -> str:
+    """An id as text. Some programs write 3 as 3.0."""
+    return text(int(value) if isinstance(value, float) and value.is_integer() else value).strip()

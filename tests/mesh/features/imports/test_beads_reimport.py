@@ -11,9 +11,10 @@ from capability.ids import TRASH
 from capability.keys import SeedSigner
 from capability.ops import NS_PLAIN, NS_WORK
 from mesh.core.writes import AddToSet, Move, RemoveFromSet, SetMulti, SetRegister
-from mesh.features.imports.beads import plan_import, read_lines
+from mesh.features.imports.plan import plan_import
+from mesh.features.imports.records import read_lines
 from mesh.features.imports.sample import sample_tracker
-from mesh.features.imports.source_digests import SHADOW, Shadow, shadows
+from mesh.features.imports.source_digests import DIGESTS_FIELD, SourceDigests, stored_digests
 from mesh.worknode.kinds import KindRegistry
 from tests.mesh.features.tracker import (
     a_node,
@@ -113,7 +114,7 @@ def test_a_parent_that_was_put_below_its_child_here_is_reported() -> None:
     plan = bring_in(node, lines(issue("a"), issue("b")))
     node.write(Move(plan.node("b"), plan.node("a")))
     again = bring_in(node, lines(child("a", "b"), issue("b")))
-    assert "stands above" in again.report.warnings[0].reason
+    assert "an ancestor" in again.report.warnings[0].reason
     assert place(node, plan, "b").endswith("/Title of a/Title of b")
 
 
@@ -163,7 +164,7 @@ def test_two_nodes_that_import_at_once_hold_everything_once() -> None:
 def test_a_damaged_shadow_only_costs_a_comparison(value: Any) -> None:
     node = a_node()
     plan = bring_in(node, lines(issue("a", labels=["x"])))
-    node.write(SetMulti(plan.node("a"), NS_PLAIN, SHADOW, value))
+    node.write(SetMulti(plan.node("a"), NS_PLAIN, DIGESTS_FIELD, value))
     again = bring_in(node, lines(issue("a", labels=["x"])))
     assert numbers(again) == (0, 1, 0)
     assert numbers(bring_in(node, lines(issue("a", labels=["x"])))) == (0, 0, 1)
@@ -175,12 +176,12 @@ def test_an_import_of_the_first_version_is_gone_on_with() -> None:
     data = lines(issue("a", labels=["x"]), child("b", "a"), issue("c"))
     plan = bring_in(node, data)
     for source_id in "abc":
-        (shadow,) = shadows(node.replica, plan.node(source_id))
+        (shadow,) = stored_digests(node.replica, plan.node(source_id))
         node.write(
             SetRegister(
-                plan.node(source_id), NS_PLAIN, SHADOW, evolve(shadow, parent="").to_value()
+                plan.node(source_id), NS_PLAIN, DIGESTS_FIELD, evolve(shadow, parent="").to_value()
             ),
-            SetMulti(plan.node(source_id), NS_PLAIN, SHADOW, None),
+            SetMulti(plan.node(source_id), NS_PLAIN, DIGESTS_FIELD, None),
         )
     node.write(SetRegister(plan.node("a"), NS_PLAIN, "title", "Mine"))
     assert numbers(bring_in(node, data)) == (0, 0, 3)
@@ -188,12 +189,12 @@ def test_an_import_of_the_first_version_is_gone_on_with() -> None:
     assert numbers(bring_in(node, lines(later, child("b", "c"), issue("c")))) == (0, 2, 1)
     found = fields(node, plan, "a")
     assert (found["title"], found["labels"]) == ("Mine", ["y"])
-    assert len(shadows(node.replica, plan.node("a"))) == 1
+    assert len(stored_digests(node.replica, plan.node("a"))) == 1
     assert node.replica.counts()["worknodes"] == 4
 
 
 def test_a_shadow_reads_back() -> None:
-    shadow = Shadow.of(5_000_000, {"a": 1, "b": None}, {"s": ["x", "y"], "none": []})
-    assert Shadow.from_value(shadow.to_value()) == shadow
+    shadow = SourceDigests.of(5_000_000, {"a": 1, "b": None}, {"s": ["x", "y"], "none": []})
+    assert SourceDigests.from_value(shadow.to_value()) == shadow
     child_of = evolve(shadow, parent="p")
-    assert Shadow.from_value(child_of.to_value()) == child_of
+    assert SourceDigests.from_value(child_of.to_value()) == child_of

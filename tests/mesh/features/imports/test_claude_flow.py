@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from mesh.core.errors import UsageError
-from mesh.features.imports.beads import ImportPlan, Source, plan_import
 from mesh.features.imports.claude_flow import Found, read_all
 from mesh.features.imports.items import Item, pack, unpack
+from mesh.features.imports.plan import ImportPlan, Source, plan_import
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.view import worknode_view
 from tests.mesh.features.tracker import a_node, numbers

@@ -14,7 +14,8 @@ from attrs import frozen
 
 from mesh.core.errors import Unavailable
 from mesh.features.imports import handlers as importing
-from mesh.features.imports.beads import Batch, Report
+from mesh.features.imports.batches import Batch
+from mesh.features.imports.report import Report
 from mesh.features.imports.sample import sample_tracker
 from mesh.node.node import open_node
 from mesh.operations.context import Context
@@ -55,7 +56,7 @@ def test_a_plan_that_finds_nothing_to_do_pauses_all_the_same() -> None:
     node, data = a_node(), sample_tracker(issues=200)
     bring_in(node, data)
     again = bring_in(node, data)
-    assert again.looked_at == 2 * 200, "so it can be told how far it is"
+    assert again.visited == 2 * 200, "so it can be told how far it is"
     assert list(again.steps()).count(()) >= 2 * (200 // 50)
 
 
@@ -93,5 +94,5 @@ async def test_an_import_ends_when_the_state_was_read_anew(
             assert number < 4
 
         monkeypatch.setattr(importing, "plan_import", lambda *_, **__: Plan(at_step))
-        with pytest.raises(Unavailable, match="read its state anew"):
+        with pytest.raises(Unavailable, match="reloaded its state"):
             await bring(context, b"")

@@ -19,6 +19,10 @@ Draw the plan,done,high,2026-12-24 18:00,ana,"a, b",,
 """
 
 
+def items_of(data: bytes, name: str) -> list[Item]:
+    return read_list(data, name).items
+
+
 def said(item: Item) -> dict[str, Any]:
     """What an item says, without what is empty."""
     found = {**item.fields, **{name: value for name, value in item.sets.items() if value}}
@@ -26,11 +30,11 @@ def said(item: Item) -> dict[str, Any]:
 
 
 def titles(text: str, name: str = "x.csv") -> list[str]:
-    return [item.title for item in read_list(text.encode(), name)]
+    return [item.title for item in items_of(text.encode(), name)]
 
 
 def test_a_table_becomes_tasks() -> None:
-    first, second = read_list(TABLE.encode(), "plan.csv")
+    first, second = items_of(TABLE.encode(), "plan.csv")
     assert (first.title, second.title) == ("Draw the plan", "Build it, all")
     assert said(first) | {"status": "completed", "priority": 1, "labels": ["a", "b"]} == said(first)
     assert said(second)["assignees"] == ["ben", "chloe"]
@@ -52,8 +56,8 @@ def test_a_table_becomes_tasks() -> None:
     ],
 )
 def test_however_it_was_saved_it_is_the_same(saved: bytes) -> None:
-    wanted = [(item.id, said(item), item.links) for item in read_list(TABLE.encode(), "plan.csv")]
-    found = [(item.id, said(item), item.links) for item in read_list(saved, "plan.csv")]
+    wanted = [(item.id, said(item), item.links) for item in items_of(TABLE.encode(), "plan.csv")]
+    found = [(item.id, said(item), item.links) for item in items_of(saved, "plan.csv")]
     assert found == wanted
 
 
@@ -71,48 +75,48 @@ def test_a_german_table_is_understood() -> None:
         "2;Bad;in Arbeit;niedrig;;;;\n"
         "3;Flur;abgebrochen;mittel;;;;\n"
     )
-    first, *others = read_list(text.encode("cp1252"), "plan.csv")
+    first, *others = items_of(text.encode("cp1252"), "plan.csv")
     assert (first.title, first.fields["status"], first.fields["priority"]) == (
         "Küche",
         "completed",
         1,
     )
     assert said(first) | {"progress": 50, "estimate": 5400, "assignees": ["Jörg"]} == said(first)
-    (other,) = read_list(b"title,due\nx,2026-12-24\n", "x.csv")
+    (other,) = items_of(b"title,due\nx,2026-12-24\n", "x.csv")
     assert first.fields["due"] == other.fields["due"]
     assert [item.fields["status"] for item in others] == ["pending", "cancelled"]
 
 
 def test_a_date_that_may_mean_two_days_is_told_by_its_column_or_refused() -> None:
-    days = read_list(b"task,due\na,03/04/2026\nb,24/12/2026\n", "x.csv")
-    (april,) = read_list(b"task,due\na,2026-04-03\n", "x.csv")
+    days = items_of(b"task,due\na,03/04/2026\nb,24/12/2026\n", "x.csv")
+    (april,) = items_of(b"task,due\na,2026-04-03\n", "x.csv")
     assert days[0].fields["due"] == april.fields["due"]
     with pytest.raises(UsageError, match=r"line 2: .*two days") as caught:
-        read_list(b"task,due\na,03/04/2026\n", "x.csv")
+        items_of(b"task,due\na,03/04/2026\n", "x.csv")
     assert "2026-04-03" in caught.value.hint and "2026-03-04" in caught.value.hint
 
 
 def test_days_that_a_spreadsheet_saved_as_numbers_are_days() -> None:
-    found = read_list(b"task,due\na,46380\nb,2026-12-24\n", "x.csv")
+    found = items_of(b"task,due\na,46380\nb,2026-12-24\n", "x.csv")
     assert found[0].fields["due"] == found[1].fields["due"]
 
 
 def test_progress_as_a_share_of_one_is_percent() -> None:
-    found = read_list(b"task;progress\na;0,5\nb;1\n", "x.csv")
+    found = items_of(b"task;progress\na;0,5\nb;1\n", "x.csv")
     assert [item.fields["progress"] for item in found] == [50, 100]
 
 
 def test_what_is_blocked_by_a_row_is_free_after_it() -> None:
     text = "title,status,blocked by\na,open,\nb,Blocked,a\nc,Blocked,\nd,Blocked,the weather\n"
-    found = read_list(text.encode(), "x.csv")
+    found = items_of(text.encode(), "x.csv")
     assert [one.fields["status"] for one in found] == ["pending", "pending", "blocked", "blocked"]
 
 
 def test_rows_that_only_have_a_number_are_left_out() -> None:
     text = "nr,title,status,notes\n1,a,open,\n2,,,\n3,,open,\n4,,,call Zoe\n"
-    found = read_list(text.encode(), "x.csv")
-    assert [one.title for one in found] == ["a", "4"]
-    assert "lines 3, 4" in found[0].warnings[0]
+    parsed = read_list(text.encode(), "x.csv")
+    assert [one.title for one in parsed.items] == ["a", "4"]
+    assert [remark.line for remark in parsed.skipped] == [3, 4]
 
 
 @pytest.mark.parametrize(
@@ -122,12 +126,12 @@ def test_rows_that_only_have_a_number_are_left_out() -> None:
 def test_the_heading_says_in_brackets_what_numbers_mean(
     heading: str, cell: str, seconds: int
 ) -> None:
-    (found,) = read_list(f"Task;{heading};Prio (1-4)\na;{cell};1\n".encode(), "x.csv")
+    (found,) = items_of(f"Task;{heading};Prio (1-4)\na;{cell};1\n".encode(), "x.csv")
     assert (found.fields["estimate"], found.fields["priority"]) == (seconds, 1)
 
 
 def test_what_cannot_be_read_is_kept_and_told() -> None:
-    (item,) = read_list(b"task,priority,estimate\na,9,soon\n", "x.csv")
+    (item,) = items_of(b"task,priority,estimate\na,9,soon\n", "x.csv")
     assert item.fields["source_extra"] == {"priority": "9", "estimate": "soon"}
     assert len(item.warnings) == 2
 
@@ -151,7 +155,7 @@ Some words on it.
 
 
 def test_an_outline_keeps_what_stands_above() -> None:
-    found = {item.title: item for item in read_list(OUTLINE.encode(), "plan.md")}
+    found = {item.title: item for item in items_of(OUTLINE.encode(), "plan.md")}
     assert list(found) == [
         *("House", "Kitchen", "Draw it", "Build it", "Buy wood", "Paint it", "Sell it"),
     ]
@@ -167,7 +171,7 @@ def test_an_outline_keeps_what_stands_above() -> None:
 
 def test_a_table_in_markdown_is_one() -> None:
     text = '# Plan\n\n| Task | Done |\n| --- | :-: |\n| a \\| b | x |\n| "c | |\n'
-    found = read_list(text.encode(), "plan.md")
+    found = items_of(text.encode(), "plan.md")
     assert [(item.title, item.fields.get("status")) for item in found] == [
         ("a | b", "completed"),
         ('"c', None),
@@ -196,7 +200,7 @@ TASK_MASTER = {
 
 
 def test_task_master_keeps_its_subtasks_and_tags() -> None:
-    found = {item.title: item for item in read_list(json.dumps(TASK_MASTER).encode(), "tasks.json")}
+    found = {item.title: item for item in items_of(json.dumps(TASK_MASTER).encode(), "tasks.json")}
     assert list(found) == ["Design", "Sketch", "Show", "Build", "later", "Dream"]
     assert found["Sketch"].parent == found["Design"].id
     assert found["Dream"].parent == found["later"].id
@@ -212,22 +216,23 @@ def test_task_master_keeps_its_subtasks_and_tags() -> None:
     [
         (b"", "is empty"),
         (b"PK\x03\x04...", "save the sheet as CSV"),
-        (b"a,b\n1,2\n", "no column is a title"),
+        (b"a,b\n1,2\n", "no title column"),
+        (b"Key,Issue Type,Status\nA-1,Task,Open\nA-2,Bug,Done\n", "no title column"),
         (b"title,who\n,ana\n", "no title: lines 2"),
         (b'title,x\n"a,b\n', "line 2"),
         (b"just words", "no list"),
-        (b'{"tasks": [', "whole JSON"),
+        (b'{"tasks": [', "not valid JSON"),
         (b'{"name": "left-pad"}', "no tasks"),
     ],
 )
 def test_what_is_no_list_is_refused_with_the_reason(data: bytes, reason: str) -> None:
     with pytest.raises(UsageError, match=reason):
-        read_list(data, "x.json" if data[:1] == b"{" else "x" if data == b"just words" else "x.csv")
+        items_of(data, "x.json" if data[:1] == b"{" else "x" if data == b"just words" else "x.csv")
 
 
 def test_a_second_run_changes_nothing() -> None:
     node = a_node()
     for data, name in ((TABLE.encode(), "a.csv"), (OUTLINE.encode(), "b.md")):
-        found = read_list(data, name)
+        found = items_of(data, name)
         assert numbers(bring_items(node, found)) == (len(found), 0, 0)
-        assert not list(bring_items(node, read_list(data, name)).batches())
+        assert not list(bring_items(node, items_of(data, name)).batches())

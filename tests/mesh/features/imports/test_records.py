@@ -10,8 +10,9 @@ from attrs import evolve
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesh.features.imports.beads import plan_import, read_lines
 from mesh.features.imports.documents import LINE_BYTES_MAX
+from mesh.features.imports.plan import plan_import
+from mesh.features.imports.records import read_lines
 from mesh.features.imports.sample import sample_tracker
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.text import to_json

@@ -1,0 +1,207 @@
+"""
+Identity of rows that have no id: which of them did an earlier import create?
+
+A reader keys such a row by its title, numbered if the title repeats. The numbers shift when rows
+are added or removed, so the keys are provisional. Here each row is matched with a stored item by
+title, parent and content, and takes over that item's key.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict, deque
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from typing import Final
+
+from attrs import evolve
+
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ops import NS_PLAIN, NS_WORK
+from capability.values import Value
+from crdt.classes import define, field, frozen
+from mesh.features.imports.hierarchy import PARENT
+from mesh.features.imports.items import TitleKeys, title_key
+from mesh.features.imports.records import Issue
+from mesh.features.imports.source_digests import SourceDigests, stored_digests
+from mesh.worknode.compose import shared_key
+from mesh.worknode.reading import Readable, look
+from mesh.worknode.view import kind_of
+
+_NUMBERED: Final = re.compile(r" \(\d+\)$")
+#: Fields that change as work proceeds, and so say little about which row this is.
+_PROGRESS: Final = frozenset({"status", "source_status", "progress", "closed_at", "updated_at"})
+
+
+@frozen
+class Fingerprint:
+    """What a row, or the item that it became, is recognized by."""
+
+    key: str
+    kind: str
+    title: str
+    #: A number that the author gave it, such as spec-kit's `T012`.
+    reference: str
+    is_completed: bool
+    digests: SourceDigests
+
+    def content(self, ignored: frozenset[str] = frozenset()) -> Hashable:
+        """The digests of its fields, other than the key and those *ignored*."""
+        registers = self.digests.registers.items()
+        kept = (one for one in registers if one[0] != "source_id" and one[0] not in ignored)
+        return frozenset(kept), frozenset(self.digests.sets.get(name) for name in _SETS)
+
+
+_SETS: Final = ("labels", "assignees")
+#: Gives equal values for a row and its item, or None if it does not apply.
+_Rule = Callable[[Fingerprint], Hashable | None]
+#: Rules for rows that have stayed under their parent, strictest first.
+_IN_PLACE: Final[tuple[_Rule, ...]] = (
+    lambda one: (one.digests.parent, one.content()),
+    lambda one: (one.digests.parent, one.content(_PROGRESS)),
+    lambda one: (one.digests.parent, one.digests.registers.get("title")),
+)
+#: Rules for rows that were moved, renumbered, reworded or changed in case.
+_CHANGED: Final[tuple[_Rule, ...]] = (
+    lambda one: one.digests.registers.get("title"),
+    lambda one: one.title.replace(one.reference, "", 1) if one.reference else None,
+    lambda one: one.reference or None,
+    lambda one: one.key if one.key == title_key(one.title) else None,
+)
+
+
+def is_keyed_by_title(issue: Issue) -> bool:
+    """Whether the source gave this row no id of its own."""
+    return title_key(str(issue.registers["title"])) in {issue.id, _NUMBERED.sub("", issue.id)}
+
+
+def imported_into(replica: Readable, folder: WorknodeId) -> list[WorknodeId]:
+    """The items that imports created in *folder*, wherever they are now. Cost: O(Worknodes)."""
+    store = replica.store
+    created = (item for item, birth in store.births.items() if birth.parent == folder)
+    return list(filter(store.exists, created))
+
+
+def stored_fingerprints(replica: Readable, folder: WorknodeId) -> Iterator[Fingerprint]:
+    """The fingerprints of the items that earlier imports created in *folder*."""
+    for item in imported_into(replica, folder):
+        reader, digests = look(replica, item), stored_digests(replica, item)
+        key = _text(reader.register(NS_PLAIN, "source_id"))
+        if digests and key and item == worknode_id(folder, CLASS_SHARED, shared_key(key)):
+            yield Fingerprint(
+                key,
+                kind_of(replica.store, item),
+                _text(reader.register(NS_PLAIN, "title")),
+                _text(reader.register(NS_PLAIN, "external_ref")),
+                reader.register(NS_WORK, "status") == "completed",
+                digests[0],
+            )
+
+
+def _text(value: Value) -> str:
+    return value if isinstance(value, str) else ""
+
+
+def with_stored_keys(issues: Sequence[Issue], stored: Sequence[Fingerprint]) -> list[Issue]:
+    """Replace provisional keys: by the matching item's key, or else by an unused one."""
+    rows = {issue.id: _fingerprint(issue) for issue in issues if is_keyed_by_title(issue)}
+    fixed = {issue.id for issue in issues} - rows.keys()
+    # By length first, so that "x (2)" comes before "x (10)".
+    candidates = sorted(stored, key=lambda one: (len(one.key), one.key))
+    matcher = _Matcher(rows, [one for one in candidates if one.key not in fixed])
+    levels = _levels(rows)
+    # A loose rule must not take an item that a deeper row matches in place.
+    for rules in (_IN_PLACE, _IN_PLACE + _CHANGED):
+        for level in levels:
+            for rule in rules:
+                matcher.apply(rule, level)
+    unused = TitleKeys(fixed | {one.key for one in stored})
+    keys = {
+        key: matcher.matches[key].key if key in matcher.matches else unused.next(row.title)
+        for key, row in rows.items()
+    }
+    return [_rekeyed(issue, keys, matcher.doubts.get(issue.id)) for issue in issues]
+
+
+def _fingerprint(issue: Issue) -> Fingerprint:
+    registers = issue.registers
+    parent = next((link.target for link in issue.links if link.type == PARENT), "")
+    return Fingerprint(
+        issue.id,
+        issue.kind,
+        _text(registers["title"]),
+        _text(registers.get("external_ref")),
+        registers.get("status") == "completed",
+        SourceDigests.of(None, registers, issue.sets, parent),
+    )
+
+
+def _levels(rows: Mapping[str, Fingerprint]) -> list[list[str]]:
+    """Keys by depth, because a row's parent must be matched first. Cycles come last."""
+    children = defaultdict(list)
+    for key, row in rows.items():
+        children[row.digests.parent if row.digests.parent in rows else ""].append(key)
+    levels, level = [], children.pop("", [])
+    while level:
+        levels.append(level)
+        level = [child for key in level for child in children.pop(key, ())]
+    return [*levels, [key for keys in children.values() for key in keys]]
+
+
+@define
+class _Matcher:
+    rows: Mapping[str, Fingerprint]
+    stored: Sequence[Fingerprint]
+    matches: dict[str, Fingerprint] = field(factory=dict)
+    #: Warnings for open rows that only loosely match a completed item.
+    doubts: dict[str, str] = field(factory=dict)
+    _used: set[str] = field(factory=set)
+    _indexes: dict[_Rule, dict[Hashable, deque[Fingerprint]]] = field(factory=dict)
+
+    def apply(self, rule: _Rule, keys: Sequence[str]) -> None:
+        """Match the unmatched rows among *keys* by *rule*, in order."""
+        for key in keys:
+            row = None if key in self.matches else self._with_stored_parent(self.rows[key])
+            if row is None or (value := rule(row)) is None:
+                continue
+            queue = self._index(rule).get((row.kind, value), deque())
+            while queue and queue[0].key in self._used:
+                queue.popleft()
+            if not queue:
+                continue
+            item = self.matches[key] = queue.popleft()
+            self._used.add(item.key)
+            if rule in _CHANGED and item.is_completed and not row.is_completed:
+                self.doubts[key] = (
+                    f"treated as the moved or edited {item.title!r:.80}, which is completed"
+                )
+
+    def _with_stored_parent(self, row: Fingerprint) -> Fingerprint:
+        parent = row.digests.parent
+        if parent not in self.rows:
+            return row
+        # An unmatched parent's provisional key may be another item's stored key.
+        stored = self.matches[parent].key if parent in self.matches else "\0"
+        return evolve(row, digests=evolve(row.digests, parent=stored))
+
+    def _index(self, rule: _Rule) -> dict[Hashable, deque[Fingerprint]]:
+        if rule not in self._indexes:
+            index = self._indexes[rule] = {}
+            for item in self.stored:
+                index.setdefault((item.kind, rule(item)), deque()).append(item)
+        return self._indexes[rule]
+
+
+def _rekeyed(issue: Issue, keys: Mapping[str, str], doubt: str | None) -> Issue:
+    key, registers = keys.get(issue.id, issue.id), issue.registers
+    if registers.get("source_id") == issue.id:
+        registers = {**registers, "source_id": key}
+    return evolve(
+        issue,
+        id=key,
+        registers=registers,
+        links=tuple(
+            evolve(link, owner=key, target=keys.get(link.target, link.target))
+            for link in issue.links
+        ),
+        warnings=(*issue.warnings, doubt) if doubt else issue.warnings,
+    )

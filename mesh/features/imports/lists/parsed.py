@@ -1,0 +1,34 @@
+"""The result of reading a list: its items, and an account of everything else in the file."""
+
+from __future__ import annotations
+
+from crdt.classes import define, field
+from mesh.features.imports.items import Item, TitleKeys, title_key
+from mesh.features.imports.records import Remark
+
+
+@define
+class ParsedList:
+    """Every part of a file is in an item or named in `skipped`. Line 0 means no particular line."""
+
+    items: list[Item] = field(factory=list)
+    skipped: list[Remark] = field(factory=list)
+    warnings: list[Remark] = field(factory=list)
+    #: Columns or keys that have no field of their own, and are stored in `source_extra`.
+    extra_columns: dict[str, None] = field(factory=dict)
+    #: The name that the content gives itself, such as a repository or a board.
+    name: str = ""
+    _keys: TitleKeys = field(factory=TitleKeys, init=False)
+
+    def add(self, item: Item) -> Item:
+        """Append *item*, and make its id unique. An item without an id is keyed by its title."""
+        key = self._keys.unique(item.id or title_key(item.title))
+        if item.id and key != item.id:
+            item.warnings.append("an earlier row has the same id; imported as a separate item")
+        item.id = key
+        self.items.append(item)
+        return item
+
+    def skip(self, line: int, reason: str, content: str = "") -> None:
+        """Record something that is not imported, with the start of its *content*."""
+        self.skipped.append(Remark(line, f"{reason}: {content!r:.200}" if content else reason))

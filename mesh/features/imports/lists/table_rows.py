@@ -1,0 +1,287 @@
+"""
+Rows of a table as tasks, including the CSV exports of Jira and Linear.
+
+Every cell ends up in a field or in `source_extra`, and every row is a task or reported as skipped.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from crdt.classes import define, field, frozen
+from mesh.core.errors import UsageError
+from mesh.features.imports.items import Item, title_key
+from mesh.features.imports.lists.parsed import ParsedList
+from mesh.features.imports.lists.table_dates import AmbiguousDate, DateOrder, date_order, parse_date
+from mesh.features.imports.lists.tables import Row, Table, find_tables
+from mesh.features.imports.lists.vocabulary import (
+    CLOSED,
+    NO,
+    YES,
+    role_of,
+    set_status,
+    standard_word,
+    status_of,
+    unit_of,
+)
+from mesh.worknode.fuzzy_match import as_choice, priority_of
+from mesh.worknode.text import parse_duration
+
+_LINK_TYPES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "related": "related"}
+#: Roles that use every column. Of the others, only the first filled column counts.
+_REPEATABLE: Final = frozenset({"labels", "assignees", "comments", *_LINK_TYPES})
+_DATES: Final = frozenset({"due", "created_at", "updated_at", "closed_at", "done", "cancelled"})
+#: What a template has even in its unused rows.
+_PREFILLED: Final = frozenset({"id", "status", "priority", "done", "progress"})
+_FRACTION: Final = re.compile(r"0?[.,]\d+|[01]([.,]0+)?")
+#: An apostrophe that keeps a spreadsheet from reading text as a formula.
+_GUARDED: Final = frozenset({"'=", "'+", "'-", "'@"})
+_TOTAL: Final = re.compile(
+    r"\W*((grand |sub-?)?totals?|sum|(gesamt|zwischen)?summe|(ins)?gesamt)"
+    r"( (hours|days|effort|estimate|points|tasks|cost))?([^\w]+\d.{0,20})?\W*",
+    re.IGNORECASE,
+)
+_AMOUNT: Final = re.compile(r"=.*|\W*|\W{0,3}\d[\d\W]*(?:[^\W\d]{1,8}[\d\W]*)?")
+
+
+@frozen
+class _Column:
+    heading: str
+    role: str = ""
+    order: DateOrder = ""
+    #: The unit of an estimate without one.
+    unit: str = ""
+    #: Progress is written as 0.4 rather than 40.
+    is_fraction: bool = False
+    #: Each cell holds one value, even if it has commas.
+    is_single: bool = False
+    #: Jira writes a due date as its midnight, and means the whole day.
+    is_day: bool = False
+
+
+def read_table(text: str) -> ParsedList:
+    """
+    Read the rows of a table as tasks.
+
+    Raises:
+        UsageError: There is no title, a quote is not closed, or a date is ambiguous.
+    """
+    parsed = ParsedList()
+    #: Item ids by every id and title under which other rows may name them.
+    ids: dict[str, str] = {}
+    titles: dict[str, str] = {}
+    untitled = []
+    for table in find_tables(text, parsed):
+        columns = _columns(table)
+        for row in table.rows:
+            reader = _RowReader(row, columns)
+            if row.cells == table.header:
+                parsed.skip(row.line, "the header, repeated")
+            elif reader.is_total():
+                parsed.skip(row.line, "a total, not a task", str(row))
+            elif not reader.is_task():
+                parsed.skip(row.line, "no title", str(row))
+                untitled.append(str(row.line))
+            else:
+                item = parsed.add(reader.read())
+                parsed.extra_columns |= dict.fromkeys(reader.extra)
+                titles.setdefault(item.title.casefold(), item.id)
+                for alias in reader.ids:
+                    ids.setdefault(alias.casefold(), item.id)
+    if untitled and not parsed.items:
+        lines = ", ".join(untitled)[:200]
+        raise UsageError(f"no title: lines {lines}", hint="fill in the title column")
+    _resolve_links(parsed.items, titles | ids)
+    parsed.skipped.sort(key=lambda remark: remark.line)
+    return parsed
+
+
+def _columns(table: Table) -> list[_Column]:
+    names, roles = list(map(as_choice, table.header)), list(map(role_of, table.header))
+    is_jira = "summary" in names and bool({"issue_key", "work_item_key"} & set(names))
+    is_linear = bool({"cycle_number", "parent_issue"} & set(names))
+    if is_linear:
+        # Linear's estimates are points, and an archived issue is no longer open.
+        special = {"estimate": "", "archived": "cancelled"}
+        roles = [special.get(name, role) for name, role in zip(names, roles, strict=True)]
+    if "description" not in roles and roles.count("comments") == 1 and not is_jira:
+        roles[roles.index("comments")] = "description"
+
+    def cells(at: int) -> list[str]:
+        return [row.cells[at] for row in table.rows if at < len(row.cells) and row.cells[at]]
+
+    dates = {at: cells(at) for at, role in enumerate(roles) if role in _DATES}
+    common_order = date_order(cell for column in dates.values() for cell in column)
+    columns = []
+    for at, (heading, role) in enumerate(zip(table.header, roles, strict=True)):
+        progress = cells(at) if role == "progress" else []
+        column = _Column(
+            heading or f"column {at + 1}",
+            role,
+            order=date_order(dates.get(at, ())) or common_order,
+            unit=unit_of(heading) or ("s" if is_jira else ""),
+            is_fraction=all(map(_FRACTION.fullmatch, progress)) and any(c[1:] for c in progress),
+            is_single=role == "assignees" and (is_jira or is_linear),
+            is_day=role == "due" and is_jira,
+        )
+        columns.append(column)
+    return columns
+
+
+@define
+class _RowReader:
+    row: Row
+    columns: list[_Column]
+    #: The filled cells that set a field.
+    cells: list[tuple[_Column, str]] = field(factory=list, init=False)
+    #: The first of them for each role.
+    first: dict[str, str] = field(factory=dict, init=False)
+    #: All other cells, by heading.
+    extra: dict[str, list[str]] = field(factory=dict, init=False)
+    #: Jira has two: rows are linked by key, and name their parent by number.
+    ids: list[str] = field(factory=list, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        for at, raw in enumerate(self.row.cells):
+            if not raw:
+                continue
+            cell = raw[1:] if raw[:2] in _GUARDED else raw
+            column = self.columns[at] if at < len(self.columns) else _Column(f"column {at + 1}")
+            if column.role == "id":
+                self.ids.append(cell)
+            if column.role in _REPEATABLE or (column.role and column.role not in self.first):
+                self.cells.append((column, cell))
+                self.first.setdefault(column.role, cell)
+            else:
+                self.extra.setdefault(column.heading, []).append(cell)
+
+    def is_total(self) -> bool:
+        """Whether the row has a label such as "Total", and otherwise only amounts."""
+        words = [cell for cell in self.row.cells if not _AMOUNT.fullmatch(cell[:40])]
+        is_numbered = "id" in self.first and self.first["id"] not in words
+        return len(words) == 1 and not is_numbered and bool(_TOTAL.fullmatch(words[0][:60]))
+
+    def is_task(self) -> bool:
+        has_content = bool(self.first.keys() - _PREFILLED or self.extra)
+        return has_content and bool(self.first.keys() & {"title", "id"})
+
+    def read(self) -> Item:
+        key = self.first.get("id", "")
+        item = Item(title_key(key), self.first.get("title", key), line=self.row.line)
+        for column, cell in self.cells:
+            is_valid = column.role in {"title", "status_category"} or _set_field(item, column, cell)
+            if not is_valid:
+                item.warnings.append(f"{column.role} {cell!r:.40} is not recognized, kept as text")
+            # These two only influence the status.
+            if not is_valid or column.role in {"status_category", "cancelled"}:
+                self.extra.setdefault(column.heading, []).append(cell)
+        self._settle_status(item)
+        extra = {name: cells if cells[1:] else cells[0] for name, cells in self.extra.items()}
+        item.fields["source_extra"] = extra or None
+        return item
+
+    def _settle_status(self, item: Item) -> None:
+        """Combine the status with the columns that also say whether the task is closed."""
+        first, status = self.first, item.fields.get("status")
+        reason = first.get("close_reason", "")
+        if status_of(first.get("status", "")) is None:
+            # A workflow's own word, such as "Shipped".
+            is_resolved = "closed_at" in item.fields or as_choice(reason) not in {"", "unresolved"}
+            fallback = "completed" if is_resolved else status
+            status = status_of(first.get("status_category", "")) or fallback
+        if status != "cancelled" and _is_ticked(first.get("done", "")):
+            status = "completed"
+        if status not in CLOSED and _is_ticked(first.get("cancelled", "")):
+            status = "cancelled"
+        if status == "completed" and status_of(reason) == "cancelled":
+            status = "cancelled"
+        if status is not None:
+            item.fields["status"] = status
+
+
+def _is_ticked(cell: str) -> bool:
+    """Whether a cell says yes, with a word, a mark or a date."""
+    return as_choice(cell) in YES or bool(re.search(r"\d{4}|\d[/.-]\w+[/.-]\d\d", cell))
+
+
+def _split(cell: str) -> list[str]:
+    return [part for raw in re.split(r"[,;\n]", cell) if (part := raw.strip())]
+
+
+def _set_field(item: Item, column: _Column, cell: str) -> bool:
+    """Store a cell in *item*. Returns False if it is not a valid value for its column."""
+    match role := column.role:
+        case "id" | "description" | "type" | "close_reason":
+            item.fields["source_id" if role == "id" else role] = cell
+        case "status":
+            set_status(item, cell)
+        case "done" | "cancelled":
+            if (closed_ms := _date(item, column, cell)) is not None:
+                item.fields.setdefault("closed_at", closed_ms)
+            return closed_ms is not None or as_choice(cell) in YES | NO
+        case "assignees" | "labels":
+            item.sets.setdefault(role, []).extend([cell] if column.is_single else _split(cell))
+        case "depends_on" | "blocks" | "related":
+            item.links.append((_LINK_TYPES[role], cell))
+        case "parent":
+            item.parent = cell
+        case "comments":
+            item.comments.append(_comment(item, column, cell))
+        case _:
+            value = _date(item, column, cell) if role in _DATES else _number(column, cell)
+            if value is not None:
+                item.fields[role] = value
+            return value is not None or as_choice(cell) in {"", "no_priority"}
+    return True
+
+
+def _comment(item: Item, column: _Column, cell: str) -> dict[str, Any]:
+    """A comment. Jira writes `date;author;text`."""
+    parts = cell.split(";", 2)
+    at = _date(item, column, parts[0]) if len(parts) == 3 else None
+    return {"text": cell} if at is None else {"at": at, "author": parts[1], "text": parts[2]}
+
+
+def _date(item: Item, column: _Column, cell: str) -> int | None:
+    try:
+        return parse_date(cell.removesuffix(" 12:00 AM") if column.is_day else cell, column.order)
+    except AmbiguousDate as error:
+        # Only these dates affect scheduling; the others can stay as text.
+        if column.role in {"due", "created_at"}:
+            raise UsageError(f"line {item.line}: {error.message}", hint=error.hint) from None
+        return None
+
+
+def _number(column: _Column, cell: str) -> int | None:
+    """A priority, an estimate in seconds, or progress in percent."""
+    try:
+        if column.role == "priority":
+            priority = priority_of(standard_word(cell))
+            return priority if priority in range(5) else None
+        if column.role == "estimate":
+            text = re.sub(r"(\d),(\d)", r"\1.\2", cell)
+            return parse_duration(text + column.unit if text[-1].isdecimal() else text)
+        percent = float(cell.removesuffix("%").replace(",", "."))
+        percent *= 100 if column.is_fraction else 1
+        return round(percent) if 0 <= percent <= 100 else None
+    except (UsageError, ValueError):
+        return None
+
+
+def _resolve_links(items: list[Item], ids: Mapping[str, str]) -> None:
+    """Replace the ids and titles that cells name by item ids."""
+    for item in items:
+        # A title may contain commas, so try the whole cell first.
+        named = [
+            (type_, name)
+            for type_, cell in item.links
+            for name in ([cell] if cell.casefold() in ids else _split(cell))
+        ]
+        item.links = [(type_, ids.get(name.casefold(), name)) for type_, name in named]
+        item.parent = ids.get(item.parent.casefold(), item.parent)
+        # The dependency does the blocking, and ends by itself.
+        waits = any(type_ == "blocks" and name.casefold() in ids for type_, name in named)
+        if waits and item.fields.get("status") == "blocked":
+            item.fields["status"] = "pending"

@@ -1,0 +1,123 @@
+"""Column headings, statuses and priorities as spreadsheets, Jira and Linear spell them."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from typing import Final
+
+from mesh.features.imports.items import Item
+from mesh.worknode.fuzzy_match import as_choice, choice_of
+from mesh.worknode.kinds import TASK_STATUSES
+
+#: Headings in English and German, by the role of their column.
+_HEADINGS: Final = {
+    "id": "id key no nr nummer # number ticket issue_key issue_id task_id lfd._nr"
+    " work_item_key work_item_id vorgangsschlüssel vorgangs_id",
+    "title": "title task name summary subject item todo to_do what task_name"
+    " aufgabe titel bezeichnung betreff thema vorgang vorgangsname was zusammenfassung",
+    "description": "description details desc notes note"
+    " beschreibung notiz notizen bemerkung bemerkungen anmerkung",
+    "comments": "comment comments kommentar",
+    "type": "type issue_type work_type vorgangstyp",
+    "status": "status state progress_status stage zustand",
+    "status_category": "status_category statuskategorie",
+    "close_reason": "resolution lösung",
+    "done": "done completed complete finished completed_at erledigt fertig abgeschlossen ✓ ✔",
+    "cancelled": "canceled cancelled",
+    "closed_at": "resolved closed_at",
+    "priority": "priority prio importance urgency priorität wichtigkeit dringlichkeit",
+    "due": "due due_date deadline due_by fällig fällig_am fälligkeit fälligkeitsdatum frist"
+    " termin bis",
+    "assignees": "assignee assignees assigned assigned_to owner who responsible person"
+    " zuständig verantwortlich verantwortlicher bearbeiter wer zugewiesen zugewiesen_an",
+    "labels": "labels label tag tags category categories"
+    " schlagwort schlagwörter schlagworte stichwörter kategorie kategorien",
+    "depends_on": "depends_on dependencies blocked_by depends after predecessors"
+    " inward_issue_link_(blocks) abhängig_von abhängigkeiten vorgänger",
+    "blocks": "blocks blocking outward_issue_link_(blocks)",
+    "related": "related related_to inward_issue_link_(relates) outward_issue_link_(relates)",
+    "parent": "parent parent_id parent_key parent_task parent_issue epic epic_link"
+    " custom_field_(epic_link) übergeordnet übergeordnete_aufgabe",
+    "estimate": "estimate estimated estimated_time original_estimate effort duration"
+    " aufwand dauer schätzung",
+    "created_at": "created created_at date_created created_on erstellt erstellt_am angelegt_am",
+    "updated_at": "updated updated_at last_modified aktualisiert",
+    "progress": "progress percent percent_complete % %_complete fortschritt",
+}
+_ROLES: Final = {name: role for role, names in _HEADINGS.items() for name in names.split()}
+
+#: Statuses and priorities that `fuzzy_match` does not know, by one that it does.
+_SYNONYMS: Final = {
+    word: meaning
+    for meaning, words in {
+        "pending": "offen neu geplant zu_erledigen",
+        "in progress": "in_arbeit in_bearbeitung begonnen läuft laufend",
+        "completed": "merged erledigt fertig abgeschlossen",
+        "cancelled": "duplicate declined rejected not_planned cannot_reproduce invalid"
+        " abgebrochen storniert verworfen entfällt",
+        "blocked": "blockiert wartet wartend zurückgestellt",
+        "critical": "kritisch dringend sehr_hoch höchste",
+        "high": "hoch wichtig",
+        "medium": "mittel",
+        "low": "niedrig gering",
+        "lowest": "sehr_niedrig",
+    }.items()
+    for word in words.split()
+}
+YES: Final = frozenset(["x", "yes", "y", "true", "1", "done", "ja", "wahr", "✓", "✔", "☑", "✅"])
+NO: Final = frozenset(["", "no", "n", "false", "0", "nein", "falsch", "☐"])
+CLOSED: Final = frozenset({"completed", "cancelled"})
+#: A claim in another tracker is not a claim here.
+_UNCLAIMED: Final = frozenset({"claimed", "in_progress", "ready"})
+
+#: A remark after a heading: `Estimate (h)`, `Status (open/done)`.
+_REMARK: Final = re.compile(r"\s*[(\[]([^()\[\]]*)[)\]]\W*$")
+_UNITS: Final = {
+    word: unit
+    for unit, words in {
+        "m": "m min minutes minuten",
+        "h": "h hr hrs hours std stunden",
+        "d": "d days pt tage",
+    }.items()
+    for word in words.split()
+}
+
+
+def role_of(heading: str) -> str:
+    """The role of the column with this heading; empty if it has none."""
+    if len(heading) > 200:
+        return ""
+    heading = unicodedata.normalize("NFKC", heading)
+    names = (heading, _REMARK.sub("", heading))
+    roles = (_ROLES.get(as_choice(name.rstrip(" :*.?")), "") for name in names)
+    return next(filter(None, roles), "")
+
+
+def unit_of(heading: str) -> str:
+    """The unit of time that a heading gives in brackets; empty if it gives none."""
+    remark = _REMARK.search(heading)
+    return _UNITS.get(as_choice(remark[1]), "") if remark else ""
+
+
+def standard_word(text: str) -> str:
+    """Translate a status or priority into a word that `fuzzy_match` knows, if there is one."""
+    text = unicodedata.normalize("NFKC", text).rstrip(".")
+    return _SYNONYMS.get(as_choice(text), text)
+
+
+def status_of(text: str) -> str | None:
+    """The status that a source's word means here, ignoring emoji and punctuation."""
+    word = re.sub(r"[^\w\s-]", "", text)
+    status = choice_of(standard_word(word), TASK_STATUSES)
+    return "pending" if status in _UNCLAIMED else status
+
+
+def set_status(item: Item, text: str) -> None:
+    """Set the status from a source's word. An unknown word means pending, and becomes a label."""
+    if not text:
+        return
+    status = status_of(text)
+    item.fields |= {"source_status": text, "status": status or "pending"}
+    if status is None:
+        item.label(text)
