@@ -65,6 +65,11 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         ),
         "git-hook": ("cli.commands.git:git_hook", "Run a git hook (called by git)."),
     },
+    "Git": {
+        "land": ("cli.commands.landing:land", "Merge approved work into a branch and push it."),
+        "diff": ("cli.commands.landing:diff", OPERATIONS["diff"].help),
+        "link": ("cli.commands.landing:link", OPERATIONS["link"].help),
+    },
     "Processes": {
         "spawn": ("cli.commands.processes:spawn", OPERATIONS["spawn"].help),
         "logs": ("cli.commands.processes:logs", OPERATIONS["logs"].help),

@@ -1,4 +1,4 @@
-"""On which git branch a command is run, read as git keeps it: to start git takes longer."""
+"""The current git branch, read from git's files because starting git would slow every command."""
 
 from __future__ import annotations
 
@@ -6,27 +6,37 @@ import os
 from typing import Final
 
 _HEAD: Final = "ref: refs/heads/"
-#: What everybody starts from says nothing of where the work is.
+#: Everybody starts from these, so they say nothing about where a task's work is.
 _TRUNKS: Final = frozenset({"main", "master", "trunk"})
 
 
 def current_branch() -> str | None:
-    """The branch of the folder, None outside of a repository and on its trunk."""
-    try:
-        here = os.getcwd()  # noqa: PTH109 - `Path.cwd` makes two objects of it
-        while not os.path.lexists(git := f"{here}/.git"):
-            here, below = os.path.dirname(here), here  # noqa: PTH120 - as above
-            if here == below:
-                return None
-        if os.path.isfile(git):  # noqa: PTH113 - as above
-            git = os.path.join(here, _line(git).removeprefix("gitdir: "))  # noqa: PTH118 - as above
-        head = _line(f"{git}/HEAD")
-    except (OSError, UnicodeDecodeError):
-        return None
+    """Return the current folder's branch; None outside a repository and on its trunk."""
+    directory = git_directory()
+    head = "" if directory is None else first_line(f"{directory}/HEAD")
     name = head.removeprefix(_HEAD)
     return name if head != name and name not in _TRUNKS else None
 
 
-def _line(path: str) -> str:
-    with open(path, encoding="utf-8") as file:  # noqa: PTH123 - as above
-        return file.readline(4096).strip()
+def git_directory() -> str | None:
+    """Return the git directory of the worktree that contains the current folder."""
+    try:
+        here = os.getcwd()  # noqa: PTH109 - strings are faster than paths here
+    except OSError:
+        return None
+    while not os.path.lexists(git := f"{here}/.git"):
+        here, below = os.path.dirname(here), here  # noqa: PTH120 - as above
+        if here == below:
+            return None
+    if os.path.isfile(git):  # noqa: PTH113 - as above
+        return os.path.join(here, first_line(git).removeprefix("gitdir: "))  # noqa: PTH118
+    return git
+
+
+def first_line(path: str) -> str:
+    """Return the first line of a file; empty if it cannot be read."""
+    try:
+        with open(path, encoding="utf-8") as file:  # noqa: PTH123 - as above
+            return file.readline(4096).strip()
+    except (OSError, UnicodeDecodeError):
+        return ""

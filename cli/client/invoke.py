@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cli import interrupts
 from cli.client.branch import current_branch
+from cli.client.link import linked_project
 from cli.output import renderer_of
 from cli.output.render import short
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown, UsageError
@@ -26,6 +27,8 @@ _FOREVER_S: Final = 366 * 86_400.0
 _LISTED: Final = frozenset({"list", "ready", "search", "tree", "view_show"})
 #: How what is said of the end of a task is given; what stands behind the task is another one.
 _SAID_BY: Final = {"done": "--result", "fail": "--reason", "release": "--note"}
+#: These default to the project that `mesh link` has recorded in the current repository.
+_IN_PROJECT: Final = frozenset({"continue", "create", "prime", "ready"})
 
 
 def arguments_of(operation: Operation, typed: Mapping[str, Any]) -> dict[str, Any]:
@@ -97,6 +100,8 @@ def ask(app: App, operation: Operation, given: dict[str, Any]) -> int:
         return _follow(app, operation, given)
     if operation.acts or given.get("mine"):
         _introduce(app, operation, given)
+    if operation.name in _IN_PROJECT and "under" not in given and (project := linked_project()):
+        given["under"] = project
     if isinstance(given.get("node"), list):
         _find_each(app, operation, given["node"])
     has_more = given.get("claim") or given.get("explain")

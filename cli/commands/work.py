@@ -8,24 +8,24 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from cli.app import App, OutputClosed, discard
+from cli.client.link import linked_project
+from cli.git.options import GitOptions, git_options
 from cli.parsing.options import command
 from cli.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from cli.worker.connection import Connection, NodeDown, is_transient
 from cli.worker.execution import Toolkit
 from cli.worker.plain import PlainDriver
 from cli.worker.programs import find_program
-from cli.worker.protocols import Driver, Workspace
+from cli.worker.protocols import Driver
 from cli.worker.runner import Worker
-from cli.worker.workspaces import SharedFolder, Worktrees
-from cli.worker.worktree import Repository
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, lives
@@ -50,6 +50,13 @@ _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIG
 @click.option("--role", metavar="ROLE", help="Work in a role of `mesh roles`, with its model.")
 @click.option("--worktree", is_flag=True, help="Give each task a git worktree and branch.")
 @click.option(
+    "--land",
+    "branch",
+    metavar="BRANCH",
+    help="Merge finished work into BRANCH and push it. Implies --worktree.",
+)
+@git_options
+@click.option(
     "--until-empty", is_flag=True, help="Exit when nothing is ready, claimed or deferred."
 )
 @click.argument("words", nargs=-1, required=True, metavar="-- COMMAND…", type=click.UNPROCESSED)
@@ -61,9 +68,9 @@ def work(
     under: str | None,
     checks: bool,
     role: str | None,
-    worktree: bool,
     until_empty: bool,
     words: tuple[str, ...],
+    **git: Any,
 ) -> int:
     """
     Claim tasks one after another, and run COMMAND for each.
@@ -73,16 +80,20 @@ def work(
     becomes the result, and a line that starts with a percentage (`40% reading`) is progress. Exit
     code 0 completes the task, 75 defers it for 5 minutes, and any other fails the attempt. Ctrl-C
     ends the commands and releases their tasks; `mesh drain` lets them finish.
+
+    With --land, a task is done only when its commits are merged, checked and pushed. Its patch and
+    check output are attached to it, where every member can read them.
     """
     find_program(words[0])
+    options, under = GitOptions(**git), under or linked_project()
+    words = options.anchored(words)
     is_validator = checks or ("gate", "check") in pairwise(words)
     driver: Driver = PlainDriver(words, {"checks": True} if is_validator else {})
-    workspace: Workspace = (
-        Worktrees(Repository(Path.cwd())) if worktree else SharedFolder(Path.cwd())
-    )
+    connection = connect(app)
+    shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
+    workspace = options.workspace(Path.cwd(), shell, under)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
-    connection = _connect(app)
-    connection.call("backlog", task_filter)  # Report a mistake in an option before any work.
+    task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)
     model = None if role is None else _model_of(connection, role)
     environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
@@ -93,7 +104,7 @@ def work(
     return _run(app, worker, jobs)
 
 
-def _connect(app: App) -> Connection:
+def connect(app: App, name: str = "worker") -> Connection:
     """Connect to a node that is running, though perhaps busy."""
     process, lock = identity(os.getpid()), threading.Lock()
 
@@ -111,7 +122,7 @@ def _connect(app: App) -> Connection:
     connection = Connection(
         app.home.open(app.home.path),
         process,
-        sessions.of_process("worker", process),
+        sessions.of_process(name, process),
         stopping=threading.Event(),
         say=printer(lambda line: app.line({"said": line}, line)),
         note=printer(app.note),
@@ -126,6 +137,24 @@ def _connect(app: App) -> Connection:
     return connection
 
 
+def _accepted(
+    connection: Connection, task_filter: dict[str, Any], *, needs_git: bool
+) -> dict[str, Any]:
+    """Report a mistake in an option before any work; return the filter that the node accepts."""
+    try:
+        connection.call("backlog", task_filter)
+    except MeshError as error:
+        if error.code != UsageError.code or not task_filter.get("repository"):
+            raise
+        task_filter = {**task_filter, "repository": None}
+        connection.call("backlog", task_filter)
+        if needs_git:
+            raise Precondition(
+                "the running node is of an older version", hint="restart it: mesh upgrade"
+            ) from error
+    return task_filter
+
+
 def _model_of(connection: Connection, role: str) -> str | None:
     models: dict[str, str | None] = {r["name"]: r["model"] for r in connection.call("roles", {})}
     if role not in models:
@@ -134,7 +163,7 @@ def _model_of(connection: Connection, role: str) -> str | None:
 
 
 def _run(app: App, worker: Worker, jobs: int) -> int:
-    with _stop_signals(worker.connection.stopping) as received:
+    with stop_signals(worker.connection.stopping) as received:
         worker.run(jobs)
     if worker.failure is not None:
         raise worker.failure
@@ -149,7 +178,7 @@ def _run(app: App, worker: Worker, jobs: int) -> int:
 
 
 @contextmanager
-def _stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
+def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
     """Set *stopping* on a termination signal, unless it is ignored, as under `nohup`."""
     received: list[int] = []
 

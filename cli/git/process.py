@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 from collections.abc import Mapping
@@ -14,9 +13,10 @@ from typing import Final
 
 from attrs import evolve, field, frozen
 
+from cli.worker.programs import GIT
 from mesh.core.errors import LocalError, Precondition, Unavailable
+from mesh.observe.process_tree import WORKER_MARKER
 
-GIT: Final = shutil.which("git") or "git"
 #: Time limit for a command that may use the network.
 NETWORK_S_MAX: Final = 120.0
 #: Options for mechanical steps, whose outcome must not depend on the user's hooks and settings.
@@ -88,6 +88,8 @@ class Git:
     def run(self, *arguments: str, stdin: str = "", timeout_s: float | None = None) -> Result:
         """Return the result, whatever the exit code. Raises Unavailable after *timeout_s*."""
         inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
+        # Git finishes its step if the worker is killed: killing it too would leave lock files.
+        inherited.pop(WORKER_MARKER, None)
         try:
             # In a session of its own, git cannot prompt, and Ctrl-C does not cut a step short.
             process = subprocess.Popen(  # noqa: S603 - callers validate what comes from tasks

@@ -44,6 +44,8 @@ from mesh.storage.attempt_logs import LogWriter, log_path
 STATUS_S: Final = 1.0
 #: Progress is reported at most this often. Only the latest report is sent.
 PROGRESS_S: Final = 2.0
+#: The time between checkpoints doubles from the first value to the second.
+CHECKPOINT_S_MIN: Final = 5.0
 CHECKPOINT_S: Final = 30.0
 #: Calls that must not hold up an attempt give up after this time.
 _CALL_S_MAX: Final = 5.0
@@ -260,7 +262,9 @@ class Execution:
         return True
 
     def _make_checkpoints(self, checkout: Checkout) -> None:
-        while not self._ended.wait(CHECKPOINT_S):
+        period_s = min(CHECKPOINT_S_MIN, CHECKPOINT_S)
+        while not self._ended.wait(period_s):
+            period_s = min(2 * period_s, CHECKPOINT_S)
             try:
                 checkout.checkpoint()
             except Abort as abort:

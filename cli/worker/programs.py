@@ -5,9 +5,11 @@ from __future__ import annotations
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Final
 
-from cli.worker.worktree import GIT
 from mesh.core.errors import NotFound, Precondition
+
+GIT: Final = shutil.which("git") or "git"
 
 
 def find_program(name: str) -> str:

@@ -113,6 +113,11 @@ class Client(Protocol):
             MeshError: The node refused it, or the worker is stopping and the node is unreachable.
         """
 
+    def call_once(
+        self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None
+    ) -> Any:
+        """Perform an operation without retrying, for those that may stay unavailable for long."""
+
     def say(self, line: str) -> None:
         """Print a line of the worker's output."""
 
@@ -171,6 +176,10 @@ class Checkout(Protocol):
     @property
     def environment(self) -> Mapping[str, str]:
         """Variables for the command, such as `MESH_TASK_BRANCH`."""
+
+    @property
+    def briefing(self) -> str:
+        """What an agent should know about the folder, such as conflicts; may be empty."""
 
     def checkpoint(self) -> None:
         """Save work in progress. Called periodically, in a thread of its own."""

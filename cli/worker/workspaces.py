@@ -1,4 +1,4 @@
-"""Workspaces: the current folder, and a git worktree per task."""
+"""The default workspace: the current folder. `cli.git.workspace` has the one for worktrees."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Any
 from attrs import field, frozen
 
 from cli.worker.protocols import Assignment, Client, Report
-from cli.worker.worktree import Repository, branch_of
 
 
 @frozen
@@ -19,6 +18,7 @@ class SharedFolder:
     folder: Path
     environment: Mapping[str, str] = field(factory=dict)
     task_filter: Mapping[str, Any] = field(factory=dict)
+    briefing: str = ""
 
     def prepare(self, assignment: Assignment) -> SharedFolder:  # noqa: ARG002
         return self
@@ -31,35 +31,3 @@ class SharedFolder:
 
     def finish(self, report: Report) -> Report:
         return report
-
-
-@frozen
-class _Worktree:
-    repository: Repository
-    folder: Path
-    environment: Mapping[str, str]
-
-    def checkpoint(self) -> None:
-        pass
-
-    def finish(self, report: Report) -> Report:
-        self.repository.end(self.folder)
-        return report
-
-
-@frozen
-class Worktrees:
-    """Runs each task in a git worktree on its own branch."""
-
-    repository: Repository
-    task_filter: Mapping[str, Any] = field(factory=dict)
-
-    def prepare(self, assignment: Assignment) -> _Worktree:
-        task: Mapping[str, Any] = assignment.task
-        branch = task["fields"].get("branch") or branch_of(task["short"], task["title"])
-        folder = self.repository.begin(task["short"], branch)
-        assignment.client.call("update", {"node": task["id"], "set": [["branch", branch]]})
-        return _Worktree(self.repository, folder, {"MESH_TASK_BRANCH": branch})
-
-    def between_tasks(self, client: Client) -> bool:  # noqa: ARG002
-        return False

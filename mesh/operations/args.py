@@ -74,6 +74,7 @@ class BacklogArgs(TypedDict):
     skills: str | None
     checks: bool
     respect_assignees: bool
+    repository: str | None
 
 
 class BackupArgs(TypedDict):
@@ -108,6 +109,22 @@ class BudgetShowArgs(TypedDict):
     node: str | None
 
 
+class ChangeBeginArgs(TypedDict):
+    node: str
+    repository: str | None
+    target: str | None
+    via: str | None
+    checked: bool
+
+
+class ChangeRecordArgs(TypedDict):
+    node: str
+    repository: str | None
+    base: str
+    commit: str
+    notes: str | None
+
+
 class ClaimArgs(TypedDict):
     node: str
     offline: str | None
@@ -120,7 +137,7 @@ class CommentArgs(TypedDict):
 
 
 class ContinueArgs(TypedDict):
-    pass
+    under: str | None
 
 
 class CreateArgs(TypedDict):
@@ -162,6 +179,10 @@ class DepTreeArgs(TypedDict):
 class DepWaiveArgs(TypedDict):
     node: str
     on: str
+
+
+class DiffArgs(TypedDict):
+    node: str
 
 
 class DoneArgs(TypedDict):
@@ -389,6 +410,68 @@ class KindListArgs(TypedDict):
     pass
 
 
+class LanderAdvanceArgs(TypedDict):
+    repository: str
+    branch: str
+    onto: str
+    commit: str
+    file: str | None
+    keep: int
+
+
+class LanderAssumeArgs(TypedDict):
+    repository: str
+    branch: str
+    take_over: bool
+    commit: str | None
+    file: str | None
+
+
+class LanderAuditArgs(TypedDict):
+    repository: str
+    branch: str
+
+
+class LanderShowArgs(TypedDict):
+    repository: str
+    branch: str
+
+
+class LandingAcceptArgs(TypedDict):
+    node: str
+    branch: str
+    commit: str
+    merged: str | None
+
+
+class LandingClaimArgs(TypedDict):
+    node: str
+    commit: str | None
+
+
+class LandingQueueArgs(TypedDict):
+    branch: str
+    repository: str | None
+    via: str | None
+    instead_of: str | None
+    under: str | None
+
+
+class LandingRejectArgs(TypedDict):
+    node: str
+    commit: str | None
+    reason: str
+
+
+class LandingReleaseArgs(TypedDict):
+    node: str
+
+
+class LandingReopenArgs(TypedDict):
+    node: str
+    commit: str
+
+
 class LeaveArgs(TypedDict):
     yes: bool
     force: bool
@@ -403,6 +486,11 @@ class LevelsSetArgs(TypedDict):
     field: str
     level: Literal["local", "eventual", "consensus", "auto"]
     under: str | None
+
+
+class LinkArgs(TypedDict):
+    node: str
+    repository: str | None
 
 
 class ListArgs(TypedDict):
@@ -500,7 +588,7 @@ class PlanShowArgs(TypedDict):
 
 
 class PrimeArgs(TypedDict):
-    pass
+    under: str | None
 
 
 class ProgressArgs(TypedDict):
@@ -525,6 +613,7 @@ class ReadyArgs(TypedDict):
     skills: str | None
     checks: bool
     respect_assignees: bool
+    repository: str | None
     limit: int
     offline: str | None
     branch: str | None
@@ -859,6 +948,7 @@ class WorkerClaimArgs(TypedDict):
     skills: str | None
     checks: bool
     respect_assignees: bool
+    repository: str | None
     limit: int
     offline: str | None
     branch: str | None

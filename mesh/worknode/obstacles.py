@@ -54,6 +54,8 @@ class WaitReason(Enum):
     #: It is a check and the caller is not a validator, or the reverse.
     ROLE = auto()
     OWN_DELIVERY = auto()
+    #: Its project is linked to another git repository than the caller's.
+    REPOSITORY = auto()
     #: A budget that covers it is used up.
     BUDGET = auto()
 

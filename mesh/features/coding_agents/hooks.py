@@ -100,7 +100,7 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
         text, halts = _bad_news(known.news), moment == USE
         known.news, known.subagents = [], {}
     elif moment == START or (listens and known.is_compacted):
-        text, known.is_compacted = text_of(await prime(context, {})), False
+        text, known.is_compacted = text_of(await prime(context, {"under": None})), False
         known.primed_ms = now_ms
     elif moment == USED and args["text"]:
         text = _solved(await known_fixes(context, args["text"]))

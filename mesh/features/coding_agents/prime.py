@@ -6,6 +6,7 @@ Only facts that follow from the replica now; `briefing` renders them as text.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import islice
 from typing import Final, TypedDict
 
@@ -27,6 +28,7 @@ from mesh.features.memory.index import Recollection, recollection
 from mesh.features.memory.messages import MessageView, message_view, unread
 from mesh.features.policy.plans import broken, may_plan
 from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import offered
 from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.context import Context
@@ -87,14 +89,14 @@ class Briefing(TypedDict):
     notes: list[RememberedView]
 
 
-async def prime(context: Context, _: PrimeArgs | ContinueArgs) -> Briefing:
+async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     """All of it as data."""
     node = context.node
     memory = await recollection(node)
     await node.settled()
     caller, store = Caller.of(context), node.replica.store
     mine = held_by(context, caller)
-    ready = list(islice(offered(context), TASKS_MAX))
+    ready = list(islice(offered(context, TaskFilter.of(args)), TASKS_MAX))
     work = mine or ready[:1]
     near = frozenset([*work, *(one for task in work for one in above(store, task))]) - {store.root}
     session, messages = context.session, await unread(context)

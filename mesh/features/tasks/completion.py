@@ -21,6 +21,7 @@ from mesh.features.memory.handlers import RememberedView, known_fixes
 from mesh.features.policy.file_scopes import committed, revision
 from mesh.features.policy.plans import refuse_committed
 from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks import early_result
 from mesh.features.tasks.claims import (
     ClaimOptions,
     claim_best,
@@ -70,6 +71,13 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
     else:
         _refuse_blocked(context, task_id)
         await refuse_committed(context, task_id, args["folder"])
+        if args["commit"] is not None:
+            args = {**args, "result": early_result.held_result(context, task_id) or args["result"]}
+        elif await early_result.hold(context, task_id, args["result"]):
+            # The worker's session must not claim a second task either.
+            if args["claim_next"]:
+                follow_up["next"] = None
+            return {**work_view(context, task_id), **follow_up}
         if not needs_delivery(context, task_id):
             await _complete(context, task_id, args["result"], args["offline"])
         elif (check := await _deliver(context, task_id, args)) is not None:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE, CLAIM
 from crdt.classes import define, field, frozen
 from mesh.features.agents.assignment import assignees, mine
@@ -24,6 +25,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.names import above
 from mesh.worknode.obstacles import WaitReason, Waits
+from mesh.worknode.reading import look
 from mesh.worknode.resolve import resolve
 
 
@@ -37,6 +39,7 @@ class TaskFilter:
         skills: The caller's skills, separated by commas; None to ignore required skills.
         checks: Whether the caller is a validator that takes nothing but checks.
         respect_assignees: Whether to skip tasks assigned to others, where no subtree says so.
+        repository: The first commit of the caller's git repository, if it is in one.
         accept: A further condition on the task's id.
     """
 
@@ -44,20 +47,24 @@ class TaskFilter:
     skills: str | None = None
     checks: bool = False
     respect_assignees: bool = False
+    repository: str | None = None
     accept: Callable[[WorknodeId], bool] | None = None
 
     @classmethod
     def of(cls, args: Mapping[str, object]) -> TaskFilter:
         """Build the filter from whichever of its options an operation has."""
-        under, skills = args.get("under"), args.get("skills")
+        under, skills, repository = args.get("under"), args.get("skills"), args.get("repository")
         return cls(
             under=under if isinstance(under, str) else None,
             skills=skills if isinstance(skills, str) else None,
             checks=args.get("checks") is True,
             respect_assignees=args.get("respect_assignees") is True,
+            repository=repository if isinstance(repository, str) else None,
         )
 
 
+#: The register by which `mesh link` ties a subtree to a repository.
+REPOSITORY: Final = "_repository"
 ALL_TASKS: Final = TaskFilter()
 _Test = Callable[[WorknodeId], bool]
 
@@ -130,7 +137,10 @@ class Eligibility:
         if is_takeover and (waits := node.tasks.held_back(task_id, node.now().wall_ms)):
             return waits
         return (
-            self._role(task_id) or self._assignment(task_id) or over_budget(self.context, task_id)
+            self._role(task_id)
+            or self._repository(task_id)
+            or self._assignment(task_id)
+            or over_budget(self.context, task_id)
         )
 
     def _role(self, task_id: WorknodeId) -> Waits | None:
@@ -144,6 +154,16 @@ class Eligibility:
         if is_own_delivery(context, checked):
             return Waits(WaitReason.OWN_DELIVERY, "checks your own delivery")
         return None
+
+    def _repository(self, task_id: WorknodeId) -> Waits | None:
+        replica, own = self.context.node.replica, self.task_filter.repository
+        if own is None:
+            return None
+        places = (task_id, *above(replica.store, task_id))
+        links = (look(replica, place).register(NS_PLAIN, REPOSITORY) for place in places)
+        if next(filter(None, links), own) == own:
+            return None
+        return Waits(WaitReason.REPOSITORY, "belongs to another repository")
 
     def _assignment(self, task_id: WorknodeId) -> Waits | None:
         node = self.context.node

@@ -15,6 +15,7 @@ _DENIED: Final = (6, "no capability covers it")
 _PRIME: Final = Operation(
     "prime",
     "mesh.features.coding_agents.prime:prime",
+    (Argument("under", value="ITEM", help="List only the ready tasks below this item."),),
     effect="read",
     acts=True,
     is_quiet=True,

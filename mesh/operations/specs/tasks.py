@@ -37,6 +37,9 @@ _SKILLS: Final = Argument("skills", value="S,…", help="Only what asks for no o
 _CHECKS: Final = Argument(
     "checks", "flag", default=False, help="Only checks of delivered work, as a validator."
 )
+_REPOSITORY: Final = Argument(
+    "repository", bytes_max=64, is_typed=False, help="The first commit of the caller's repository."
+)
 _RESPECT: Final = Argument(
     "respect_assignees", "flag", default=False, help="Skip tasks that are assigned to others."
 )
@@ -55,6 +58,7 @@ _READY: Final = Operation(
         _SKILLS,
         _CHECKS,
         _RESPECT,
+        _REPOSITORY,
         _LIMIT,
         _OFFLINE,
         _PERSON,
@@ -219,7 +223,7 @@ _AGENTS: Final = Operation(
 _BACKLOG: Final = Operation(
     "backlog",
     "mesh.features.tasks.ready:backlog_counts",
-    (_UNDER, _SKILLS, _CHECKS, _RESPECT),
+    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPOSITORY),
     effect="read",
     help="How much there is to do.",
     text="`later` is put off for a time, `waiting` for other tasks; `stuck` has failed for good, "

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.worker.worktree import branch_of
+from cli.git.task_branch import branch_of
 from mesh.observe.processes import look
 from tests.cli.machine import APART, ROOT, Machine
 

@@ -1,0 +1,173 @@
+"""`mesh land`, `mesh diff` and `mesh link`."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli.app import App
+from cli.client.link import LINK_FILE, linked_project
+from cli.commands.work import connect, stop_signals
+from cli.git.bundles import BundleRemote
+from cli.git.evidence import PATCH_OPTIONS
+from cli.git.lander import Lander
+from cli.git.options import GitOptions, git_options
+from cli.git.process import displayed
+from cli.git.repository import Repository
+from cli.git.role import RoleHolder
+from cli.output import landing as output
+from cli.parsing.options import command
+from cli.worker.connection import Connection
+from mesh.core.errors import LocalError, Precondition, Unavailable, UsageError
+
+#: How often a lander that keeps running looks at the queue.
+POLL_S: Final = 1.0
+
+
+@command("land")
+@click.argument("branch")
+@git_options
+@click.option(
+    "--watch/--until-empty",
+    default=None,
+    help="Keep running (the default with --via mesh), or exit when nothing more can be landed.",
+)
+@click.option("--under", metavar="ITEM", help="Land only tasks below this item.")
+@click.option(
+    "--instead-of", metavar="BRANCH", help="Also land the tasks that wait for that branch."
+)
+@click.option("--take-over", is_flag=True, help="With --via mesh: replace a lander that is gone.")
+def land(
+    app: App,
+    *,
+    watch: bool | None,
+    under: str | None,
+    instead_of: str | None,
+    take_over: bool,
+    **options: Any,
+) -> int:
+    """
+    Merge approved work into BRANCH, check it and push it.
+
+    Each task in the stage `landing` becomes one merge commit, made in a private worktree and pushed
+    without force. A conflict or a failed check returns the task to an agent.
+
+    With --via mesh there is no git server: this machine becomes the only writer of BRANCH, and
+    commits travel as files that every member can read. The local BRANCH follows by fast-forward,
+    unless it is checked out with uncommitted changes.
+    """
+    settings, repository = GitOptions(**options), Repository.open(Path.cwd())
+    connection = connect(app, "lander")
+    with closing(settings.shell(connection.stopping)) as shell, stop_signals(connection.stopping):
+        lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
+        lander.queue(connection)  # Report a mistake in an option before taking the role.
+        holder = None
+        if isinstance(lander.remote, BundleRemote):
+            holder = _assume_role(app, connection, lander.remote, take_over=take_over)
+        elif take_over:
+            raise UsageError(
+                "--take-over needs --via mesh", hint="with a git server, any machine can land"
+            )
+        waiting = _land(
+            connection, lander, holder, watch=holder is not None if watch is None else watch
+        )
+    if lander.obstacles and not connection.stopping.is_set():
+        raise next(iter(lander.obstacles.values()))
+    counts = {name: lander.counts[name] for name in ("landed", "unchanged", "returned")}
+    counts["waiting"] = waiting
+    summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
+    app.done(counts, summary or f"nothing is waiting to land on {settings.branch}")
+    return 0
+
+
+def _assume_role(
+    app: App, connection: Connection, remote: BundleRemote, *, take_over: bool
+) -> RoleHolder:
+    app.note("with --via mesh, every member of the mesh can read this repository's history")
+    role = remote.assume_role(connection, take_over=take_over)
+    connection.say(
+        f"landing on {remote.branch}: epoch {role['epoch']}, from {role['handover']!s:.12}"
+    )
+    return RoleHolder(remote)
+
+
+def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, watch: bool) -> int:
+    """Land until stopped or, without *watch*, until nothing more lands; return how many wait."""
+    waiting = 0
+    while not connection.stopping.is_set():
+        decided = lander.counts.total()
+        if holder is not None:
+            try:
+                holder.maintain(connection)
+            except Unavailable as error:
+                connection.note(error.message)
+        waiting = len(lander.land_all(connection))
+        if lander.counts.total() == decided:
+            if not watch:
+                break
+            connection.stopping.wait(POLL_S)
+    return waiting
+
+
+@command("diff")
+@click.argument("task")
+def diff(app: App, *, task: str) -> int:
+    """
+    Show the change that was made for TASK.
+
+    The patch comes from the current repository if it has the commits, and otherwise from the copy
+    that a worker with --land has attached to the task. The patch goes to standard output, and the
+    result of the landing check to standard error.
+    """
+    data = app.call("diff", {"node": task})
+    with suppress(LocalError):
+        repository = Repository.open(Path.cwd())
+        if repository.has(data["base"]) and repository.has(data["commit"]):
+            patch = displayed(repository.git(*PATCH_OPTIONS, data["base"], data["commit"]))
+            data |= {"patch": patch and f"{patch}\n", "truncated": False, "unavailable": None}
+    if data["patch"] is None and not app.is_json:
+        raise Unavailable(
+            f"cannot show commit {data['commit'][:12]}: {data['unavailable']}",
+            hint="run this command in a clone that has the commit",
+        )
+    if not app.is_json:
+        app.note(output.diff_summary(data))
+    app.done(data, output.diff(data))
+    return 0
+
+
+@command("link")
+@click.argument("item", required=False)
+@click.option("--remove", is_flag=True, help="Remove the link, here and on the project.")
+def link(app: App, *, item: str | None, remove: bool) -> int:
+    """
+    Link this git repository to the project ITEM, or show the link.
+
+    In this clone, `create`, `ready`, `prime` and `work` then default to that subtree. Workers in
+    other repositories are no longer offered its tasks.
+    """
+    repository = Repository.open(Path.cwd())
+    path, item = repository.common / LINK_FILE, item or linked_project()
+    if item is None:
+        raise Precondition(f"{repository.top} is not linked", hint="link it: mesh link PROJECT")
+    if remove:
+        path.unlink(missing_ok=True)
+        project = app.call("link", {"node": item}, is_write=True)
+    elif click.get_current_context().params["item"] is None:
+        project = app.call("show", {"node": item})
+    else:
+        identity = repository.identity()
+        if identity is None:
+            raise Precondition(
+                f"{repository.top} is a shallow clone, so its first commit is unknown",
+                hint="git fetch --unshallow",
+            )
+        project = app.call("link", {"node": item, "repository": identity}, is_write=True)
+        (repository.state / path.name).write_text(f"{project['id']}\n")
+    app.done(
+        project, f"✓ {repository.top} is {'no longer ' if remove else ''}{output.link(project)}"
+    )
+    return 0

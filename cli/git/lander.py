@@ -1,0 +1,178 @@
+"""The lander: takes approved deliveries, and merges, checks and pushes them one at a time."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, assert_never
+
+from attrs import define, field
+
+from cli.git import evidence
+from cli.git.merge import Merged, Merger, Rejected, Unchanged, find_landing, merge_message
+from cli.git.remote import Remote
+from cli.git.repository import Busy, Repository
+from cli.worker.protocols import Client
+from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
+
+if TYPE_CHECKING:
+    from mesh.features.landing.queue import QueuedDelivery
+
+#: Lost push races after which a delivery goes back into the queue. They cost the task no attempt.
+RACES_MAX: Final = 8
+#: The pause before another try at a delivery that could not be landed, and its limit as it doubles.
+RETRY_S: Final = 2.0
+RETRY_S_MAX: Final = 60.0
+
+
+@define
+class _Obstacle:
+    error: MeshError
+    pause_s: float
+    retry_at_s: float
+
+
+@define
+class Lander:
+    """
+    Lands deliveries on one target branch.
+
+    Attributes:
+        selection: Arguments of `landing_queue` that select this lander's deliveries.
+        counts: Deliveries by outcome: landed, unchanged or returned.
+    """
+
+    remote: Remote
+    merger: Merger
+    selection: Mapping[str, Any]
+    counts: Counter[str] = field(factory=Counter)
+    _obstacles: dict[str, _Obstacle] = field(factory=dict)
+
+    @property
+    def repository(self) -> Repository:
+        return self.merger.worktree.repository
+
+    @property
+    def obstacles(self) -> dict[str, MeshError]:
+        """Why this lander could not land them, by the ids of waiting tasks."""
+        return {task: obstacle.error for task, obstacle in self._obstacles.items()}
+
+    def queue(self, client: Client) -> list[QueuedDelivery]:
+        queue: list[QueuedDelivery] = client.call("landing_queue", self.selection)
+        waiting = {delivery["id"] for delivery in queue}
+        self._obstacles = {task: one for task, one in self._obstacles.items() if task in waiting}
+        return queue
+
+    def land_all(self, client: Client) -> list[QueuedDelivery]:
+        """Make one pass over the queue, unless this clone has another lander; return the rest."""
+        queue = self.queue(client)
+        due = [one for one in queue if not one["is_held"] and self._is_due(one["id"])]
+        if not due:
+            return queue
+        with suppress(Busy), self.repository.lock("landing", wait=False):
+            try:
+                for delivery in due:
+                    self._try(client, delivery)
+            finally:
+                if self.merger.worktree.folder.exists():
+                    self.merger.worktree.remove()
+        return self.queue(client)
+
+    def _is_due(self, task: str) -> bool:
+        return task not in self._obstacles or self._obstacles[task].retry_at_s <= time.monotonic()
+
+    def _try(self, client: Client, delivery: QueuedDelivery) -> None:
+        task = delivery["id"]
+        try:
+            self._land(client, delivery)
+        except MeshError as error:
+            if error.code == Conflict.code:
+                return  # Another lander has it, or the task has changed since the queue was read.
+            last = self._obstacles.get(task)
+            pause_s = RETRY_S if last is None else min(RETRY_S_MAX, 2 * last.pause_s)
+            self._obstacles[task] = _Obstacle(error, pause_s, time.monotonic() + pause_s)
+            if last is None or last.error.code != error.code:
+                hint = f" — {error.hint}" if error.hint else ""
+                client.say(f"waiting {delivery['short']}  {error.message}{hint}")
+
+    def _land(self, client: Client, delivery: QueuedDelivery) -> None:
+        task, commit = delivery["id"], delivery["commit"]
+        if delivery["needs_check"] and self.merger.check is None:
+            raise Precondition(
+                "its worker asked for a check, and this lander has none",
+                hint="pass --check COMMAND",
+            )
+        tip = self.remote.fetch(client)
+        landed = find_landing(self.repository, tip, delivery["key"])
+        if landed is None and commit is not None and not self.remote.obtain(client, task, commit):
+            raise Unavailable(
+                f"commit {commit[:12]} has not been published by {delivery['by']}",
+                hint="it lands when that machine is back, or run `mesh land` in its clone",
+            )
+        client.call("landing_claim", {"node": task, "commit": commit})
+        try:
+            for _ in range(RACES_MAX):
+                if landed is not None:
+                    self._accept(client, delivery, *landed)
+                    return
+                if self._merge_and_push(client, delivery, tip):
+                    return
+                tip = self.remote.fetch(client)
+                landed = find_landing(self.repository, tip, delivery["key"])
+            raise Unavailable(f"{self.remote.branch} moved during each of {RACES_MAX} merges")  # noqa: TRY301
+        except BaseException:
+            with suppress(MeshError):
+                client.call("landing_release", {"node": task})
+            raise
+
+    def _merge_and_push(self, client: Client, delivery: QueuedDelivery, tip: str) -> bool:
+        """Decide the delivery against *tip*; return false if another push came first."""
+        task, commit = delivery["id"], delivery["commit"]
+        if commit is None:
+            self._reject(client, delivery, "it was delivered without a commit")
+            return True
+        result = self.merger.merge(tip, commit, merge_message(delivery["title"], delivery["key"]))
+        if not isinstance(result, Unchanged) and result.check is not None:
+            evidence.attach_check(self.repository, client, task, commit, result.check)
+        match result:
+            case Unchanged():
+                self._accept(client, delivery, tip, None)
+            case Rejected():
+                self._reject(client, delivery, result.reason)
+            case Merged():
+                # The task may have been cancelled or delivered again during a long check.
+                client.call("landing_claim", {"node": task, "commit": commit})
+                if not self.remote.push(client, result.commit, onto=tip):
+                    return False
+                self._accept(client, delivery, result.commit, commit)
+            case _:
+                assert_never(result)
+        return True
+
+    def _accept(
+        self, client: Client, delivery: QueuedDelivery, tip: str, merged: str | None
+    ) -> None:
+        """Complete the task. The clean-up comes first, so that it is repeated after a crash."""
+        branch = self.remote.branch
+        self.remote.clean_up(delivery["id"], tip)
+        arguments = {"node": delivery["id"], "branch": branch, "commit": tip, "merged": merged}
+        client.call("landing_accept", arguments)
+        self.counts["unchanged" if merged is None else "landed"] += 1
+        if merged is None:
+            client.say(f"✓ no changes {_named(delivery)}  (nothing to merge into {branch})")
+        else:
+            client.say(f"✓ landed {_named(delivery)}  ({tip[:12]} on {branch})")
+
+    def _reject(self, client: Client, delivery: QueuedDelivery, reason: str) -> None:
+        client.call(
+            "landing_reject",
+            {"node": delivery["id"], "commit": delivery["commit"], "reason": reason},
+        )
+        self.counts["returned"] += 1
+        client.say(f"returned {_named(delivery)}  {reason.splitlines()[0].rstrip(':')}")
+
+
+def _named(delivery: QueuedDelivery) -> str:
+    return f"{delivery['short']}  {delivery['title'][:50]}"

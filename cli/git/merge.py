@@ -1,0 +1,138 @@
+"""Merging a delivered commit into the target and checking the result, in a private worktree."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from attrs import frozen
+
+from cli.git.process import MECHANICAL, GitError
+from cli.git.repository import Repository
+from cli.git.shell import Finished, Shell, mask
+from cli.git.task_branch import name_files, one_line
+from cli.git.worktree import Worktree, unresolved_files
+from mesh.core.errors import Precondition
+
+_TRAILER: Final = "Mesh-Task"
+#: Shell exit codes for a program that is missing or not executable.
+_CANNOT_RUN: Final = (126, 127)
+#: Output quoted in a rejection, which is stored in the log. The attached file has more.
+_QUOTED_CHARACTERS_MAX: Final = 3_000
+
+
+@frozen
+class Merged:
+    """A merge commit that has passed the check, if there is one."""
+
+    commit: str
+    check: Finished | None
+
+
+@frozen
+class Unchanged:
+    """The delivered commit adds nothing to the target."""
+
+
+@frozen
+class Rejected:
+    """A change that an agent must revise."""
+
+    reason: str
+    check: Finished | None = None
+
+
+def merge_message(title: str, key: str) -> str:
+    """Return the message of the commit that lands a task; `find_landing` finds it by *key*."""
+    return f"Merge: {one_line(title)}\n\n{_TRAILER}: {key}\n"
+
+
+def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] | None:
+    """Return the merge that landed *key* in the history of *tip*, and its second parent."""
+    assert re.fullmatch(r"[a-z0-9/]+", key), "the node builds keys from an id and a number"
+    # Not only first parents: after a `git pull`, earlier landings are behind a second parent.
+    search = ("--merges", "--max-count=1", "--parents", "-E", f"--grep=^{_TRAILER}: {key}$")
+    commits = repository.git("rev-list", *search, tip).split()
+    return (commits[0], commits[2]) if commits else None
+
+
+@frozen
+class Merger:
+    """
+    Prepares merge commits. The caller holds the clone's landing lock.
+
+    Attributes:
+        check: A shell command that must succeed on each merge commit.
+        setup: A shell command that prepares a fresh worktree for the check.
+    """
+
+    worktree: Worktree
+    branch: str
+    shell: Shell
+    check: str | None = None
+    setup: str | None = None
+
+    def merge(self, tip: str, commit: str, message: str) -> Merged | Unchanged | Rejected:
+        """Merge *commit* onto *tip* and check it. Raises Precondition if this machine cannot."""
+        repository = self.worktree.repository
+        common = repository.git.run("merge-base", tip, commit).output.strip()
+        if not common:
+            return Rejected(f"commit {commit[:12]} has no history in common with {self.branch}")
+        if common == commit:
+            return Unchanged()
+        if unresolved := unresolved_files(repository, common, commit):
+            return Rejected(f"conflict markers are left in {name_files(unresolved)}")
+        self._reset(tip)
+        if conflicts := self.worktree.merge(commit, message, "--no-ff", "--commit", "--no-squash"):
+            return Rejected(f"merge conflict with {self.branch} in {name_files(conflicts)}")
+        merged, tree, before = self.worktree.git(
+            "rev-parse", "HEAD", "HEAD^{tree}", f"{tip}^{{tree}}"
+        ).split()
+        if tree == before:
+            return Unchanged()
+        check = self._run_check()
+        if check is None or not check.has_failed:
+            return Merged(merged, check)
+        if check.code in _CANNOT_RUN or check.command != self.check:
+            self._refuse_broken_machine(tip, check)
+        output = check.output[-_QUOTED_CHARACTERS_MAX:].strip()
+        return Rejected(
+            f"`{mask(check.command)}` {check.ending} after the merge with {self.branch}:\n{output}",
+            check,
+        )
+
+    def _refuse_broken_machine(self, tip: str, failed: Finished) -> None:
+        """Do not blame a task for a missing program or a set-up that fails without it too."""
+        self._reset(tip)
+        baseline = self._run_check()
+        if baseline is not None and (baseline.command, baseline.code) == (
+            failed.command,
+            failed.code,
+        ):
+            raise Precondition(
+                f"`{failed.command}` cannot run on this machine: {baseline.output[-300:].strip()}",
+                hint="correct the command or install what it needs; the task waits in landing",
+            )
+
+    def _run_check(self) -> Finished | None:
+        if self.check is None:
+            return None
+        try:
+            self.worktree.update_submodules()
+        except GitError as error:
+            return Finished("git submodule update", 1, error.message)
+        if self.setup and (setup := self.shell.run(self.setup, self.worktree.folder)).has_failed:
+            return setup
+        return self.shell.run(self.check, self.worktree.folder)
+
+    def _reset(self, tip: str) -> None:
+        """Check out exactly *tip*: ignored files of an earlier check must not affect the next."""
+        git = self.worktree.git
+        if not (
+            self.worktree.is_usable()
+            and not (self.worktree.folder / ".gitmodules").exists()
+            and git.succeeds(*MECHANICAL, "checkout", "--quiet", "--force", "--detach", tip)
+            and git.succeeds("clean", "-ffdxq")
+        ):
+            self.worktree.remove()
+            self.worktree.add(tip)

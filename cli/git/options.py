@@ -1,0 +1,129 @@
+"""The options that `mesh work` and `mesh land` share, and the objects that are built from them."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import click
+from attrs import frozen
+
+from cli.git.bundles import BundleRemote
+from cli.git.lander import Lander
+from cli.git.merge import Merger
+from cli.git.remote import VIA_MESH
+from cli.git.repository import Repository
+from cli.git.server import ServerRemote
+from cli.git.shell import TIMEOUT_S, Shell
+from cli.git.workspace import GitWorkspace
+from cli.git.worktree import Worktree
+from cli.worker.protocols import Workspace
+from cli.worker.workspaces import SharedFolder
+from mesh.core.errors import LocalError, UsageError
+
+_DEFAULT_REMOTE: Final = "origin"
+_INTERPRETER: Final = re.compile(r"(ba|z)?sh|python[\d.]*|node|ruby|perl")
+
+
+def git_options(command: Callable[..., Any]) -> Any:
+    """Add the options of `GitOptions`, except the branch."""
+    for option in (
+        click.option(
+            "--setup",
+            metavar="COMMAND",
+            help="Run this shell command in each new worktree. Default: `git config mesh.setup`.",
+        ),
+        click.option(
+            "--via",
+            metavar="REMOTE|mesh",
+            help="Exchange commits through this git remote (default: origin), or with `mesh` "
+            "through the mesh itself, where every member can read them.",
+        ),
+        click.option(
+            "--check-timeout",
+            type=click.IntRange(1),
+            default=TIMEOUT_S,
+            show_default=True,
+            metavar="SECONDS",
+            help="Time limit for the check and for the set-up command.",
+        ),
+        click.option(
+            "--check",
+            metavar="COMMAND",
+            help="Push a merge only if this shell command succeeds on it.",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+@frozen(kw_only=True)
+class GitOptions:
+    """The parsed options. *branch* is the target, or None if nothing is to be landed."""
+
+    worktree: bool = False
+    branch: str | None = None
+    check: str | None = None
+    check_timeout: int = TIMEOUT_S
+    via: str | None = None
+    setup: str | None = None
+
+    def __attrs_post_init__(self) -> None:
+        if self.branch is None and (self.check is not None or self.via is not None):
+            raise UsageError("--check and --via need a target branch", hint="add --land BRANCH")
+        if self.setup is not None and not self.uses_worktrees:
+            raise UsageError("--setup prepares worktrees", hint="add --worktree")
+
+    @property
+    def uses_worktrees(self) -> bool:
+        return self.worktree or self.branch is not None
+
+    def anchored(self, command: tuple[str, ...]) -> tuple[str, ...]:
+        """Give the command's script an absolute path if a worktree would not have it."""
+        if not self.uses_worktrees or not command:
+            return command
+        at = 1 if len(command) > 1 and _INTERPRETER.fullmatch(command[0]) else 0
+        script, repository = Path(command[at]), Repository.open(Path.cwd())
+        if (at == 0 and "/" not in command[0]) or not script.is_file():
+            return command
+        is_committed = repository.git.succeeds("cat-file", "-e", f"HEAD:./{script}")
+        if is_committed and Path.cwd() == repository.top:
+            return command
+        return (*command[:at], str(script.absolute()), *command[at + 1 :])
+
+    def shell(self, stopping: threading.Event) -> Shell:
+        return Shell(self.check_timeout, stopping)
+
+    def setup_in(self, repository: Repository) -> str | None:
+        return self.setup or next(reversed(repository.setting("mesh.setup")), None)
+
+    def lander(self, repository: Repository, shell: Shell, **selection: str | None) -> Lander:
+        """Build a lander; *selection* are further arguments of `landing_queue`."""
+        branch, via = self.branch, self.via or _DEFAULT_REMOTE
+        if branch is None or not repository.is_branch_name(branch):
+            raise UsageError(f"{branch!r:.80} is not a valid branch name", hint="for example: main")
+        remote = (
+            BundleRemote(repository, branch)
+            if via == VIA_MESH
+            else ServerRemote(repository, via, branch)
+        )
+        worktree = Worktree.named(repository, "landing")
+        merger = Merger(worktree, branch, shell, self.check or None, self.setup_in(repository))
+        selection |= {"branch": branch, "via": via, "repository": repository.identity()}
+        return Lander(remote, merger, selection)
+
+    def workspace(self, folder: Path, shell: Shell, under: str | None) -> Workspace:
+        if not self.uses_worktrees:
+            with suppress(LocalError):
+                identity = Repository.open(folder).identity()
+                return SharedFolder(folder, task_filter={"repository": identity})
+            return SharedFolder(folder)
+        repository = Repository.open(folder)
+        lander = None if self.branch is None else self.lander(repository, shell, under=under)
+        return GitWorkspace(
+            repository, repository.identity(), shell, self.setup_in(repository), lander
+        )

@@ -1,0 +1,69 @@
+"""The duties of the one machine that lands with `--via mesh`, besides landing itself."""
+
+from __future__ import annotations
+
+from attrs import define
+
+from cli.git.bundles import BundleRemote
+from cli.git.process import MECHANICAL
+from cli.worker.protocols import Client
+from mesh.core.errors import Conflict
+
+
+@define
+class RoleHolder:
+    """Keeps the local branch and the target in step, and takes back a predecessor's landings."""
+
+    remote: BundleRemote
+    _audited: int | None = None
+    _followed: tuple[str | None, str] | None = None
+
+    def maintain(self, client: Client) -> None:
+        """Call this between passes over the queue. Raises Conflict if the role has moved."""
+        remote, role = self.remote, self.remote.role(client)
+        if not role["is_mine"]:
+            raise Conflict(
+                f"{role['holder']} has taken over {remote.branch} (epoch {role['epoch']})",
+                hint="what this machine landed after the handover lands again there",
+            )
+        local = remote.repository.resolve(f"refs/heads/{remote.branch}")
+        if self._followed != (local, role["segments"][-1]["commit"]):
+            self._follow(client, local, remote.fetch(client))
+        if self._audited != role["superseded_writes"]:
+            self._audit(client)
+            self._audited = role["superseded_writes"]
+
+    def _audit(self, client: Client) -> None:
+        """Return tasks to `landing` if an earlier lander put them on a history that is not ours."""
+        landings = self.remote.call(client, "lander_audit")
+        if not landings:
+            return
+        history = set(self.remote.repository.git("rev-list", self.remote.fetch(client)).split())
+        for landing in landings:
+            if landing["commit"] not in history:
+                client.call("landing_reopen", {"node": landing["id"], "commit": landing["commit"]})
+                client.say(f"reopened {landing['short']}  it was landed after the handover")
+
+    def _follow(self, client: Client, local: str | None, tip: str) -> None:
+        """Fast-forward the local branch to the target, or the target to a person's own commits."""
+        repository, branch = self.remote.repository, self.remote.branch
+        self._followed = (local, tip)
+        if local == tip:
+            return
+        if local is not None and repository.contains(local, tip):
+            if self.remote.push(client, local, onto=tip):
+                client.say(f"published {local[:12]}, which was committed to {branch} here")
+            return
+        checkout = repository.checkout_of(branch)
+        if local is not None and not repository.contains(tip, local):
+            client.say(f"the local {branch} has diverged; to publish it: git merge mesh/{branch}")
+        elif checkout is None:
+            repository.git(*MECHANICAL, "update-ref", f"refs/heads/{branch}", tip, local or "")
+        else:
+            git = repository.git.inside(checkout)
+            update = ("merge", "--quiet", "--ff-only", "--no-overwrite-ignore", tip)
+            if git("status", "--porcelain", "-uno") or not git.succeeds(*MECHANICAL, *update):
+                client.say(
+                    f"{checkout} has uncommitted changes and was left alone; to update it: "
+                    f"git merge --ff-only mesh/{branch}"
+                )

@@ -1,0 +1,142 @@
+"""What a worker with a worktree needs to start a task, and what it records about its commits."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Conflict
+from mesh.core.writes import SetRegister, Write
+from mesh.features.agents.claim_views import Caller
+from mesh.features.landing.records import (
+    CHANGE,
+    Change,
+    Target,
+    change_of,
+    is_same_repository,
+    landing_of,
+    require_commit,
+    target_of,
+    text_in,
+)
+from mesh.features.memory.handlers import who_says
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.early_result import expect_commit, notes_writes
+from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
+from mesh.operations.context import Context
+from mesh.worknode.delivery import LAND, reopened_hlc
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import from_json
+
+#: Worknodes that are searched for the commits of a task's prerequisites.
+SEARCHED_MAX: Final = 2_000
+
+
+class Prerequisite(WorknodeRef):
+    """A completed task whose commit another task starts from."""
+
+    commit: str
+    by: str
+    landed_on: str | None
+
+
+class Beginning(TypedDict):
+    """The branch named on a task, the work of its earlier attempts, and its prerequisites."""
+
+    branch: str | None
+    change: Change | None
+    prerequisites: list[Prerequisite]
+
+
+async def begin(context: Context, args: ChangeBeginArgs) -> Beginning:
+    replica, repository = context.node.replica, args["repository"]
+    task_id = resolve(replica, args["node"])
+    course = replica.store.course(task_id)
+    if course.holder is None or not Caller.of(context).has_made(replica, course.holder):
+        short = short_id(replica, task_id)
+        raise Conflict(f"you do not hold {short}", hint=f"mesh claim {short}")
+    writes: list[Write] = [expect_commit(task_id, course.holder)]
+    if args["target"] is not None:
+        earlier = target_of(replica, task_id)
+        target: Target = {
+            "branch": args["target"],
+            "via": args["via"],
+            "repository": repository,
+            # A retry on a worker without a check must not escape the one that failed.
+            "checked": args["checked"] or (earlier is not None and earlier["checked"]),
+            "round": reopened_hlc(course),
+        }
+        writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json(target)))
+    await context.submit(writes)
+    change = change_of(replica, task_id)
+    return {
+        "branch": text_in(look(replica, task_id).register(NS_PLAIN, "branch")),
+        "change": change
+        if change and is_same_repository(change["repository"], repository)
+        else None,
+        "prerequisites": list(_prerequisites(context, task_id, repository)),
+    }
+
+
+def _prerequisites(
+    context: Context, task_id: WorknodeId, repository: str | None
+) -> Iterator[Prerequisite]:
+    """
+    Yield the nearest completed tasks with commits in *repository* that *task_id* builds on.
+
+    These are its subtasks and the dependencies of itself and its ancestors. One without a commit,
+    such as an epic or a decision, stands for its own subtasks and dependencies.
+    """
+    replica, backlog = context.node.replica, context.node.tasks
+    store = replica.store
+    backlog.refresh()
+    path = lineage(store, task_id)
+    waiting = deque([*(one for above in path for one in sorted(backlog.needs(above)))])
+    waiting.extend(store.siblings(task_id))
+    seen = set(path)
+    while waiting and len(seen) < SEARCHED_MAX:
+        other = waiting.popleft()
+        if other in seen or not store.exists(other) or not context.can_see(other):
+            continue
+        seen.add(other)
+        change, landing = change_of(replica, other), landing_of(replica, other)
+        is_done = store.course(other).result is not None
+        if (
+            change is None
+            or not is_done
+            or not is_same_repository(change["repository"], repository)
+        ):
+            waiting.extend([*sorted(backlog.needs(other)), *store.siblings(other)])
+            continue
+        yield {
+            **reference(replica, other),
+            "commit": (landing or change)["commit"],
+            "by": change["by"],
+            "landed_on": landing["branch"] if landing else None,
+        }
+
+
+async def record(context: Context, args: ChangeRecordArgs) -> Change:
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    course = replica.store.course(task_id)
+    claim = Caller.of(context).last_claim(replica, course)
+    # A spooled record may arrive after the claim has ended, but not after another has begun.
+    if claim is None or (claim is not course.holder and claim.attempt < course.top):
+        short = short_id(replica, task_id)
+        raise Conflict(f"the latest attempt at {short} is not yours", hint=f"mesh show {short}")
+    change: Change = {
+        "repository": args["repository"],
+        "base": require_commit(args["base"]),
+        "commit": require_commit(args["commit"]),
+        "by": who_says(context),
+    }
+    write = SetRegister(task_id, NS_PLAIN, CHANGE, from_json(change))
+    await context.submit([write, *notes_writes(context, task_id, claim, args["notes"])])
+    return change

@@ -1,0 +1,158 @@
+"""The landing queue: approved deliveries, and a lander's claim and decision on each."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Conflict
+from mesh.core.writes import SetRegister, Write
+from mesh.features.agents.claim_views import (
+    Caller,
+    WorkView,
+    current_delivery,
+    is_silent,
+    work_view,
+)
+from mesh.features.landing import role
+from mesh.features.landing.records import (
+    Landing,
+    Target,
+    commit_in,
+    is_same_repository,
+    require_commit,
+    target_of,
+)
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.claims import refuse_lost
+from mesh.features.tasks.review import (
+    accept_delivery,
+    claim_delivery,
+    reject_delivery,
+    release_delivery,
+)
+from mesh.operations.args import (
+    LandingAcceptArgs,
+    LandingClaimArgs,
+    LandingQueueArgs,
+    LandingRejectArgs,
+    LandingReleaseArgs,
+)
+from mesh.operations.context import Context
+from mesh.worknode.delivery import LAND, Delivery
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import short_id
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import from_json, id_text
+
+#: Deliveries in one answer.
+QUEUE_MAX: Final = 1_000
+
+
+class QueuedDelivery(WorknodeRef):
+    """
+    A delivery that waits to be merged.
+
+    `key` identifies it in the target's history, and is the same for duplicate attempts. `is_held`
+    means that another lander is working on it.
+    """
+
+    key: str
+    commit: str | None
+    by: str
+    needs_check: bool
+    is_held: bool
+
+
+async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery]:
+    replica, backlog = context.node.replica, context.node.tasks
+    under = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    found: list[tuple[int, int, WorknodeId, Target, Delivery]] = []
+    for task_id in filter(context.can_see, backlog.parked(Stage.LANDING)):
+        target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
+        if target is None or delivery is None or under not in lineage(replica.store, task_id):
+            continue
+        if (
+            target["branch"] in {args["branch"], args["instead_of"]}
+            and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
+            and is_same_repository(target["repository"], args["repository"])
+        ):
+            found.append((backlog.priority(task_id), delivery.hlc, task_id, target, delivery))
+    found.sort(key=lambda entry: entry[:3])
+    return [_queued(context, *entry[2:]) for entry in found[:QUEUE_MAX]]
+
+
+def _queued(
+    context: Context, task_id: WorknodeId, target: Target, delivery: Delivery
+) -> QueuedDelivery:
+    replica = context.node.replica
+    holder = replica.store.course(task_id).holder
+    is_foreign = holder is not None and not Caller.of(context).has_made(replica, holder)
+    return {
+        **reference(replica, task_id),
+        "key": id_text(task_id) + (f"/{target['round']}" if target["round"] else ""),
+        "commit": commit_in(delivery.document.get("commit")),
+        "by": str(delivery.document.get("by")),
+        "needs_check": target["checked"],
+        "is_held": is_foreign and not is_silent(context, task_id),
+    }
+
+
+async def claim(context: Context, args: LandingClaimArgs) -> WorkView:
+    """Claim a delivery. Repeating this confirms that it is still approved and the caller's."""
+    task_id = resolve(context.node.replica, args["node"])
+    _require_landing(context, task_id, args["commit"])
+    await claim_delivery(context, task_id)
+    refuse_lost(context, task_id)
+    return work_view(context, task_id)
+
+
+async def release(context: Context, args: LandingReleaseArgs) -> WorkView:
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    holder = replica.store.course(task_id).holder
+    is_mine = holder is not None and Caller.of(context).has_made(replica, holder)
+    if is_mine and current_delivery(replica, task_id) is not None:
+        await release_delivery(context, task_id)
+    return work_view(context, task_id)
+
+
+async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
+    task_id, branch = resolve(context.node.replica, args["node"]), args["branch"]
+    target = _require_landing(context, task_id)
+    landing: Landing = {
+        "branch": branch,
+        "commit": require_commit(args["commit"]),
+        "merged": args["merged"] and require_commit(args["merged"]),
+        "term": None,
+    }
+    writes: list[Write] = []
+    if target["branch"] != branch:
+        writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json({**target, "branch": branch})))
+    if target["via"] == role.VIA_MESH:
+        landing["term"], write = role.count_landing(context, target["repository"] or "", branch)
+        writes.append(write)
+    await accept_delivery(context, task_id, *writes, landed=landing)
+    return work_view(context, task_id)
+
+
+async def reject(context: Context, args: LandingRejectArgs) -> WorkView:
+    task_id = resolve(context.node.replica, args["node"])
+    _require_landing(context, task_id, args["commit"])
+    await reject_delivery(context, task_id, f"Not landed: {args['reason']}")
+    return work_view(context, task_id)
+
+
+def _require_landing(context: Context, task_id: WorknodeId, commit: str | None = None) -> Target:
+    """Raise Conflict unless the task waits to land and *commit*, if any, is its delivery."""
+    node = context.node
+    short, target = short_id(node.replica, task_id), target_of(node.replica, task_id)
+    delivery = current_delivery(node.replica, task_id)
+    stage = node.tasks.stage(task_id, node.now().wall_ms)
+    if stage is not Stage.LANDING or delivery is None or target is None:
+        raise Conflict(f"{short} is not waiting to land", hint=f"mesh show {short}")
+    if commit is not None and delivery.document.get("commit") != commit:
+        raise Conflict(f"{commit[:12]} is not the delivery of {short}", hint=f"mesh diff {short}")
+    return target

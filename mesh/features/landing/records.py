@@ -1,0 +1,114 @@
+"""The registers that describe a task's commits, parsed and validated."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import UsageError
+from mesh.worknode.delivery import LAND, LANDED
+from mesh.worknode.reading import Readable, look
+from mesh.worknode.text import Json, to_json
+
+CHANGE: Final = "_change"
+_COMMIT: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+
+
+class Target(TypedDict):
+    """
+    Where a task is to be merged.
+
+    `repository` is the first commit of the repository, `checked` whether the worker asked for a
+    check, and `round` a number that changes when a completed task is reopened and worked on again.
+    """
+
+    branch: str
+    via: str | None
+    repository: str | None
+    checked: bool
+    round: int
+
+
+class Change(TypedDict):
+    """The latest commit of work on a task, and the commit against which it is measured."""
+
+    repository: str | None
+    base: str
+    commit: str
+    by: str
+
+
+class Landing(TypedDict):
+    """
+    How a task landed.
+
+    `commit` is the merge commit and `merged` its second parent. If there was nothing to merge, they
+    are the target's tip and None. `term` identifies the lander with `--via mesh`.
+    """
+
+    branch: str
+    commit: str
+    merged: str | None
+    term: str | None
+
+
+def commit_in(value: Json) -> str | None:
+    """Return *value* if it is a full commit id."""
+    return value if isinstance(value, str) and _COMMIT.fullmatch(value) else None
+
+
+def require_commit(value: str) -> str:
+    if commit_in(value) is None:
+        raise UsageError(f"{value!r:.80} is not a full commit id", hint="use `git rev-parse`")
+    return value
+
+
+def text_in(value: Json) -> str | None:
+    return value if isinstance(value, str) else None
+
+
+def mapping_at(replica: Readable, node: WorknodeId, name: str) -> Mapping[str, Json]:
+    """Return a plain register that holds a mapping; an empty one if it holds anything else."""
+    value = to_json(look(replica, node).register(NS_PLAIN, name))
+    return value if isinstance(value, dict) else {}
+
+
+def is_same_repository(one: str | None, other: str | None) -> bool:
+    """A shallow clone does not know its first commit, and is taken to be of any repository."""
+    return one is None or other is None or one == other
+
+
+def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
+    stored = mapping_at(replica, task_id, LAND)
+    if (branch := text_in(stored.get("branch"))) is None:
+        return None
+    number = stored.get("round")
+    return {
+        "branch": branch,
+        "via": text_in(stored.get("via")),
+        "repository": commit_in(stored.get("repository")),
+        "checked": stored.get("checked") is True,
+        "round": abs(number) if type(number) is int else 0,
+    }
+
+
+def change_of(replica: Readable, task_id: WorknodeId) -> Change | None:
+    stored = mapping_at(replica, task_id, CHANGE)
+    base, commit = commit_in(stored.get("base")), commit_in(stored.get("commit"))
+    if base is None or commit is None:
+        return None
+    repository, by = commit_in(stored.get("repository")), text_in(stored.get("by")) or "its worker"
+    return {"repository": repository, "base": base, "commit": commit, "by": by}
+
+
+def landing_of(replica: Readable, task_id: WorknodeId) -> Landing | None:
+    """Return how the task landed; None if it has not, or has been reopened since."""
+    stored = mapping_at(replica, task_id, LANDED)
+    branch, commit = text_in(stored.get("branch")), commit_in(stored.get("commit"))
+    if branch is None or commit is None or replica.store.course(task_id).result is None:
+        return None
+    merged, term = commit_in(stored.get("merged")), text_in(stored.get("term"))
+    return {"branch": branch, "commit": commit, "merged": merged, "term": term}

@@ -1,0 +1,251 @@
+"""
+The lander's role with `--via mesh`: which node writes a branch, and what it has written.
+
+Without a server nothing could decide a race between two writers, so one node holds the role until a
+person moves it. Each holder has a *term*, its epoch and node, and writes its chain of bundles to a
+register of that term alone. A predecessor that is merely partitioned therefore cannot overwrite its
+successor. Its landings carry its term; the successor looks for them in its own history, and returns
+those that are missing to the stage `landing`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.classes import frozen
+from mesh.core.errors import Conflict
+from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.features.agents.claim_views import WorkView, work_view
+from mesh.features.landing.records import (
+    commit_in,
+    landing_of,
+    mapping_at,
+    require_commit,
+    target_of,
+    text_in,
+)
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.operations.args import (
+    LanderAdvanceArgs,
+    LanderAssumeArgs,
+    LanderAuditArgs,
+    LanderShowArgs,
+    LandingReopenArgs,
+)
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns
+from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LANDED
+from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import look
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import Json, from_json, id_text
+from mesh.worknode.view import walk
+
+VIA_MESH: Final = "mesh"
+#: The folder below the root that holds the roles and the bundles of target branches.
+FOLDER: Final = "landing"
+
+
+class Segment(TypedDict):
+    """A bundle that ends at `commit`. `file` is None if the history was too large to share."""
+
+    commit: str
+    file: str | None
+
+
+class RoleView(TypedDict):
+    """
+    The role for one branch. `epoch` is 0 while nobody has held it.
+
+    `handover` is the last tip that the holder accepted from its predecessor. `superseded` has the
+    chains of earlier terms, and `superseded_writes` changes whenever one of them is heard from.
+    """
+
+    folder: str
+    epoch: int
+    holder: str | None
+    is_mine: bool
+    handover: str | None
+    segments: list[Segment]
+    superseded: list[list[Segment]]
+    superseded_writes: int
+
+
+class Advanced(TypedDict):
+    """Whether the branch was still at the expected commit, and so has been advanced."""
+
+    advanced: bool
+
+
+class EarlierLanding(WorknodeRef):
+    """A task that an earlier term has landed."""
+
+    commit: str
+
+
+@frozen
+class _Chain:
+    segments: list[Segment]
+    writes: int
+
+
+@frozen
+class _Role:
+    """The registers of one repository and branch, as they are now."""
+
+    context: Context
+    repository: str
+    branch: str
+
+    @property
+    def folder(self) -> WorknodeId:
+        return folder_named(self.context.node.replica.store, FOLDER)
+
+    @property
+    def name(self) -> str:
+        return "_" + hashlib.sha256(f"{self.repository} {self.branch}".encode()).hexdigest()[:16]
+
+    @property
+    def stored(self) -> Mapping[str, Json]:
+        return mapping_at(self.context.node.replica, self.folder, self.name)
+
+    @property
+    def epoch(self) -> int:
+        return _number(self.stored.get("epoch"))
+
+    @property
+    def term(self) -> str:
+        return _term(self.epoch, str(self.stored.get("node")))
+
+    def chain(self, term: str) -> _Chain:
+        stored = mapping_at(self.context.node.replica, self.folder, f"{self.name}:{term}")
+        listed = stored.get("segments")
+        segments: list[Segment] = [
+            {"commit": one["commit"], "file": text_in(one.get("file"))}
+            for one in (listed if isinstance(listed, list) else ())
+            if isinstance(one, dict) and commit_in(one.get("commit"))
+        ]
+        return _Chain(segments, _number(stored.get("writes")))
+
+    def chain_write(self, term: str, segments: list[Segment]) -> Write:
+        value = {"segments": segments, "writes": self.chain(term).writes + 1}
+        return SetRegister(self.folder, NS_PLAIN, f"{self.name}:{term}", from_json(value))
+
+    def view(self) -> RoleView:
+        prefix, own = f"{self.name}:", self.chain(self.term)
+        names = (key[1] for key in look(self.context.node.replica, self.folder).cell_keys())
+        terms = {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
+        others = [self.chain(term) for term in sorted(terms - {self.term})]
+        is_mine = self.stored.get("node") == self.context.node.node_key.hex()
+        return {
+            "folder": id_text(self.folder),
+            "epoch": self.epoch,
+            "holder": text_in(self.stored.get("name")),
+            "is_mine": is_mine and bool(own.segments),
+            "handover": commit_in(self.stored.get("handover")),
+            "segments": own.segments,
+            "superseded": [chain.segments for chain in others],
+            "superseded_writes": sum(chain.writes for chain in others),
+        }
+
+    def require(self) -> RoleView:
+        """Return the role if this node holds it. Raises Conflict."""
+        view = self.view()
+        if not view["is_mine"]:
+            raise Conflict(
+                f"{view['holder'] or 'no machine'} lands on {self.branch} (epoch {view['epoch']})",
+                hint=f"if that machine is gone: mesh land {self.branch} --via mesh --take-over",
+            )
+        return view
+
+
+def _number(value: Json) -> int:
+    return value if type(value) is int and 0 <= value < 2**32 else 0
+
+
+def _term(epoch: int, node: str) -> str:
+    # Two nodes can take the same epoch on both sides of a partition. The later write wins.
+    return f"{epoch}.{node[:16]}"
+
+
+def count_landing(context: Context, repository: str, branch: str) -> tuple[str, Write]:
+    """Return this node's term, and a write by which a successor notices that it landed a task."""
+    role = _Role(context, repository, branch)
+    return role.term, role.chain_write(role.term, role.require()["segments"])
+
+
+async def show(context: Context, args: LanderShowArgs) -> RoleView:
+    return _Role(context, args["repository"], args["branch"]).view()
+
+
+async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
+    """Take the role at `commit`. Without one, only check that it may be taken."""
+    node, role = context.node, _Role(context, args["repository"], args["branch"])
+    if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
+        return role.require()
+    writes = folder_writes(node.replica.store, FOLDER)
+    if args["commit"] is not None:
+        commit, epoch, key = require_commit(args["commit"]), role.epoch + 1, node.node_key.hex()
+        holder = {"epoch": epoch, "node": key, "name": context.views().who(node.node_key)}
+        value = {**holder, "branch": role.branch, "handover": commit}
+        writes.append(SetRegister(role.folder, NS_PLAIN, role.name, from_json(value)))
+        writes.append(
+            role.chain_write(_term(epoch, key), [{"commit": commit, "file": args["file"]}])
+        )
+    if writes:
+        await context.submit(writes)
+    return role.view()
+
+
+async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
+    role = _Role(context, args["repository"], args["branch"])
+    segments = role.require()["segments"]
+    if segments[-1]["commit"] != args["onto"]:
+        return {"advanced": False}
+    added: Segment = {"commit": require_commit(args["commit"]), "file": args["file"]}
+    await context.submit([role.chain_write(role.term, [*segments[: args["keep"]], added])])
+    return {"advanced": True}
+
+
+async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]:
+    """List the tasks that earlier terms have landed. Cost: O(Worknodes) after a handover."""
+    replica, role = context.node.replica, _Role(context, args["repository"], args["branch"])
+    if not role.view()["superseded"]:
+        return []
+    term, turns, found = role.term, Turns(context.node), []
+    for _, task_id in walk(replica.store, replica.store.root):
+        await turns.next()
+        landing, target = landing_of(replica, task_id), target_of(replica, task_id)
+        if landing is None or target is None or landing["term"] in {None, term}:
+            continue
+        if (target["repository"], landing["branch"]) == (role.repository, role.branch):
+            found.append(EarlierLanding(**reference(replica, task_id), commit=landing["commit"]))
+    return found
+
+
+async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
+    """Return a task to `landing` with the delivery that was approved."""
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    landing, target = landing_of(replica, task_id), target_of(replica, task_id)
+    delivery = look(replica, task_id).register(NS_PLAIN, DELIVERED)
+    attempt = mapping_at(replica, task_id, DELIVERED).get("attempt")
+    if landing is None or target is None or not attempt or landing["commit"] != args["commit"]:
+        short = short_id(replica, task_id)
+        raise Conflict(f"{short} has not landed as that commit", hint=f"mesh diff {short}")
+    _Role(context, target["repository"] or "", landing["branch"]).require()
+    await context.submit(
+        [
+            SetRegister(task_id, *STATUS, "in_progress"),
+            SetRegister(task_id, NS_PLAIN, LANDED, None),
+            SetRegister(task_id, NS_PLAIN, DELIVERED, delivery),
+            AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, from_json(attempt)),
+        ]
+    )
+    return work_view(context, task_id)

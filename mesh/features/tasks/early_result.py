@@ -1,0 +1,73 @@
+"""
+An agent's own `mesh done` in a worktree, before its worker has committed the work.
+
+The task must not be completed or reviewed without its commit, and must not be stuck if the worker
+dies before making it. So such a `done` only stores the result and leaves the claim in place. The
+worker's `done`, which names the commit, then finishes the task with that result.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.writes import SetRegister, Write
+from mesh.features.agents.claim_views import Caller
+from mesh.operations.context import Context
+from mesh.worknode.reading import look
+from mesh.worknode.task_state import Step
+from mesh.worknode.text import from_json, to_json
+
+#: The register: the claim to which it applies, and the agent's result once there is one.
+_PENDING: Final = "_awaits_commit"
+#: Of the result and the worker's notes together, so that they fit in one field.
+RESULT_CHARACTERS_MAX: Final = 15_000
+
+
+def expect_commit(task_id: WorknodeId, claim: Step, result: str | None = None) -> Write:
+    """Return the write by which a worker announces that it will deliver *claim* with a commit."""
+    return SetRegister(
+        task_id, NS_PLAIN, _PENDING, from_json({"claim": claim.hlc, "result": result})
+    )
+
+
+async def hold(context: Context, task_id: WorknodeId, result: str | None) -> bool:
+    """Store *result* if the caller's worker is still to commit; return whether it is."""
+    replica = context.node.replica
+    claim = replica.store.course(task_id).holder
+    if claim is None or not Caller.of(context).has_made(replica, claim):
+        return False
+    if _stored(context, task_id, claim) is None:
+        return False
+    if result and len(result) > RESULT_CHARACTERS_MAX:
+        context.warn(f"only the first {RESULT_CHARACTERS_MAX} characters of the result are kept")
+    await context.submit([expect_commit(task_id, claim, (result or "")[:RESULT_CHARACTERS_MAX])])
+    context.warn("the worker commits and delivers the work when this command exits with 0")
+    return True
+
+
+def held_result(context: Context, task_id: WorknodeId) -> str | None:
+    """Return the result that the caller's agent has stored, if any."""
+    replica = context.node.replica
+    claim = Caller.of(context).last_claim(replica, replica.store.course(task_id))
+    return (claim and _stored(context, task_id, claim)) or None
+
+
+def notes_writes(
+    context: Context, task_id: WorknodeId, claim: Step, notes: str | None
+) -> list[Write]:
+    """Return the writes that append a worker's *notes* to a stored result, once."""
+    result = _stored(context, task_id, claim)
+    if not result or not notes or result.endswith(notes):
+        return []
+    text = f"{result[: RESULT_CHARACTERS_MAX - len(notes)]}\n\n{notes}"
+    return [expect_commit(task_id, claim, text)]
+
+
+def _stored(context: Context, task_id: WorknodeId, claim: Step) -> str | None:
+    """Return the stored result, empty if there is none yet; None if no commit is expected."""
+    stored = to_json(look(context.node.replica, task_id).register(NS_PLAIN, _PENDING))
+    if not isinstance(stored, dict) or stored.get("claim") != claim.hlc:
+        return None
+    return str(stored.get("result") or "")

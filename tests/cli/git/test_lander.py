@@ -1,0 +1,232 @@
+"""Landing through a git server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from cli.git import evidence
+from cli.worker.protocols import Outcome
+from mesh.core.errors import Denied, MeshError, NotFound
+from mesh.features.agents.claim_views import last_failure
+from mesh.worknode.resolve import resolve
+from tests.cli.git.conftest import Workers
+from tests.cli.git.projects import Nodes, landed_titles, sh
+
+pytestmark = pytest.mark.integration
+
+
+def failure_of(nodes: Nodes, task: str) -> str | None:
+    async def read() -> str | None:
+        replica = nodes.by_name["anna"].node.replica
+        return last_failure(replica, resolve(replica, task))
+
+    reason: str | None = nodes.run(read)
+    return reason
+
+
+def test_a_task_is_done_only_when_it_has_landed(worker: Workers, origin: Path) -> None:
+    one, two = (worker(name, branch="main", check="echo checked") for name in ("one", "two"))
+    first = one.client.new("First")
+    second = one.client.new("Second", after=[first])
+    one.do(first, "echo 1 > first")
+    assert (one.client.stage(first), one.client.stage(second)) == ("landing", "waiting")
+    two.land()
+    two.do(second, "cp first second")
+    for each in (one, two):
+        each.workspace.between_tasks(each.client)
+    assert landed_titles(origin) == ["First", "Second"]
+    assert one.client.stage(second) == "done"
+    for repository in (origin, one.clone, two.clone):
+        assert sh(repository, "git branch --format='%(refname:short)'") == "main"
+    assert sh(one.clone, "git rev-list --count main; git status --short; ls -A .worktrees") == "1"
+    shown = one.client.call("diff", {"node": second})
+    assert "+++ b/second" in shown["patch"] and "b/first" not in shown["patch"]
+    assert shown["check"] == {"command": "echo checked", "passed": True, "output": "checked\n"}
+    assert shown["landed"]["commit"] == sh(origin, "git rev-parse main")
+
+
+def test_a_conflict_goes_back_to_an_agent(worker: Workers, origin: Path, nodes: Nodes) -> None:
+    one, two = worker("one", branch="main"), worker("two", branch="main")
+    first, second = one.client.new("First"), one.client.new("Second")
+    one.do(first, "echo first > shared")
+    two.do(second, "echo second > shared")
+    one.land()
+    assert failure_of(nodes, second) == "Not landed: merge conflict with main in shared"
+    one.do(second, 'grep -q "^<<<<<<<" $MESH_TASK_CONFLICTS; echo both > shared')
+    two.land()
+    assert sh(origin, "git show main:shared") == "both"
+
+
+def test_the_check_sees_the_merge_and_retries_are_bounded(
+    worker: Workers, origin: Path, nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DEPLOY_TOKEN", "very-secret-value")
+    check = "test ! -e x.cache && touch x.cache && echo $DEPLOY_TOKEN && test ! -e a -o ! -e b"
+    one = worker(branch="main", check=check)
+    first, second = one.client.new("A"), one.client.new("B", set=[["max_retries", 1]])
+    third = one.client.new("C")
+    for task, name in ((first, "a"), (second, "b"), (third, "c")):
+        one.do(task, f"touch {name}")
+    one.land()
+    assert str(failure_of(nodes, second)).endswith(
+        "exited with 1 after the merge with main:\n(hidden)"
+    )
+    assert one.client.call("diff", {"node": second})["check"]["passed"] is False
+    one.do(second, "test -e a -a -e b")
+    one.land()
+    assert one.client.stage(second) == "failed"
+    assert landed_titles(origin) == ["A", "C"]
+
+
+def test_a_check_that_cannot_run_or_is_absent_costs_no_attempt(
+    worker: Workers, nodes: Nodes
+) -> None:
+    broken, lax = (
+        worker("one", branch="main", check="no-such-program"),
+        worker("two", branch="main"),
+    )
+    task = broken.client.new("Task")
+    broken.do(task, "touch made")
+    for each, reason in ((broken, "cannot run on this machine"), (lax, "this lander has none")):
+        each.land()
+        assert reason in each.lander.obstacles[task].message
+    assert (broken.client.stage(task), failure_of(nodes, task)) == ("landing", None)
+
+
+def test_a_lost_push_race_costs_no_attempt(worker: Workers, origin: Path, nodes: Nodes) -> None:
+    rival = worker("rival").clone
+    race = (
+        f"cd {rival}; test -e raced || {{ touch raced; git add .; git commit -qm r; git push -q; }}"
+    )
+    one = worker(branch="main", check=race)
+    task = one.client.new("Task")
+    one.do(task, "touch made")
+    one.land()
+    assert sh(origin, "git log --first-parent --format=%s main").split("\n") == [
+        "Merge: Task",
+        "r",
+        "start",
+    ]
+    assert (one.client.stage(task), failure_of(nodes, task)) == ("done", None)
+
+
+def test_an_attempt_without_changes_is_reported_as_such(worker: Workers, origin: Path) -> None:
+    one = worker(branch="main")
+    task = one.client.new("Nothing")
+    assert one.do(task, "true").text.endswith("No changes.")
+    one.land()
+    assert one.lander.counts == {"unchanged": 1}
+    assert (one.client.stage(task), landed_titles(origin)) == ("done", [])
+
+
+def test_review_comes_before_the_merge(worker: Workers, origin: Path, nodes: Nodes) -> None:
+    one, person = worker(branch="main"), nodes.client()
+    person.call("gate_add", {"name": "eyes", "human": True})
+    task = one.client.new("Task")
+    one.do(task, "touch made")
+    one.land()
+    assert (person.stage(task), landed_titles(origin)) == ("review", [])
+    with pytest.raises(MeshError, match="not waiting to land"):
+        one.client.call("landing_accept", {"node": task, "branch": "main", "commit": "0" * 40})
+    assert "b/made" in person.call("diff", {"node": task})["patch"]
+    person.call("review", {"node": task, "approve": True})
+    worker("two", branch="main").land()
+    assert (person.stage(task), landed_titles(origin)) == ("done", ["Task"])
+
+
+def test_offline_work_waits_and_is_published_later(worker: Workers, origin: Path) -> None:
+    one, two = worker("one", branch="main"), worker("two", branch="main")
+    tasks = [one.client.new(name) for name in "ab"]
+    sh(one.clone, "git remote set-url origin ../unplugged")
+    for task in tasks:
+        one.do(task, f"touch {task}")
+    assert one.workspace.between_tasks(one.client) is False
+    two.land()
+    assert "has not been published" in two.lander.obstacles[tasks[0]].message
+    assert [one.client.stage(task) for task in tasks] == ["landing", "landing"]
+    sh(one.clone, "git remote set-url origin ../origin.git")
+    with one.workspace.repository.lock("landing"):
+        one.workspace.between_tasks(one.client)
+    two.land()
+    assert landed_titles(origin) == ["a", "b"]
+
+
+def test_a_protected_branch_suggests_an_integration_branch(worker: Workers, origin: Path) -> None:
+    hook = origin / "hooks" / "update"
+    hook.write_text(
+        '#!/bin/sh\n[ "$1" != refs/heads/main ] || { echo protected branch; exit 1; }\n'
+    )
+    hook.chmod(0o755)
+    one = worker(branch="main")
+    task = one.client.new("Task")
+    one.do(task, "touch made")
+    one.land()
+    error = one.lander.obstacles[task]
+    assert isinstance(error, Denied) and "protected branch" in error.message
+    assert "mesh land integration --instead-of main" in error.hint
+    assert one.client.stage(task) == "landing"
+    other = worker(branch="integration")
+    other.lander.selection = {**other.lander.selection, "instead_of": "main"}
+    other.land()
+    assert (one.client.stage(task), landed_titles(origin, "integration")) == ("done", ["Task"])
+
+
+@pytest.mark.parametrize("via", ["origin", "mesh"])
+def test_a_takeover_continues_from_the_checkpoint(worker: Workers, via: str) -> None:
+    one, two = (worker(name, branch="main", via=via) for name in ("one", "two"))
+    task = one.client.new("Long")
+    dying = one.begin(task)
+    for step in ("touch committed; git add .; git commit -qm c; touch loose", "touch later"):
+        sh(dying.folder, step)
+        dying.checkpoint()
+    assert sh(dying.folder, "git status --short") == "?? later\n?? loose"
+    dying.resources.close()
+    one.client.call("release", {"node": task})
+    two.do(task, "test -e committed -a -e loose -a -e later; touch more", Outcome.TASK_FAILED)
+    one.do(task, "test -e more")
+
+
+def test_a_reopened_task_lands_again(worker: Workers, origin: Path) -> None:
+    one = worker(branch="main")
+    task = one.client.new("Task")
+    for name in "ab":
+        one.client.call("update", {"node": task, "set": [["status", "pending"]]})
+        one.do(task, f"touch {name}")
+        one.land()
+    assert landed_titles(origin) == ["Task", "Task"]
+
+
+def test_two_agents_that_did_one_task_during_a_partition_land_one_result(
+    worker: Workers, origin: Path, nodes: Nodes
+) -> None:
+    anna, ben = worker("one", "anna", branch="main"), worker("two", "ben", branch="main")
+    task = anna.client.new("Task")
+    with nodes.cut_off("ben"):
+        anna.do(task, "touch by-anna")
+        ben.do(task, "touch by-ben")
+        anna.land()
+        ben.land()
+    assert landed_titles(origin) == ["Task"]
+    assert sh(origin, "git ls-tree --name-only main | grep by-") == "by-anna"
+    for each in (anna, ben):
+        assert each.client.stage(task) == "done"
+        assert "by-ben" not in (each.client.call("diff", {"node": task})["patch"] or "")
+    assert ".saved-" in sh(origin, "git branch"), "the duplicate is kept"
+
+
+def test_the_attached_patch_is_bounded_and_optional(
+    worker: Workers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(evidence, "PATCH_BYTES_MAX", 500)
+    one = worker(branch="main")
+    large, private = one.client.new("Large"), one.client.new("Private")
+    with pytest.raises(NotFound):
+        one.client.call("diff", {"node": large})
+    one.do(large, "seq 1000 > numbers")
+    shown = one.client.call("diff", {"node": large})
+    assert shown["truncated"] and 400 < len(shown["patch"]) <= 500
+    sh(one.clone, "git config mesh.shareDiffs false")
+    one.do(private, "touch made")
+    assert one.client.call("file_list", {"node": private}) == []
