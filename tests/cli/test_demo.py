@@ -11,18 +11,35 @@ import pytest
 
 from tests.cli.machine import ROOT
 
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
-@pytest.mark.slow
-def test_the_demo_ends_well_and_leaves_nothing(tmp_path: Path) -> None:
+
+def demo(folder: Path, **variables: str) -> str:
     run = subprocess.run(
         [sys.executable, "-m", "cli.demo"],
         capture_output=True,
         text=True,
         cwd=ROOT,
-        timeout=110,
+        timeout=390,
         check=False,
-        env={**os.environ, "TMPDIR": str(tmp_path)},
+        env={**os.environ, "TMPDIR": str(folder), **variables},
     )
     assert run.returncode == 0, run
-    assert "Every task done" in run.stdout
-    assert list(tmp_path.iterdir()) == []
+    assert list(folder.iterdir()) == []
+    return run.stdout
+
+
+def test_the_demo_lands_a_program_through_a_conflict_and_a_killed_machine(tmp_path: Path) -> None:
+    output = demo(tmp_path)
+    for text in (
+        "SCRIPTED",
+        "merge conflict with main in operators.py",
+        "is killed",
+        "Ran 6 tests",
+    ):
+        assert text in output
+
+
+def test_without_git_it_shares_a_backlog_and_says_why(tmp_path: Path) -> None:
+    output = demo(tmp_path, PATH="/nonexistent")
+    assert output.startswith("git is not installed") and "Every task done" in output

@@ -6,7 +6,6 @@ Only facts that follow from the replica now; `briefing` renders them as text.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from itertools import islice
 from typing import Final, TypedDict
 

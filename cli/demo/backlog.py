@@ -1,0 +1,121 @@
+"""The demo without git: twelve workers share an imported backlog, and one node is killed."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from cli.demo.machines import PATIENCE_S, DemoFailed, Machine, heading, wait_until_equal
+
+#: Workers on each node.
+JOBS: Final = 4
+_POLL_S: Final = 0.5
+#: A scripted agent: it sleeps for a second or two and prints a result.
+_WORK: Final = (
+    "import os, random, time; time.sleep(random.uniform(0.5, 2)); "
+    "print('what came of', os.environ['MESH_TASK_TITLE'])"
+)
+#: The share of the backlog after which one node is killed.
+_KILL_AFTER: Final = 0.3
+
+
+def run(machines: list[Machine], data: Path | None, folder: Path) -> None:
+    """Share the tasks of the tracker export *data*, or of a generated one."""
+    anna, ben, cleo = machines
+    heading("2. A tracker is imported on one node; all three have it.")
+    for issues in _exports(data, folder):
+        report = anna.mesh("import", "beads", str(issues.resolve()))
+        print(f"     {report['created']} created, {len(report['skipped'])} skipped")
+    wait_until_equal(machines)
+    heading(f"3. {JOBS} workers on each take tasks as these become ready.")
+    todo = _open_tasks(anna)
+    for machine in machines:
+        machine.start("work", "--jobs", str(JOBS), "--", sys.executable, "-c", _WORK)
+    killed_s = _watch(anna, cleo, todo)
+    heading("5. Every task done, and how often?")
+    wait_until_equal([anna, ben])
+    _check(anna, todo, killed_s)
+
+
+def _exports(data: Path | None, folder: Path) -> list[Path]:
+    """The files to import: the user's own, or one that is made here."""
+    if data is None:
+        return [_sample(folder)]
+    found = sorted(data.glob("*.jsonl")) if data.is_dir() else [data]
+    if not found or not found[0].is_file():
+        raise DemoFailed(f"{data}: no tracker export (JSON lines) is there")
+    return found
+
+
+def _sample(folder: Path) -> Path:
+    from mesh.features.imports.sample import sample_tracker  # noqa: PLC0415 - only without --data
+
+    path = folder / "sample.jsonl"
+    path.write_bytes(sample_tracker(issues=120))
+    return path
+
+
+def _open_tasks(machine: Machine) -> list[str]:
+    """The backlog: tasks that are neither done nor called off."""
+    return [
+        item["id"]
+        for item in machine.call("list", kind="task")
+        if item["status"] not in {"completed", "cancelled"}
+    ]
+
+
+def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
+    """Show how far the backlog is, and kill *victim* on the way; when that was."""
+    killed_s, until_s = 0.0, time.monotonic() + PATIENCE_S + len(todo)
+    for left in _backlogs(machine, until_s):
+        done = len(todo) - sum(left.values())
+        print(f"     {done:>3} of {len(todo)} done, {left['claimed']:>2} in work", flush=True)
+        if not killed_s and done >= _KILL_AFTER * len(todo):
+            heading(f"4. {victim.name}'s machine loses its power, with {JOBS} tasks in work.")
+            victim.kill()
+            killed_s = time.time()
+    return killed_s
+
+
+def _backlogs(machine: Machine, until_s: float) -> Iterator[dict[str, int]]:
+    """What is left to do, each time that it has changed, until nothing can go on."""
+    before: dict[str, int] = {}
+    while True:
+        left: dict[str, int] = machine.call("backlog")
+        if left != before:
+            yield left
+        before = left
+        if not (left["ready"] or left["claimed"] or left["later"]):
+            return
+        if time.monotonic() > until_s:
+            raise DemoFailed(f"the backlog does not end: {left}")
+        time.sleep(_POLL_S)
+
+
+def _check(machine: Machine, todo: list[str], killed_s: float) -> None:
+    """The table at the end."""
+    shown = [machine.call("show", node=node) for node in todo]
+    done = [task for task in shown if task["status"] == "completed"]
+    by: dict[str, int] = {}
+    for task in done:
+        worker = task["result"]["by"].rpartition(" at ")[2]
+        by[worker] = by.get(worker, 0) + 1
+    rows = {
+        "tasks": len(todo),
+        "done": len(done),
+        "taken over from the dead machine": sum(t["result"]["attempt"] > 1 for t in done),
+        "done twice": sum(len(task["alternates"]) for task in shown),
+        **{f"done by {name}": count for name, count in sorted(by.items())},
+    }
+    for name, count in rows.items():
+        print(f"     {name:<34} {count:>4}")
+    if len(done) != len(todo):
+        left = [task for task in shown if task["status"] != "completed"]
+        for task in left[:5]:
+            print(f"     left: {task['short']}  {task['title'][:40]}  {task['why']}")
+        raise DemoFailed(f"{len(left)} tasks are left")
+    if not killed_s:
+        raise DemoFailed("the backlog was done before anything could be killed")
