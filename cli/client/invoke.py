@@ -44,7 +44,7 @@ def arguments_of(operation: Operation, typed: Mapping[str, Any]) -> dict[str, An
         UsageError: A pair has no `=`, or a value came twice.
     """
     given = {}
-    if operation.name == "update":
+    if operation.name in {"update", "edit"}:
         typed = _with_fields(typed)
     for argument in operation.arguments:
         value = typed.get(argument.name)
@@ -98,7 +98,7 @@ def ask(app: App, operation: Operation, given: dict[str, Any]) -> int:
     """Do *operation* and show what came of it. Returns the exit code."""
     if operation.is_stream:
         return _follow(app, operation, given)
-    if operation.acts or given.get("mine"):
+    if operation.acts or given.get("mine") or _names_caller(given):
         _introduce(app, operation, given)
     if operation.name in _IN_PROJECT and "under" not in given and (project := linked_project()):
         given["under"] = project
@@ -124,6 +124,12 @@ def ask(app: App, operation: Operation, given: dict[str, Any]) -> int:
         app.note("yours while the program runs that asked; for longer: export MESH_SESSION=NAME")
     _say_if_cut(app, operation, given, data)
     return 0
+
+
+def _names_caller(args: Mapping[str, Any]) -> bool:
+    """Whether an assignee is `me`, which needs the caller's session."""
+    assignees = args.get("assignee") or ()
+    return not {"me", "@me"}.isdisjoint([assignees] if isinstance(assignees, str) else assignees)
 
 
 def _call(app: App, operation: Operation, given: dict[str, Any]) -> Any:
@@ -227,5 +233,10 @@ def _show_each(app: App, operation: Operation, data: list[dict[str, Any]]) -> in
 def _say_if_cut(app: App, operation: Operation, given: dict[str, Any], data: Any) -> None:
     """A list that is as long as the node makes them, and was not asked to be, may go on."""
     bounds = {argument.name: argument.default for argument in operation.arguments}
-    if "past" in bounds and "limit" not in given and len(data) >= bounds["limit"]:
+    if (
+        "past" in bounds
+        and "limit" not in given
+        and isinstance(data, list)
+        and len(data) >= bounds["limit"]
+    ):
         app.note(f"{len(data)} are shown, there may be more: --past {short(data[-1])}")

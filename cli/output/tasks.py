@@ -15,7 +15,7 @@ def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
     if data is None:
         return "nothing is ready"
     if isinstance(data, dict):
-        return claim(data)
+        return list_(data) if "more" in data else claim(data)
     if data and "why" in data[0]:
         rows = [(short(one), one["title"], one["why"] or "ready") for one in data]
         return table(rows, ("ID", "TITLE", ""))

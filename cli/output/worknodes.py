@@ -151,8 +151,20 @@ _LINE: Final = frozenset({"kind", "path", "priority", "status", "title"})
 _BESIDE: Final = frozenset({"agent", "alert", "message", "result"})
 
 
-def list_(found: list[dict[str, Any]]) -> str:
+def brief(found: dict[str, Any]) -> str:
+    """The rows of a `--brief` listing, and a count of the rest."""
+    lines = [
+        (one["short"], known(one["priority"]), one["stage"], one_line(one["title"]))
+        for one in found["items"]
+    ]
+    more = f"\nand {found['more']} more: filter, or raise --limit" if found["more"] else ""
+    return (table(lines, ("ID", "P", "STAGE", "TITLE")) or "nothing found") + more
+
+
+def list_(found: list[dict[str, Any]] | dict[str, Any]) -> str:
     """A table. What a mesh keeps beside the work is counted, unless there is nothing else."""
+    if isinstance(found, dict):
+        return brief(found)
     if found and not found[0].keys() >= _LINE:
         return _columns(found)
     beside = Counter(item["kind"] for item in found if item["kind"] in _BESIDE)

@@ -22,6 +22,7 @@ from mesh.operations.specs import GROUPS, OPERATIONS
 #: Commands that do more than to ask and to show, and shall begin as fast.
 RUNS: Final = {
     "hook": "cli.coding_agents.hook:run",
+    "edit": "cli.commands.edit:run",
     "mcp": "cli.coding_agents.mcp_stdio:run",
     "gate_check": "cli.worker.gate_check:run",
     "artifacts": "cli.commands.files:artifacts",

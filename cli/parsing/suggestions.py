@@ -13,22 +13,45 @@ from mesh.core.errors import UsageError
 #: What other trackers and programs call a command of ours.
 _CALLED: Final = {
     **dict.fromkeys(("add", "new"), "create"),
-    **dict.fromkeys(("del", "delete", "remove", "rm"), "archive"),
-    **dict.fromkeys(("close", "complete", "finish", "resolve"), "done"),
-    **dict.fromkeys(("change", "edit", "modify", "set"), "update"),
+    **dict.fromkeys(("del", "remove", "rm"), "delete"),
+    **dict.fromkeys(("complete", "finish", "resolve"), "done"),
+    **dict.fromkeys(("change", "modify", "set"), "update"),
     **dict.fromkeys(("cat", "get", "info", "view"), "show"),
     **dict.fromkeys(("find", "grep"), "search"),
-    **dict.fromkeys(("drop", "undo", "unclaim"), "release"),
+    **dict.fromkeys(("unassign", "unclaim"), "release"),
     **dict.fromkeys(("mine", "my", "todo"), "list --mine"),
     **dict.fromkeys(("pick", "take"), "claim"),
     **dict.fromkeys(("message", "msg", "send"), "tell"),
-    "log": "history",
+    "blocked": "list --stage waiting",
+    "snooze": "defer",
+    "undefer": "defer --until now",
     "ls": "list",
     "mv": "move",
     "next": "ready",
     "note": "remember",
     "start": "up",
 }
+#: Never suggested for a typo: an agent runs what it is told to.
+_DESTRUCTIVE: Final = frozenset(
+    [
+        "archive",
+        "cancel",
+        "close",
+        "delete",
+        "detach",
+        "down",
+        "drain",
+        "fail",
+        "forget",
+        "leave",
+        "recover",
+        "redact",
+        "remove",
+        "restore",
+        "revoke",
+        "stop",
+    ]
+)
 #: Arguments of several words, which a shell hands over as one only if they are quoted.
 _TEXTS: Final = frozenset({"question", "text", "title"})
 #: What finds the task that a command was not told.
@@ -42,7 +65,8 @@ _OPTIONS: Final = {"depends_on": "--after", "parent": "--under"}
 
 def no_command(name: str, known: Sequence[str]) -> UsageError:
     """What is said of a command that there is not, with the one that was likely meant."""
-    near = [_CALLED[name]] if name in _CALLED else get_close_matches(name, known, n=1, cutoff=0.5)
+    safe = [one for one in known if one not in _DESTRUCTIVE]
+    near = [_CALLED[name]] if name in _CALLED else get_close_matches(name, safe, n=1, cutoff=0.6)
     hint = f"did you mean `mesh {near[0]}`? " if near else ""
     return UsageError(f"no command {name!r:.60}", hint=f"{hint}`mesh help --all` lists them")
 
@@ -51,6 +75,9 @@ def explained(error: click.ClickException) -> UsageError:
     """*error* of click as one of ours, with what to type instead where that is known."""
     context = getattr(error, "ctx", None)
     message = error.format_message().rstrip(".")
+    problem, _, suggestion = message.partition(" Did you mean")
+    if any(f"'{name}'" in suggestion for name in _DESTRUCTIVE):
+        message = problem.rstrip(".")
     hint = f"see `{context.command_path if context else 'mesh'} --help`"
     if context is None:
         return UsageError(message, hint=hint)
@@ -71,6 +98,8 @@ def _instead(option: str, command: click.Command) -> str:
 
     options = {each for parameter in command.params for each in parameter.opts}
     fields = [field.name for field in SHIPPED["task"].fields]
+    if option == "--title" and command.name == "create":
+        return "the title needs no option: mesh create TITLE"
     field = nearest(option.lstrip("-"), fields)
     if field is None or "--set" not in options:
         return ""

@@ -83,6 +83,11 @@ class BackupArgs(TypedDict):
     no_files: bool
 
 
+class BatchArgs(TypedDict):
+    plan: str | None
+    under: str | None
+
+
 class BoardArgs(TypedDict):
     under: str | None
     state: Literal["stuck", "waiting", "ready", "claimed", "ended"] | None
@@ -109,6 +114,11 @@ class BudgetShowArgs(TypedDict):
     node: str | None
 
 
+class CancelArgs(TypedDict):
+    node: str
+    reason: str | None
+
+
 class ChangeBeginArgs(TypedDict):
     node: str
     repository: str | None
@@ -131,6 +141,13 @@ class ClaimArgs(TypedDict):
     branch: str | None
 
 
+class CloseArgs(TypedDict):
+    node: str
+    reason: str | None
+    duplicate_of: str | None
+    folder: str | None
+
+
 class CommentArgs(TypedDict):
     node: str
     text: str | None
@@ -146,6 +163,11 @@ class CreateArgs(TypedDict):
     under: str | None
     priority: str | None
     due: str | None
+    description: str | None
+    type: str | None
+    label: tuple[str, ...]
+    assignee: tuple[str, ...]
+    discovered_from: tuple[str, ...]
     set: tuple[tuple[str, Any], ...]
     after: tuple[str, ...]
     key: str | None
@@ -160,6 +182,15 @@ class DecideArgs(TypedDict):
     confidence: str | None
     supersedes: str | None
     under: str | None
+
+
+class DeferArgs(TypedDict):
+    node: str
+    until: str
+
+
+class DeleteArgs(TypedDict):
+    node: str
 
 
 class DepAddArgs(TypedDict):
@@ -200,6 +231,28 @@ class DoneArgs(TypedDict):
 
 class DownArgs(TypedDict):
     pass
+
+
+class EditArgs(TypedDict):
+    node: str
+    title: str | None
+    status: str | None
+    priority: str | None
+    due: str | None
+    description: str | None
+    type: str | None
+    label: tuple[str, ...]
+    assignee: tuple[str, ...]
+    discovered_from: tuple[str, ...]
+    remove_label: tuple[str, ...]
+    remove_assignee: tuple[str, ...]
+    append: str | None
+    under: str | None
+    set: tuple[tuple[str, Any], ...]
+    add: tuple[tuple[str, Any], ...]
+    remove: tuple[tuple[str, Any], ...]
+    local: bool
+    expect: tuple[tuple[str, Any], ...]
 
 
 class EmitArgs(TypedDict):
@@ -505,9 +558,19 @@ class ListArgs(TypedDict):
     priority: str | None
     assignee: str | None
     label: str | None
+    type: str | None
+    description: str | None
+    stage: str | None
+    brief: bool
     sort: str | None
     fields: str | None
     past: str | None
+    limit: int
+
+
+class LogArgs(TypedDict):
+    node: str | None
+    since: str | None
     limit: int
 
 
@@ -609,6 +672,7 @@ class QuestionsArgs(TypedDict):
 class ReadyArgs(TypedDict):
     claim: bool
     explain: bool
+    brief: bool
     under: str | None
     skills: str | None
     checks: bool
@@ -669,6 +733,11 @@ class RenewArgs(TypedDict):
     node: str
 
 
+class ReopenArgs(TypedDict):
+    node: str
+    reason: str | None
+
+
 class ReportArgs(TypedDict):
     node: str | None
     since: str | None
@@ -722,6 +791,10 @@ class SearchArgs(TypedDict):
     priority: str | None
     assignee: str | None
     label: str | None
+    type: str | None
+    description: str | None
+    stage: str | None
+    brief: bool
     sort: str | None
     fields: str | None
     past: str | None
@@ -849,8 +922,25 @@ class UiArgs(TypedDict):
     pass
 
 
+class UnarchiveArgs(TypedDict):
+    node: str
+
+
 class UpdateArgs(TypedDict):
     node: str
+    title: str | None
+    status: str | None
+    priority: str | None
+    due: str | None
+    description: str | None
+    type: str | None
+    label: tuple[str, ...]
+    assignee: tuple[str, ...]
+    discovered_from: tuple[str, ...]
+    remove_label: tuple[str, ...]
+    remove_assignee: tuple[str, ...]
+    append: str | None
+    under: str | None
     set: tuple[tuple[str, Any], ...]
     add: tuple[tuple[str, Any], ...]
     remove: tuple[tuple[str, Any], ...]
@@ -937,6 +1027,10 @@ class WatchArgs(TypedDict):
     marks: bool
 
 
+class WhyArgs(TypedDict):
+    node: str
+
+
 class WorkerAbandonArgs(TypedDict):
     node: str
 
@@ -944,6 +1038,7 @@ class WorkerAbandonArgs(TypedDict):
 class WorkerClaimArgs(TypedDict):
     claim: bool
     explain: bool
+    brief: bool
     under: str | None
     skills: str | None
     checks: bool

@@ -51,6 +51,11 @@ def check(arguments: Sequence[Argument], given: object) -> dict[str, Any]:
     return found
 
 
+def defaults(arguments: Sequence[Argument]) -> Any:
+    """Return an operation's default arguments, for a handler that calls another."""
+    return {argument.name: argument.default for argument in arguments}
+
+
 def _refuse(argument: Argument, value: object, expected: str) -> UsageError:
     shown = repr(value)
     shown = shown if len(shown) <= 60 else shown[:60] + "…"

@@ -156,7 +156,7 @@ class Home:
             try:
                 home.path.mkdir(mode=0o700)
             except FileExistsError:
-                pass
+                _make_private_if_empty(home.path)
             else:
                 keyfile.sync_folder(home.path.parent)
         except OSError as error:
@@ -355,6 +355,14 @@ def _sign(handle: int) -> None:
     """Write into the lock who has it."""
     os.ftruncate(handle, 0)
     os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
+
+
+def _make_private_if_empty(path: Path) -> None:
+    """Adopt an empty folder of this user, as `mkdir` makes it, unless anyone can write to it."""
+    info = path.stat()
+    is_own = stat.S_ISDIR(info.st_mode) and info.st_uid == os.geteuid()
+    if is_own and info.st_mode & 0o077 and not info.st_mode & 0o002 and not any(path.iterdir()):
+        path.chmod(0o700)
 
 
 def _refuse_exposed_folder(path: Path) -> None:

@@ -47,6 +47,12 @@ _SETTINGS: Final = {
     **dict.fromkeys(("max_retries", "max_duration", "skills"), "a task"),
     "expires_after": "a task or a swarm",
 }
+#: Keys of a view that are not fields, and how to change each.
+_NOT_FIELDS: Final = {
+    **dict.fromkeys(("parent", "under"), "--under ITEM sets the parent"),
+    "kind": "the kind is fixed at creation, by --kind",
+    "archived": "use `mesh archive` and `mesh unarchive`",
+}
 _NOTHING: Final = Sight({}, ())
 
 
@@ -96,6 +102,9 @@ def field_of(
     known = kind.field(name)
     if warn is not None and known is None and name in _SETTINGS:
         warn(f"{name} is a setting of {_SETTINGS[name]}; on kind {kind.name!r} it is only stored")
+        name = NEW + name
+    if warn is not None and known is None and name in _NOT_FIELDS:
+        warn(f"{name} is only stored as a custom field; {_NOT_FIELDS[name]}")
         name = NEW + name
     if warn is not None and name == "exclusive" and kind.name in CLAIMABLE:
         warn("this field does not make a task exclusive; only `mesh create --exclusive` does")

@@ -100,9 +100,20 @@ def composed(text: str) -> str:
     return text if text.isascii() else unicodedata.normalize("NFC", text)
 
 
+#: Combining diacritical marks. Other scripts use other marks, which change the letter.
+_ACCENTS: Final = re.compile("[\u0300-\u036f]")
+
+
 def searchable(text: str) -> str:
     """A text as it is searched: neither case nor the way in which accents are coded matters."""
     return text.lower() if text.isascii() else composed(composed(text).casefold())
+
+
+def unaccented(text: str) -> str:
+    """Return `searchable` text without the accents of Latin, Greek and Cyrillic letters."""
+    if text.isascii():
+        return text.lower()
+    return composed(_ACCENTS.sub("", unicodedata.normalize("NFD", searchable(text))))
 
 
 def alternatives(given: str, known: Sequence[str]) -> str:

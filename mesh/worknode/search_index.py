@@ -15,7 +15,7 @@ from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.values import TAG_PAIRS, Value
 from crdt.cells import LOG, REGISTER, SET, DotCell
 from crdt.classes import define, field, frozen
-from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.fuzzy_match import unaccented
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.reading import Readable, Sight, look
@@ -48,7 +48,7 @@ class Catalogue:
 
     store: Store
     _lines: dict[WorknodeId, Line] = field(factory=dict, repr=False)
-    #: `searchable`: the title, on a line of its own, and all else that was written.
+    #: `unaccented`: the title, on a line of its own, and all else that was written.
     _texts: dict[WorknodeId, str] = field(factory=dict, repr=False)
     _changed: set[WorknodeId] = field(init=False, repr=False)
     #: How often all lines were forgotten, and as of which time all were there again.
@@ -66,7 +66,7 @@ class Catalogue:
         if known is None or has_waiting or node in self._changed:
             sight = look(replica, node)
             known = _line(replica, node, sight, kinds)
-            self._texts[node] = searchable("\n".join((known.title, *texts(sight))))
+            self._texts[node] = unaccented("\n".join((known.title, *texts(sight))))
             self._changed.discard(node)
             # What waits may be dropped without a change of the store.
             if has_waiting:
@@ -102,7 +102,7 @@ class Catalogue:
 
         To be asked after a `refresh`. Whether they stand in the tree is not looked at.
         """
-        wanted = searchable(text)
+        wanted = unaccented(text)
         words = sorted(wanted.split(), key=len, reverse=True)[:WORDS_MAX] or [wanted]
         found = [node for node, text in self._texts.items() if words[0] in text]
         for word in words[1:]:

@@ -25,21 +25,25 @@ _PIECE: Final = re.compile(r"[A-Za-z]+|[^\sA-Za-z]")
 #: Tokens of a character that is no letter of English, by its bytes in UTF-8.
 _TOKENS: Final = (0.0, 1.0, 1.0, 1.5, 3.0)
 
-#: Every job by its command; a test does ten with nothing but these.
+#: The command for each everyday job. A test does ten jobs with nothing else.
 COMMANDS: Final = """\
-Commands (ID: the first characters of an id are enough; each takes --json):
-- `mesh ready` lists what is free, `mesh ready --claim` takes the best of it, \
-`mesh claim ID` that one
-- `mesh progress ID 40 --note "…"` reports. Exit code 4 there: the claim is lost, somebody else \
-goes on
-- `mesh done ID --result "…"` finishes, `mesh fail ID --reason "…"` gives up, \
-`mesh release ID --note "…"` hands over
-- `mesh decide "Question?" --choice "…" --why "…"` and `mesh remember "…"` keep what others should \
-know, `mesh recall WORDS` finds it
-- `mesh error find "MESSAGE"` finds what solved an error before, \
-`mesh error add "MESSAGE" --fix "…"` keeps it
-Off line all of them work, and `mesh claim ID --offline 8h` keeps a task that long. \
-At the end of a session what it holds is offered to others."""
+Commands (ID: an id or its first characters; all take --json and work offline):
+- Find: `mesh ready --brief`, `mesh list --brief` (filters: --stage, --label, --type, --assignee, \
+--parent, --mine), `mesh search WORDS --brief`, `mesh show ID`, `mesh why ID`, \
+`mesh log --since 1d`, `mesh backlog`. Without --brief, lists can be very long
+- Take: `mesh ready --claim` or `mesh claim ID`. Claims end with your session; \
+`mesh claim ID --offline 8h` survives going offline
+- Work: `mesh progress ID 40 --note "…"` (exit code 4: claim lost, stop), `mesh comment ID "…"`, \
+`mesh ask ID "…"` asks a person
+- End: `mesh done ID --result "…"`, `mesh fail ID --reason "…"`, `mesh release ID --note "…"`
+- Create: `mesh create "Title" -d "…" -t bug -p 1 -l LABEL -a WHO --parent ID --after ID \
+--discovered-from ID` (priority 0 is highest, 4 lowest); many at once: `mesh batch JSON`, an array \
+of {title, after: [titles], subtasks}
+- Change: `mesh update ID` with those options, --title or --append; `mesh dep add ID BLOCKER`, \
+`mesh dep remove`, `mesh close ID --duplicate-of ID`, `mesh cancel ID`, `mesh reopen ID`, \
+`mesh defer ID --until monday`
+- Remember: `mesh decide "Question?" --choice "…" --why "…"`, `mesh remember "…"`, \
+`mesh recall WORDS`, `mesh error find "MESSAGE"`, `mesh error add "MESSAGE" --fix "…"`"""
 
 
 def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:

@@ -41,12 +41,19 @@ ENDED_MAX: Final = 64
 #: Words of one question.
 QUERY_WORDS_MAX: Final = 32
 _WORD: Final = re.compile(r"\w+")
+#: Thai, Japanese, Chinese and Korean, in which spaces do not separate all words.
+_UNSPACED: Final = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af]")
 _TABLE: Final = (
     "CREATE VIRTUAL TABLE words USING fts5(title, text, error, "
     "tokenize = 'porter unicode61 remove_diacritics 2')"
 )
 #: Whether the caller may see a Worknode; see `Context.can_see`.
 Visible: TypeAlias = Callable[[WorknodeId], bool]
+
+
+def _spaced(text: str) -> str:
+    """Make each character of an unspaced script a token, so that a word is found as a phrase."""
+    return _UNSPACED.sub(r" \g<0> ", searchable(text))
 
 
 @define(eq=False)
@@ -100,8 +107,8 @@ class Recollection:
             "INSERT INTO words(rowid, title, text, error) VALUES (?, ?, ?, ?)",
             (
                 row,
-                searchable(title) if isinstance(title, str) else "",
-                searchable("\n".join(texts(sight))),
+                _spaced(title) if isinstance(title, str) else "",
+                _spaced("\n".join(texts(sight))),
                 marks,
             ),
         )
@@ -141,7 +148,9 @@ class Recollection:
     ) -> list[WorknodeId]:
         """Those that have most of the words of *text*, best first."""
         wanted = frozenset(kinds)
-        found = self._matching("{title text}", _WORD.findall(searchable(text)), prefix="*")
+        found = self._matching(
+            "{title text}", [_spaced(word) for word in _WORD.findall(text)], prefix="*"
+        )
         return [node for node in found if self._kind(node) in wanted and visible(node)][:limit]
 
     def alike(

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from functools import cache, partial
 from itertools import chain, dropwhile, islice
 from typing import Final, NewType, TypedDict, TypeVar
 
 import trio
+from attrs import evolve
 
 from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
 from mesh.core.errors import Precondition, UsageError
-from mesh.features.agents.assignment import mine
+from mesh.features.agents.assignment import mine, name_of
 from mesh.features.query.search import catalogue, search
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
+from mesh.operations.specs.worknodes import WORKNODES_MAX
 from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, searchable
@@ -29,7 +31,7 @@ from mesh.worknode.reading import Readable
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
-from mesh.worknode.text import Json, id_text
+from mesh.worknode.text import Json, id_bytes, id_text
 from mesh.worknode.view import Glance, Views, WorknodeSummary, WorknodeView, walk
 
 #: After so many views, or lines, others get their turn.
@@ -52,6 +54,27 @@ class WorknodeLine(WorknodeSummary):
 #: With `--fields`, the caller chooses the keys besides `id` and `short`.
 ChosenFields = NewType("ChosenFields", dict[str, Json])
 Listed = WorknodeView | WorknodeLine | ChosenFields
+
+
+#: Rows of a `--brief` listing, which must leave room in an agent's context.
+BRIEF_ROWS: Final = 20
+_BRIEF_TITLE_CHARACTERS: Final = 120
+
+
+class BriefRow(TypedDict):
+    """A row of a brief listing. For anything but a task, `stage` is the kind."""
+
+    short: str
+    title: str
+    stage: str
+    priority: Json
+
+
+class Brief(TypedDict):
+    """The first rows of a listing, and how many more there are."""
+
+    items: list[BriefRow]
+    more: int
 
 
 class WorknodeRef(TypedDict):
@@ -81,6 +104,10 @@ class Query:
     priority: str | None = None
     assignee: str | None = None
     label: str | None = None
+    type: str | None = None
+    description: str | None = None
+    stage: str | None = None
+    brief: bool = False
     sort: str | None = None
     fields: str | None = None
     past: str | None = None
@@ -89,8 +116,31 @@ class Query:
     astray: bool = False
 
 
-async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed]:
-    return await run_query(context, Query(**args))
+async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] | Brief:
+    query = Query(**args)
+    if query.assignee in {"me", "@me"}:
+        query = evolve(query, assignee=name_of(context))
+    if not query.brief:
+        return await run_query(context, query)
+    query = evolve(query, limit=WORKNODES_MAX, fields=None)
+    found = await run_query(evolve(context, is_short=True), query)
+    return brief(context, [id_bytes(one["id"]) for one in found], args["limit"])
+
+
+def brief(context: Context, found: Sequence[WorknodeId | None], limit: int) -> Brief:
+    """Return the first of *found* in few words. The default limit means `BRIEF_ROWS` here."""
+    shown = found[: BRIEF_ROWS if limit == WORKNODES_MAX else limit]
+    views = [Glance(context.views(), one) for one in shown if one is not None]
+    items: list[BriefRow] = [
+        {
+            "short": view["short"],
+            "title": view["title"][:_BRIEF_TITLE_CHARACTERS],
+            "stage": view["stage"] or view["kind"],
+            "priority": view["priority"],
+        }
+        for view in views
+    ]
+    return {"items": items, "more": len(found) - len(shown)}
 
 
 async def run_query(context: Context, query: Query) -> list[Listed]:
@@ -220,6 +270,15 @@ def _conditions(query: Query, door: Door) -> list[Predicate]:
     for name, value in shorthands.items():
         if value is not None:
             texts.append(f"{name} = {quoted(value)}")
+    if query.description is not None:
+        texts.append(f"description ~ {quoted(query.description)}")
+    if query.stage is not None:
+        if query.stage not in set(Stage):
+            raise UsageError(f"no stage {query.stage!r:.60}", hint=f"use {', '.join(Stage)}")
+        texts.append(f"stage = {query.stage}")
+    if query.type is not None:
+        # An item without a type goes by its kind, so `--type task` finds plain tasks.
+        texts.append(f"type = {quoted(query.type)} or (not type and kind = {quoted(query.type)})")
     return [Predicate(text, door) for text in texts]
 
 

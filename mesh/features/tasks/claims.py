@@ -36,9 +36,10 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.registry import agent_writes, helped_write
 from mesh.features.memory.handlers import comment_on
+from mesh.features.query.listing import Brief, brief
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
-from mesh.features.tasks.ready import explain, list_ready, offers
+from mesh.features.tasks.ready import explain, list_ready, offered, offers
 from mesh.features.voting.voters import claim_writes, deciders
 from mesh.operations.args import (
     ClaimArgs,
@@ -80,12 +81,16 @@ class ClaimOptions:
 # -- taking -------------------------------------------------------------------------------------
 
 
-async def ready(context: Context, args: ReadyArgs) -> WorkView | Sequence[WorknodeSummary] | None:
+async def ready(
+    context: Context, args: ReadyArgs
+) -> WorkView | Sequence[WorknodeSummary] | Brief | None:
     await caught_up(context.node, Turns(context.node))
     task_filter = TaskFilter.of(args)
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
         return await claim_best(context, task_filter, options, will_retry=args["waits"])
+    if args["brief"] and not args["explain"]:
+        return brief(context, list(offered(context, task_filter)), args["limit"])
     return await (explain if args["explain"] else list_ready)(context, task_filter, args["limit"])
 
 

@@ -6,8 +6,10 @@ import os
 from collections.abc import Sequence
 
 from capability.ids import NONCE_BYTES, TRASH, WorknodeId
+from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition, UsageError
-from mesh.core.writes import AddToSet, Move, Write
+from mesh.core.writes import AddToSet, Move, SetRegister, Write
+from mesh.features.agents.assignment import name_of
 from mesh.features.agents.claim_views import WorkView, in_words, work_view
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.quotas import refuse_full
@@ -21,14 +23,20 @@ from mesh.operations.args import (
     ArchiveArgs,
     CommentArgs,
     CreateArgs,
+    DeleteArgs,
+    EditArgs,
     MoveArgs,
     ShowArgs,
     UpdateArgs,
 )
+from mesh.operations.arguments import defaults
 from mesh.operations.context import Context
+from mesh.operations.shorthands import changes_of
+from mesh.operations.specs import OPERATIONS
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import create_writes, shared_key, update_writes
-from mesh.worknode.names import above, short_id
+from mesh.worknode.names import above, is_archived, short_id
+from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -68,10 +76,7 @@ async def _submit(context: Context, writes: Sequence[Write]) -> None:
 
 async def create(context: Context, args: CreateArgs) -> Created:
     replica = context.node.replica
-    fields = dict(args["set"])
-    for name in ("priority", "due"):
-        if args[name] is not None:
-            fields[name] = args[name]
+    fields = changes_of(args, name_of(context), is_create=True).initial()
     key = None if args["key"] is None else shared_key(args["key"])
     parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
     composed = create_writes(
@@ -98,12 +103,13 @@ async def create(context: Context, args: CreateArgs) -> Created:
         existed = context.node.replica.store.exists(composed.node)
     if not existed:
         refuse_full(context, parent, args["kind"])
-        _refuse_circles(context, composed.writes, parent)
+        refuse_circles(context, composed.writes, parent)
         await _submit(context, writes)
+        _warn_if_hidden(context, composed.node)
     return {**context.response(composed.node), "existed": existed}
 
 
-def _refuse_circles(
+def refuse_circles(
     context: Context, writes: Sequence[Write], parent: WorknodeId | None = None
 ) -> None:
     """What waits for itself would never be ready; *parent* is that of a Worknode to be made."""
@@ -152,23 +158,61 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
     return task
 
 
-async def update(context: Context, args: UpdateArgs) -> WorknodeSummary:
+async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSummary:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
+    fields, changes = look(replica, worknode_id), changes_of(args, name_of(context))
+    if args["append"]:
+        before = changes.set.get("description") or fields.register(NS_PLAIN, "description")
+        changes.set["description"] = f"{before!s}\n\n{args['append']}" if before else args["append"]
     writes = update_writes(
         door_of(context),
         kind_of(replica.store, worknode_id),
         worknode_id,
-        set=dict(args["set"]),
-        add=args["add"],
-        remove=args["remove"],
-        sight=look(replica, worknode_id),
+        set=changes.set,
+        add=changes.add,
+        remove=changes.remove,
+        sight=fields,
     )
-    if not writes:
-        raise UsageError("nothing to update", hint="give --set, --add or --remove")
-    _refuse_circles(context, writes)
-    await field_writes.submit(context, writes, expect=args["expect"], local=args["local"])
+    if not writes and not args["under"]:
+        raise UsageError(
+            "nothing to update", hint="give a change, such as --priority 1 or --set FIELD=VALUE"
+        )
+    refuse_circles(context, writes)
+    moves = _move_writes(context, worknode_id, args["under"]) if args["under"] else []
+    await field_writes.submit(
+        context, [*writes, *moves], expect=args["expect"], local=args["local"]
+    )
+    _warn_if_ineffective(context, worknode_id, writes)
     return context.response(worknode_id)
+
+
+def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
+    """Warn about a new or edited item that nobody will see or be offered."""
+    replica, backlog = context.node.replica, context.node.tasks
+    short = short_id(replica, worknode_id)
+    if is_archived(replica.store, worknode_id):
+        context.warn(f"{short} is archived, so it is not listed: mesh unarchive {short}")
+    elif context.operation == "create" and backlog.stage(
+        worknode_id, now := context.node.now().wall_ms
+    ):
+        waits = backlog.held_back(worknode_id, now)
+        if waits is not None and waits.reason is not WaitReason.DEFERRED:
+            context.warn(f"{short} is not offered yet: it {in_words(replica, waits)}")
+
+
+def _warn_if_ineffective(context: Context, task_id: WorknodeId, writes: Sequence[Write]) -> None:
+    _warn_if_hidden(context, task_id)
+    replica = context.node.replica
+    course, short = replica.store.course(task_id), short_id(replica, task_id)
+    delays = any(
+        isinstance(write, AddToSet | SetRegister)
+        and write.name in {"depends_on", "not_before"}
+        and write.value is not None
+        for write in writes
+    )
+    if delays and (course.holder is not None or course.is_ended):
+        context.warn(f"{short} is already {course.status}, so this does not hold it back")
 
 
 async def update_sets(
@@ -180,16 +224,9 @@ async def update_sets(
     remove: _Assignments = (),
 ) -> None:
     """Run `update` on behalf of another operation."""
+    rest: UpdateArgs = defaults(OPERATIONS["update"].arguments)
     await update(
-        context,
-        {
-            "node": id_text(worknode_id),
-            "set": set,
-            "add": add,
-            "remove": remove,
-            "local": False,
-            "expect": (),
-        },
+        context, {**rest, "node": id_text(worknode_id), "set": set, "add": add, "remove": remove}
     )
 
 
@@ -202,21 +239,25 @@ async def comment(context: Context, args: CommentArgs) -> WorknodeSummary:
 
 
 async def move(context: Context, args: MoveArgs) -> WorknodeSummary:
-    replica = context.node.replica
-    worknode_id, parent = resolve(replica, args["node"]), resolve(replica, args["under"])
-    _refuse_root(replica, worknode_id, "moved")
-    if worknode_id == parent or worknode_id in above(replica.store, parent):
-        raise Precondition(
-            f"{short_id(replica, parent)} stands below {short_id(replica, worknode_id)}: "
-            "the move would make a circle",
-            hint="choose a place outside of what is moved",
-        )
-    if replica.store.parent(worknode_id) != parent:
-        await _submit(context, [Move(worknode_id, parent)])
+    worknode_id = resolve(context.node.replica, args["node"])
+    await _submit(context, _move_writes(context, worknode_id, args["under"]))
     return context.response(worknode_id)
 
 
-async def archive(context: Context, args: ArchiveArgs) -> WorknodeSummary:
+def _move_writes(context: Context, worknode_id: WorknodeId, under: str) -> list[Write]:
+    replica = context.node.replica
+    parent = resolve(replica, under)
+    _refuse_root(replica, worknode_id, "moved")
+    if worknode_id == parent or worknode_id in above(replica.store, parent):
+        raise Precondition(
+            f"{short_id(replica, parent)} is below {short_id(replica, worknode_id)}: "
+            "the move would make a circle",
+            hint="choose a parent outside the subtree that you move",
+        )
+    return [] if replica.store.parent(worknode_id) == parent else [Move(worknode_id, parent)]
+
+
+async def archive(context: Context, args: ArchiveArgs | DeleteArgs) -> WorknodeSummary:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
     _refuse_root(replica, worknode_id, "archived")

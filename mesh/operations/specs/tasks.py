@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
-from mesh.operations.specs.worknodes import WORKNODES_MAX
+from mesh.operations.specs.worknodes import BRIEF, WORKNODES_MAX
 
 #: Cards of one column. A guess: nobody reads more, and a browser takes a second for them.
 CARDS_MAX: Final = 2_000
@@ -32,7 +32,9 @@ _BRANCH: Final = Argument(
 _WAITS: Final = Argument(
     "waits", "flag", default=False, is_typed=False, help="Whether the caller will ask again."
 )
-_UNDER: Final = Argument("under", value="NODE", help="Only below this one.")
+_UNDER: Final = Argument(
+    "under", option="--under/--parent", value="ITEM", help="Only this subtree."
+)
 _SKILLS: Final = Argument("skills", value="S,…", help="Only what asks for no other skills.")
 _CHECKS: Final = Argument(
     "checks", "flag", default=False, help="Only checks of delivered work, as a validator."
@@ -54,6 +56,7 @@ _READY: Final = Operation(
     (
         Argument("claim", "flag", default=False, help="Take the best that is to be had."),
         Argument("explain", "flag", default=False, help="Also what is not ready, and why."),
+        BRIEF,
         _UNDER,
         _SKILLS,
         _CHECKS,

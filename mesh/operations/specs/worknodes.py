@@ -17,13 +17,40 @@ _DENIED: Final = (6, "no capability covers it")
 
 _NODE: Final = Argument("node", required=True, place="NODE", help="The Worknode.")
 _NODES: Final = _NODE._replace(is_several=True)
-_BELOW: Final = Argument("under", value="NODE", help="Only below this one.")
+_BELOW: Final = Argument(
+    "under", option="--under/--parent", value="ITEM", help="Only this subtree."
+)
 _PAST: Final = Argument("past", value="NODE", help="Only what comes behind this one.")
 _LIMIT: Final = Argument(
     "limit", "int", default=WORKNODES_MAX, least=0, most=WORKNODES_MAX, help="At most so many."
 )
 _SET: Final = Argument(
     "set", "pairs", default=(), value="FIELD=VALUE", file="description", help="Repeatable."
+)
+_UNDER_OPTIONS: Final = "--under/--parent"
+#: Options that are short for `--set` and `--add`; `mesh.operations.shorthands` expands them.
+_FIELDS: Final = (
+    Argument("priority", option="-p/--priority", value="0-4", help="0 is the highest."),
+    Argument("due", value="WHEN", help="friday, 24/12/2026, in 3 days, tomorrow 17:00."),
+    Argument("description", option="-d/--description/--body", value="TEXT", help="In Markdown."),
+    Argument("type", option="-t/--type", help="A category, such as bug, feature or epic."),
+    Argument(
+        "label", "texts", default=(), option="-l/--label/--add-label", help="Add it; repeatable."
+    ),
+    Argument(
+        "assignee",
+        "texts",
+        default=(),
+        option="-a/--assignee/--add-assignee",
+        value="WHO",
+        help="Assign it; `me` is you. Repeatable.",
+    ),
+    Argument(
+        "discovered_from", "texts", default=(), value="TASK", help="The task that revealed it."
+    ),
+)
+BRIEF: Final = Argument(
+    "brief", "flag", default=False, help="Few fields, 20 rows, and a count of the rest."
 )
 
 _CREATE: Final = Operation(
@@ -32,11 +59,19 @@ _CREATE: Final = Operation(
     (
         Argument("title", required=True, place="TITLE", help="What it is called."),
         Argument("kind", default="task", help="What it is."),
-        Argument("under", value="NODE", help="Its parent. Default: the root."),
-        Argument("priority", option="-p/--priority", value="0-4", help="0 is the highest."),
-        Argument("due", value="WHEN", help="friday, 24/12/2026, in 3 days, tomorrow 17:00."),
+        Argument(
+            "under", option=_UNDER_OPTIONS, value="ITEM", help="Its parent. Default: the root."
+        ),
+        *_FIELDS,
         _SET,
-        Argument("after", "texts", default=(), value="NODE", help="Depends on this; repeatable."),
+        Argument(
+            "after",
+            "texts",
+            default=(),
+            option="--after/--depends-on",
+            value="TASK",
+            help="Depends on this; repeatable.",
+        ),
         Argument("key", help="The same parent and key name the same Worknode, on every node."),
         Argument(
             "exclusive",
@@ -47,7 +82,8 @@ _CREATE: Final = Operation(
     ),
     effect="write",
     help="Create a task or another item.",
-    text="With --key, one that is there already is found, and left as it is.",
+    text="Example: `mesh create 'Fix the login' -t bug -p 1 -l web -d 'Steps: …'`. With --key, "
+    "an existing item is returned unchanged. `mesh batch` creates many at once.",
     answer="the Worknode, with `existed`: whether that key was there already",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
@@ -86,9 +122,13 @@ LISTED: Final = (
         help="What came into a folder after that had been archived, instead.",
     ),
     Argument("where", value="EXPR", help="Only where this is so: 'due < now + 2d and …'."),
-    Argument("priority", value="0-4", help="Only of this priority."),
-    Argument("assignee", value="WHO", help="Only what is assigned to them."),
-    Argument("label", help="Only with this label."),
+    Argument("priority", option="-p/--priority", value="0-4", help="Only of this priority."),
+    Argument("assignee", option="-a/--assignee", value="WHO", help="Only assigned to WHO."),
+    Argument("label", option="-l/--label", help="Only with this label."),
+    Argument("type", option="-t/--type", help="Only of this type, such as bug."),
+    Argument("description", value="TEXT", help="Only with TEXT in the description."),
+    Argument("stage", help="Only tasks in this stage, such as ready or review."),
+    BRIEF,
     Argument("sort", value="FIELD", help="In this order; --sort=-FIELD: the greatest first."),
     Argument("fields", value="F,…", help="Only these fields."),
     _PAST,
@@ -142,11 +182,18 @@ _SEARCH: Final = Operation(
     subtree=("under", "past"),
 )
 
-_UPDATE: Final = Operation(
+UPDATE: Final = Operation(
     "update",
     "mesh.features.tree.handlers:update",
     (
         _NODES,
+        Argument("title", help="A new title."),
+        Argument("status", option="-s/--status", help="A new status."),
+        *_FIELDS,
+        Argument("remove_label", "texts", default=(), value="LABEL", help="Repeatable."),
+        Argument("remove_assignee", "texts", default=(), value="WHO", help="Repeatable."),
+        Argument("append", value="TEXT", help="Add a paragraph to the description."),
+        Argument("under", option=_UNDER_OPTIONS, value="ITEM", help="Move it below this item."),
         _SET,
         Argument(
             "add", "pairs", default=(), value="SET=VALUE", help="A member, or a counter's amount."
@@ -165,8 +212,8 @@ _UPDATE: Final = Operation(
         ),
     ),
     effect="write",
-    help="Set, add to and remove from fields.",
-    text="FIELD=VALUE behind the Worknodes is set as well, and an empty VALUE unsets a field. "
+    help="Change an item's fields.",
+    text="Example: `mesh update 4ozx -p 0 -l urgent`. An empty VALUE unsets a field. "
     "--local writes are durable and visible here at once, and are coalesced for some seconds "
     "before they spread: for progress that is reported often. `mesh levels` says which fields "
     "voters decide about.",
@@ -179,7 +226,7 @@ _UPDATE: Final = Operation(
         (7, "no majority of them is there"),
     ),
     may="work",
-    subtree=("node",),
+    subtree=("node", "under"),
 )
 
 _COMMENT: Final = Operation(
@@ -200,7 +247,12 @@ _COMMENT: Final = Operation(
 _MOVE: Final = Operation(
     "move",
     "mesh.features.tree.handlers:move",
-    (_NODES, Argument("under", required=True, value="NODE", help="Its new parent.")),
+    (
+        _NODES,
+        Argument(
+            "under", required=True, option=_UNDER_OPTIONS, value="ITEM", help="Its new parent."
+        ),
+    ),
     effect="write",
     help="Put a Worknode under another.",
     text="All below it goes with it.",
@@ -211,13 +263,13 @@ _MOVE: Final = Operation(
     subtree=("node", "under"),
 )
 
-_ARCHIVE: Final = Operation(
+ARCHIVE: Final = Operation(
     "archive",
     "mesh.features.tree.handlers:archive",
     (_NODES,),
     effect="write",
     help="Take a Worknode out of the tree; it is kept.",
-    text="All below it goes with it. `mesh move` brings it back.",
+    text="All below it goes with it. `mesh unarchive` restores it.",
     answer="the Worknode",
     needs="ARCHIVE",
     errors=(_MISSING, (5, "it is the root"), _DENIED),
@@ -331,10 +383,10 @@ FAMILY: Final = Family(
         _LIST,
         _TREE,
         _SEARCH,
-        _UPDATE,
+        UPDATE,
         _COMMENT,
         _MOVE,
-        _ARCHIVE,
+        ARCHIVE,
         _HISTORY,
         _ORDER,
         _EXPORT,

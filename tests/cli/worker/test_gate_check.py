@@ -67,7 +67,7 @@ def test_an_uncovered_function_is_rejected_by_name_and_the_mended_one_completes(
     ]
     running.ok("--session", "val", "done", check)
     view = running.ok("show", task)
-    assert view["status"] == "pending" and view["why"] is None, "it is free again"
+    assert view["status"] == "pending" and view["stage"] in {"waiting", "ready"}, "it is retried"
     assert "discount (shop.py:7) is not covered" in view["fields"]["comments"][-1]["text"]
 
     running.ok("--session", "ada", "claim", task)

@@ -58,12 +58,17 @@ _NOT_HERE: Final = {
         "priority",
         "assignee",
         "label",
+        "type",
+        "description",
+        "stage",
+        "brief",
         "sort",
         "fields",
     ),
-    "ready": ("explain", "offline"),
+    "ready": ("explain", "offline", "brief"),
+    "update": ("append", "under"),
     "claim": ("offline",),
-    "done": ("offline",),
+    "done": ("offline", "override"),
 }
 
 

@@ -14,8 +14,9 @@ from mesh.api.sdk.sqlite.views import ROOT, Desk, called
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet, SetRegister, Write
 from mesh.operations.local_time import LocalZone
+from mesh.operations.shorthands import changes_of
 from mesh.worknode.compose import create_writes, refuse_other, shared_key, update_writes
-from mesh.worknode.fuzzy_match import choice_of, searchable
+from mesh.worknode.fuzzy_match import choice_of, unaccented
 from mesh.worknode.kinds import SHIPPED, KindRegistry
 from mesh.worknode.parsing import Door
 from mesh.worknode.record import CLAIMABLE
@@ -51,8 +52,7 @@ def _door(desk: Desk) -> Door:
 
 def create(desk: Desk, given: dict[str, Any]) -> Any:
     """A new Worknode, or the one that has this key below this parent."""
-    fields = dict(given["set"])
-    fields |= {name: given[name] for name in ("priority", "due") if given[name] is not None}
+    fields = changes_of(given, called(desk.session), is_create=True).initial()
     place = desk.place(given["under"])
     composed = create_writes(
         _door(desk),
@@ -88,14 +88,13 @@ def create(desk: Desk, given: dict[str, Any]) -> Any:
 
 def update(desk: Desk, given: dict[str, Any]) -> Any:
     """Set fields, add to and remove from sets."""
-    row, changes = desk.find(given["node"]), dict(given["set"])
+    row = desk.find(given["node"])
+    changes, add, remove = changes_of(given, called(desk.session))
     node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
     for name, expected in given["expect"]:
         stands = row["status"] if name == "status" else fields.get(name)
         refuse_other(SHIPPED[row["kind"]], name, expected, stands, _door(desk))
-    writes = update_writes(
-        _door(desk), row["kind"], node, set=changes, add=given["add"], remove=given["remove"]
-    )
+    writes = update_writes(_door(desk), row["kind"], node, set=changes, add=add, remove=remove)
     if not writes and not changes:
         raise UsageError("nothing to update", hint="give --set, --add or --remove")
     whole = {field.name for field in SHIPPED[row["kind"]].fields if field.type == "set"}
@@ -235,7 +234,7 @@ def _instant(text: str | None) -> int | None:
 def list_(desk: Desk, given: dict[str, Any]) -> Any:
     """Worknodes in the order in which they were made."""
     kind = given["kind"] and KindRegistry().meant(given["kind"])
-    words, past = searchable(given["text"] or ""), 0
+    words, past = unaccented(given["text"] or ""), 0
     if given["past"]:
         past = desk.find(given["past"])["number"]
     below = None
@@ -256,6 +255,6 @@ def list_(desk: Desk, given: dict[str, Any]) -> Any:
             continue
         view = desk.view(row["id"])
         about = f"{view['title']}\n{view['fields'].get('description', '')}"
-        if words in searchable(about):
+        if words in unaccented(about):
             found.append(view)
     return found

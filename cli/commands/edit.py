@@ -1,0 +1,28 @@
+"""`mesh edit`: `update`, or without options the description in the user's editor."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Any
+
+from cli.client.invoke import ask
+
+if TYPE_CHECKING:
+    from cli.app import App
+    from mesh.operations.spec import Operation
+
+
+def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Open an editor only for one item, without other changes, at a terminal."""
+    is_bare = set(args) == {"node"} and isinstance(args["node"], str)
+    if not (is_bare and sys.stdin.isatty() and sys.stdout.isatty()):
+        return ask(app, operation, args)
+    import click  # noqa: PLC0415 - other calls start faster without it
+
+    item = app.call("show", args)
+    before = item["fields"].get("description") or ""
+    after = click.edit(before, extension=".md")
+    if after is None or after.rstrip("\n") == before.rstrip("\n"):
+        app.done(item, "nothing changed")
+        return 0
+    return ask(app, operation, {"node": item["id"], "set": [["description", after.rstrip("\n")]]})

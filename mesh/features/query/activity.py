@@ -1,0 +1,105 @@
+"""Recent activity: the end of the signed log, summarized as one row for each change to an item."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from capability import ops
+from capability.data_body import parse_op
+from capability.ids import TRASH, WorknodeId
+from crdt.hlc import milliseconds
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.query.reports import begin_of
+from mesh.operations.args import LogArgs
+from mesh.operations.context import Context
+from mesh.operations.local_time import LocalZone
+from mesh.operations.timeslice import Turns
+from mesh.worknode.delivery import DELIVERED
+from mesh.worknode.names import above
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import iso
+from mesh.worknode.view import HIDDEN, kind_of
+
+#: Entries that one call reads, from the newest back.
+ENTRIES_MAX: Final = 20_000
+#: Kinds that the mesh maintains for itself.
+_BOOKKEEPING: Final = frozenset({"", "agent", "process", "folder", "result"})
+
+
+class Activity(WorknodeRef):
+    """One change to one item; `fields` are the names that were written."""
+
+    at: str
+    by: str
+    action: str
+    fields: list[str]
+
+
+async def log(context: Context, args: LogArgs) -> list[Activity]:
+    """List the latest changes, newest first."""
+    node, limit = context.node, args["limit"]
+    replica, turns = node.replica, Turns(node)
+    root = resolve(replica, args["node"]) if args["node"] else None
+    since_ms = begin_of(args["since"], node.now().wall_ms, LocalZone()) if args["since"] else 0
+    last = len(replica.table.hlcs) - 1
+    numbers = range(last, max(last - ENTRIES_MAX, 0), -1)
+    # Entries are numbered by arrival, which differs from their order in time after a partition.
+    stamped = sorted(((replica.table.hlcs[n], n) for n in numbers), reverse=True)
+    rows: list[Activity] = []
+    for hlc, n in stamped:
+        if milliseconds(hlc) < since_ms or node.replica is not replica:
+            return rows
+        if len(rows) >= limit:
+            if args["since"]:
+                context.warn(f"only the latest {limit} are shown: raise --limit for more")
+            return rows[:limit]
+        rows += _rows(context, n, root)
+        await turns.next()
+    if last > ENTRIES_MAX:
+        context.warn(f"only the last {ENTRIES_MAX} entries were read; `mesh history` has the rest")
+    return rows[:limit]
+
+
+def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activity]:
+    replica = context.node.replica
+    store, table = replica.store, replica.table
+    data = replica.held.data_at(n) if table.counts(n) else None
+    by_item: defaultdict[WorknodeId, list[object]] = defaultdict(list)
+    for index in range(len(data.ops)) if data else ():
+        if op := data and parse_op(data, index):
+            by_item[op.node].append(op.payload)
+    for item, payloads in reversed(by_item.items()):
+        is_below = root is None or root == item or root in above(store, item)
+        if not is_below or kind_of(store, item) in _BOOKKEEPING or not context.can_see(item):
+            continue
+        names = [name for one in payloads if (name := getattr(one, "name", HIDDEN))[0] != HIDDEN]
+        if action := _action(payloads, names):
+            yield {
+                "at": iso(milliseconds(table.hlcs[n])),
+                "by": context.labels()(table.authors[n]) or table.authors[n].hex()[:8],
+                "action": action,
+                "fields": list(dict.fromkeys(names)) if action == "updated" else [],
+                **reference(replica, item),
+            }
+
+
+def _action(payloads: Sequence[object], names: Sequence[str]) -> str | None:
+    """Name the most significant of one entry's operations on an item."""
+    found = {type(payload): payload for payload in payloads}
+    result, move = found.get(ops.Result), found.get(ops.Move)
+    if ops.Create in found:
+        return "created"
+    if isinstance(result, ops.Result):
+        return "completed" if result.ok else "failed"
+    if ops.Release in found:
+        return "delivered" if DELIVERED in names else "released"
+    if ops.Claim in found:
+        return "claimed"
+    if isinstance(move, ops.Move):
+        return "archived" if move.parent == TRASH else "moved"
+    for payload in payloads:
+        if isinstance(payload, ops.Register) and payload.name == "status":
+            return f"set to {payload.value or 'pending'!s}"
+    return None if not names else "commented" if set(names) == {"comments"} else "updated"

@@ -1,0 +1,205 @@
+"""Everyday commands that other trackers have: close, reopen, cancel, defer, unarchive and why."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from itertools import islice
+from typing import Final
+
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Precondition, UsageError
+from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
+from mesh.features.agents.claim_views import Caller, in_words, who_holds
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.claims import note_writes
+from mesh.features.tasks.completion import done
+from mesh.features.tasks.eligibility import Eligibility
+from mesh.features.tree.handlers import refuse_circles
+from mesh.operations.args import (
+    CancelArgs,
+    CloseArgs,
+    DeferArgs,
+    DoneArgs,
+    ReopenArgs,
+    UnarchiveArgs,
+    WhyArgs,
+)
+from mesh.operations.arguments import defaults
+from mesh.operations.context import Context
+from mesh.operations.local_time import LocalZone
+from mesh.operations.specs import OPERATIONS
+from mesh.worknode.dates import parse_instant
+from mesh.worknode.gates import lineage
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.names import above, is_archived, short_id
+from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.reading import look
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import STATUS
+from mesh.worknode.task import SETTLED
+from mesh.worknode.text import instant_value, node_value
+from mesh.worknode.view import WorknodeSummary, kind_of
+
+#: Lines of one explanation.
+WHY_MAX: Final = 30
+#: For each transition, the statuses that express it; an item takes the first that its kind has.
+_CLOSED: Final = ("closed", "completed", "resolved", "final", "over", "inactive")
+_CANCELLED: Final = ("cancelled", "wont_fix", "rejected", "obsolete", "closed")
+_OPEN: Final = ("pending", "open", "active", "draft", "proposed", "raised")
+_REASON: Final = "close_reason"
+
+
+class Cause(WorknodeRef):
+    """A task and its obstacle; *depth* is its distance from the task that was asked about."""
+
+    stage: Stage | None
+    why: str | None
+    depth: int
+
+
+def _status_write(context: Context, item: WorknodeId, wanted: Collection[str]) -> Write:
+    replica = context.node.replica
+    kind = kind_of(replica.store, item)
+    known = KindRegistry.from_store(replica.store).statuses(kind)
+    status = next((one for one in wanted if one in known or not known), None)
+    if status is None:
+        raise Precondition(
+            f"{short_id(replica, item)} is a {kind}, which has no such status",
+            hint=f"set one of {', '.join(known)} with `mesh update --status`",
+        )
+    return SetRegister(item, *STATUS, status)
+
+
+def _reason_writes(item: WorknodeId, reason: str | None) -> list[Write]:
+    return [SetRegister(item, NS_PLAIN, _REASON, reason)] if reason else []
+
+
+async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
+    """Complete a task by the rules of `done`, or give another item its closing status."""
+    replica = context.node.replica
+    item, reason = resolve(replica, args["node"]), args["reason"]
+    if args["duplicate_of"]:
+        await _close_duplicate(context, item, resolve(replica, args["duplicate_of"]), reason)
+    elif kind_of(replica.store, item) in CLAIMABLE:
+        rest: DoneArgs = defaults(OPERATIONS["done"].arguments)
+        return await done(
+            context, {**rest, "node": args["node"], "result": reason, "folder": args["folder"]}
+        )
+    else:
+        await context.submit([_status_write(context, item, _CLOSED), *_reason_writes(item, reason)])
+    return context.response(item)
+
+
+async def _close_duplicate(
+    context: Context, item: WorknodeId, original: WorknodeId, reason: str | None
+) -> None:
+    replica = context.node.replica
+    if item == original:
+        raise UsageError("a task cannot be a duplicate of itself", hint="name the original")
+    text = f"duplicate of {short_id(replica, original)}" + (f": {reason}" if reason else "")
+    # Cancelling frees the dependants, but the work that they wait for is not done yet.
+    links = [
+        AddToSet(dependant, NS_PLAIN, "depends_on", node_value(original))
+        for dependant in context.node.tasks.needed_by(item)
+        if dependant != original
+    ]
+    refuse_circles(context, links)
+    related = AddToSet(item, NS_PLAIN, "related", node_value(original))
+    cancelled = _status_write(context, item, _CANCELLED)
+    await context.submit([*links, related, cancelled, *_reason_writes(item, text)])
+
+
+async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
+    replica, backlog = context.node.replica, context.node.tasks
+    item = resolve(replica, args["node"])
+    short = short_id(replica, item)
+    if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
+        raise Precondition(f"{short} is already completed", hint=f"first: mesh reopen {short}")
+    cancelled = _status_write(context, item, _CANCELLED)
+    await context.submit([cancelled, *_reason_writes(item, args["reason"])])
+    if dependants := backlog.needed_by(item):
+        context.warn(f"tasks that depended on {short} no longer wait for it: {len(dependants)}")
+    return context.response(item)
+
+
+async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
+    replica = context.node.replica
+    item = resolve(replica, args["node"])
+    fields, short = look(replica, item), short_id(replica, item)
+    if is_archived(replica.store, item):
+        raise Precondition(f"{short} is archived", hint=f"mesh unarchive {short}")
+    if fields.register(*STATUS) not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
+        context.warn(f"{short} is already open")
+        return context.response(item)
+    writes = [_status_write(context, item, _OPEN), *note_writes(context, item, args["reason"])]
+    if fields.register(NS_PLAIN, _REASON) is not None:
+        writes.append(SetRegister(item, NS_PLAIN, _REASON, None))
+    await context.submit(writes)
+    return context.response(item)
+
+
+async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
+    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    item = resolve(replica, args["node"])
+    is_now = args["until"].strip().lower() == "now"
+    until_ms = (
+        now_ms if is_now else parse_instant(args["until"], now_ms, LocalZone(), is_start=True)
+    )
+    if until_ms <= now_ms and not is_now:
+        context.warn(f"{args['until']!r} has already begun, so the task is not deferred")
+    until = instant_value(until_ms) if until_ms > now_ms else None
+    writes: list[Write] = [SetRegister(item, NS_PLAIN, "not_before", until)]
+    holder = replica.store.course(item).holder
+    if holder is not None and until is not None:
+        if Caller.of(context).has_made(replica, holder):
+            writes.append(ReleaseTask(item))
+        else:
+            context.warn(f"{who_holds(context, holder)} holds it and keeps working on it")
+    await context.submit(writes)
+    return context.response(item)
+
+
+async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
+    replica = context.node.replica
+    store, item = replica.store, resolve(replica, args["node"])
+    short = short_id(replica, item)
+    if not is_archived(store, item):
+        context.warn(f"{short} is not archived")
+        return context.response(item)
+    parent = lineage(store, item)[1]
+    if is_archived(store, parent):
+        top = next(one for one in (parent, *above(store, parent)) if store.parent(one) == TRASH)
+        raise Precondition(
+            f"the parent of {short} is archived, too",
+            hint=f"mesh unarchive {short_id(replica, top)}, or: mesh move {short} --under ITEM",
+        )
+    await context.submit([Move(item, parent)])
+    return context.response(item)
+
+
+async def why(context: Context, args: WhyArgs) -> list[Cause]:
+    """Follow a task's obstacles, depth first."""
+    return list(islice(_causes(context, resolve(context.node.replica, args["node"])), WHY_MAX))
+
+
+def _causes(context: Context, start: WorknodeId) -> Iterator[Cause]:
+    node, rule = context.node, Eligibility(context)
+    todo, seen = [(0, start)], {start}
+    while todo:
+        depth, task = todo.pop()
+        waits, holder = rule.obstacle(task), node.replica.store.course(task).holder
+        text = None if waits is None else in_words(node.replica, waits)
+        if waits and holder and waits.reason is WaitReason.CLAIMED:
+            text = f"is claimed by {who_holds(context, holder)}"
+        stage = node.tasks.stage(task, node.now().wall_ms)
+        yield {**reference(node.replica, task), "stage": stage, "why": text, "depth": depth}
+        blockers = [one for one in (waits.on if waits else ()) if one not in seen]
+        seen.update(blockers)
+        todo += [
+            (depth + 1, one)
+            for one in reversed(blockers)
+            if context.can_see(one) and kind_of(node.replica.store, one) in CLAIMABLE
+        ]

@@ -1,0 +1,168 @@
+"""`mesh batch`: a plan of tasks, subtasks and dependencies, validated whole and written at once."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from graphlib import CycleError, TopologicalSorter
+from typing import Final
+
+from capability.ids import NONCE_BYTES, WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.classes import frozen
+from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.core.writes import AddToSet, Write
+from mesh.features.policy.quotas import refuse_full
+from mesh.features.query.listing import WorknodeRef, door_of, reference
+from mesh.features.tree.handlers import refuse_circles
+from mesh.features.voting.voters import exclusive, why_exclusive
+from mesh.operations.args import BatchArgs
+from mesh.operations.context import Context
+from mesh.operations.specs.shortcuts import BATCH_MAX
+from mesh.worknode.compose import create_writes
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import Json, node_value
+from mesh.worknode.voters import named
+
+_EXAMPLE: Final = 'write [{"title": "A"}, {"title": "B", "after": ["A"], "subtasks": […]}]'
+_STRUCTURE: Final = frozenset({"title", "kind", "ref", "after", "depends_on", "subtasks"})
+
+
+class Planned(WorknodeRef):
+    """A created task, with its `ref` and its depth in the plan."""
+
+    ref: str | None
+    depth: int
+
+
+@frozen
+class Step:
+    """One task of a plan; *parent* is the index of its parent step."""
+
+    title: str
+    kind: str
+    ref: str | None
+    after: tuple[str, ...]
+    fields: dict[str, Json]
+    parent: int | None
+    depth: int
+
+
+def parse_plan(text: str) -> list[Step]:
+    """Return the steps of a JSON plan, parents first. Raises UsageError."""
+    try:
+        document = json.loads(text.removeprefix("\ufeff"))
+    except (ValueError, RecursionError) as error:
+        raise UsageError(f"the plan is not valid JSON: {error}", hint=_EXAMPLE) from None
+    steps: list[Step] = []
+    todo: list[tuple[Json, int | None]] = [(one, None) for one in reversed(_listed(document))]
+    while todo:
+        item, parent = todo.pop()
+        item = {"title": item} if isinstance(item, str) else item
+        if not isinstance(item, dict) or not isinstance(item.get("title"), str):
+            raise UsageError(f"task {len(steps) + 1} of the plan has no title", hint=_EXAMPLE)
+        if len(steps) == BATCH_MAX:
+            raise UsageError(f"the plan has over {BATCH_MAX} tasks", hint="use `mesh import`")
+        todo += [(one, len(steps)) for one in reversed(_listed(item.get("subtasks")))]
+        steps.append(_step(item, parent, 0 if parent is None else steps[parent].depth + 1))
+    if not steps:
+        raise UsageError("the plan is empty", hint=_EXAMPLE)
+    return steps
+
+
+def _listed(value: Json) -> list[Json]:
+    return [] if value is None else value if isinstance(value, list) else [value]
+
+
+def _step(item: dict[str, Json], parent: int | None, depth: int) -> Step:
+    return Step(
+        title=item["title"],
+        kind=str(item.get("kind") or "task"),
+        ref=None if item.get("ref") is None else str(item["ref"]),
+        after=tuple(map(str, [*_listed(item.get("after")), *_listed(item.get("depends_on"))])),
+        fields={name: value for name, value in item.items() if name not in _STRUCTURE},
+        parent=parent,
+        depth=depth,
+    )
+
+
+async def batch(context: Context, args: BatchArgs) -> list[Planned]:
+    if args["plan"] is None:
+        raise UsageError("no plan was given", hint="pass it as the argument, or with --file -")
+    steps, replica = parse_plan(args["plan"]), context.node.replica
+    root = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    refuse_full(context, root, "task")
+    why = await why_exclusive(context, root, kind="task", has_key=False, is_requested=False)
+    ids: list[WorknodeId] = []
+    writes: list[Write] = []
+    for step in steps:
+        composed = create_writes(
+            door_of(context),
+            author=replica.author,
+            parent=root if step.parent is None else ids[step.parent],
+            kind=step.kind,
+            title=step.title,
+            fields=step.fields,
+            nonce=os.urandom(NONCE_BYTES),
+        )
+        ids.append(composed.node)
+        if why and step.kind == "task":
+            writes += exclusive(composed, named(replica.store, root)[1], why, has_key=False)
+        else:
+            writes += composed.writes
+    links = list(_links(context, steps, ids))
+    _refuse_cycles(steps, ids, links)
+    refuse_circles(context, links, root)
+    await context.submit([*writes, *links])
+    return [
+        {**reference(replica, task), "ref": step.ref, "depth": step.depth}
+        for task, step in zip(ids, steps, strict=True)
+    ]
+
+
+def _links(
+    context: Context, steps: Sequence[Step], ids: Sequence[WorknodeId]
+) -> Iterator[AddToSet]:
+    for task, step in zip(ids, steps, strict=True):
+        for name in step.after:
+            by_ref = [one for one, other in zip(ids, steps, strict=True) if other.ref == name]
+            by_title = [one for one, other in zip(ids, steps, strict=True) if other.title == name]
+            matches = by_ref or by_title or [_existing(context, step, name)]
+            if len(matches) > 1:
+                raise UsageError(
+                    f"{name!r:.80} names {len(matches)} tasks of the plan",
+                    hint="give each its own ref",
+                )
+            yield AddToSet(task, NS_PLAIN, "depends_on", node_value(matches[0]))
+
+
+def _existing(context: Context, step: Step, name: str) -> WorknodeId:
+    try:
+        return resolve(context.node.replica, name)
+    except NotFound:
+        raise NotFound(
+            f"{step.title!r:.80} is to come after {name!r:.80}, which does not exist",
+            hint="name a ref or title in the plan, or the id of an existing task",
+        ) from None
+
+
+def _refuse_cycles(
+    steps: Sequence[Step], ids: Sequence[WorknodeId], links: Sequence[AddToSet]
+) -> None:
+    titles = {node_value(task): step.title for task, step in zip(ids, steps, strict=True)}
+    needs: defaultdict[object, list[object]] = defaultdict(list)
+    for link in links:
+        needs[node_value(link.node)].append(link.value)
+    for task, step in zip(ids, steps, strict=True):
+        if step.parent is not None:
+            needs[node_value(ids[step.parent])].append(node_value(task))
+    try:
+        TopologicalSorter(needs).prepare()
+    except CycleError as error:
+        cycle = " → ".join(titles[one] for one in error.args[1])
+        raise Precondition(
+            f"the plan's dependencies form a cycle: {cycle}",
+            hint="remove one of them; a task already waits for its subtasks",
+        ) from None

@@ -1,0 +1,56 @@
+"""Options such as `--label` and `--description`, expanded into the field changes that they mean."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+_Pairs = tuple[tuple[str, Any], ...]
+
+#: Options that set the field of the same name.
+_REGISTERS: Final = ("title", "status", "priority", "due", "description", "type")
+#: Options that add to a set, and the set.
+_ADDITIONS: Final = {
+    "label": "labels",
+    "assignee": "assignees",
+    "discovered_from": "discovered_from",
+}
+_REMOVALS: Final = {"remove_label": "labels", "remove_assignee": "assignees"}
+#: Assignees that stand for the caller.
+_ME: Final = frozenset({"me", "@me"})
+
+
+class Changes(NamedTuple):
+    """Field changes in the form of `--set`, `--add` and `--remove`."""
+
+    set: dict[str, Any]
+    add: _Pairs
+    remove: _Pairs
+
+    def initial(self) -> dict[str, Any]:
+        """Return the changes as the first values of a new Worknode, apart from its title."""
+        fields = dict(self.set)
+        for name, value in self.add:
+            known = fields.get(name) or []
+            members = known if isinstance(known, list) else str(known).split(",")
+            fields[name] = [one.strip() for one in (*map(str, members), *value.split(",")) if one]
+        return fields
+
+
+def changes_of(args: Mapping[str, Any], caller: str, *, is_create: bool = False) -> Changes:
+    """Return all field changes in the arguments of `create` or `update`; *caller* replaces `me`."""
+
+    def members(options: Mapping[str, str]) -> _Pairs:
+        return tuple(
+            (field, caller if field == "assignees" and value in _ME else value)
+            for option, field in options.items()
+            for value in args.get(option) or ()
+        )
+
+    names = _REGISTERS[1:] if is_create else _REGISTERS
+    registers = {name: args[name] for name in names if args.get(name) is not None}
+    return Changes(
+        dict(args["set"]) | registers,
+        (*args.get("add", ()), *members(_ADDITIONS)),
+        (*args.get("remove", ()), *members(_REMOVALS)),
+    )

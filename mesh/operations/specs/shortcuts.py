@@ -1,0 +1,131 @@
+"""Specs of the commands that users of `gh` and `bd` type. Each is built on the basic operations."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.specs.worknodes import ARCHIVE, UPDATE
+
+#: Tasks in one `batch`, so that they fit in one write.
+BATCH_MAX: Final = 100
+ACTIVITY_MAX: Final = 1_000
+
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
+_ITEMS: Final = Argument("node", required=True, place="ITEM", help="The item.", is_several=True)
+_REASON: Final = Argument(
+    "reason", option="-r/--reason/--comment", value="TEXT", help="Why; it is kept on the item."
+)
+
+
+def _write(name: str, help_: str, *arguments: Argument, text: str = "") -> Operation:
+    return Operation(
+        name,
+        f"mesh.features.tasks.shortcuts:{name}",
+        (_ITEMS, *arguments),
+        effect="write",
+        acts=True,
+        help=help_,
+        text=text,
+        answer="the item",
+        needs="WRITE",
+        errors=(_MISSING, (5, "its state does not allow it"), _DENIED),
+        may="work",
+        subtree=("node",),
+    )
+
+
+FAMILY: Final = Family(
+    "shortcuts",
+    "Everyday shortcuts",
+    (
+        _write(
+            "close",
+            "Complete a task, or close any other item.",
+            _REASON,
+            Argument("duplicate_of", value="TASK", help="Cancel it as a duplicate of this task."),
+            Argument("person", "flag", default=False, is_typed=False),
+            Argument("process", bytes_max=128, is_typed=False),
+            Argument("folder", bytes_max=4_096, is_typed=False),
+            text="On a task this is `mesh done`. The dependants of a duplicate wait for the "
+            "original instead. Example: `mesh close 4ozx --reason 'Fixed in 1.2'`.",
+        )._replace(subtree=("node", "duplicate_of"), needs="WRITE and CLAIM"),
+        _write("reopen", "Reopen a finished, failed or cancelled item.", _REASON),
+        _write("cancel", "Cancel a task; its holder is told to stop.", _REASON),
+        _write(
+            "defer",
+            "Stop offering a task until a later time.",
+            Argument("until", required=True, value="WHEN", help="monday, in 3 days, or now."),
+            text="If you hold the task, it is released.",
+        ),
+        UPDATE._replace(
+            name="edit",
+            sent_as="update",
+            help="Change an item, like `update`.",
+            text="Without options, at a terminal, it opens the description in your editor.",
+        ),
+        ARCHIVE._replace(
+            name="delete",
+            sent_as="archive",
+            help="Archive an item; nothing is erased.",
+            text="`mesh unarchive` restores it.",
+        ),
+        _write("unarchive", "Restore an archived item to where it was."),
+        Operation(
+            "why",
+            "mesh.features.tasks.shortcuts:why",
+            (Argument("node", required=True, place="TASK", help="The task."),),
+            effect="read",
+            acts=True,
+            help="Explain why a task is not offered to you, down to the root cause.",
+            answer="a list of `id, short, title, stage, why, depth`; the first is the task",
+            errors=(_MISSING,),
+            may="read",
+            subtree=("node",),
+        ),
+        Operation(
+            "log",
+            "mesh.features.query.activity:log",
+            (
+                Argument("node", place="ITEM", help="Only this item and its subtree."),
+                Argument("since", value="WHEN", help="2h, yesterday, monday, 2026-12-01."),
+                Argument(
+                    "limit",
+                    "int",
+                    option="-n/--limit",
+                    default=30,
+                    least=1,
+                    most=ACTIVITY_MAX,
+                    help="At most this many; 30 by default.",
+                ),
+            ),
+            effect="read",
+            help="Show recent activity, newest first.",
+            text="`mesh history ITEM` shows every write to one item.",
+            answer="a list of `at, by, action, fields, id, short, title`",
+            errors=(_MISSING,),
+            may="read",
+            subtree=("node",),
+        ),
+        Operation(
+            "batch",
+            "mesh.features.tree.batch:batch",
+            (
+                Argument("plan", place="JSON", file="plan", help="The tasks."),
+                Argument("under", option="--under/--parent", value="ITEM", help="Their parent."),
+            ),
+            effect="write",
+            help="Create tasks with subtasks and dependencies, all or none.",
+            text="The plan is a JSON array, given as the argument or with `--file -`. Each task "
+            "has a `title`, and may have `subtasks`, any fields, a `ref` that names it within the "
+            "plan, and `after`: refs, titles in the plan or existing ids. Example: `mesh batch "
+            '\'[{"title": "Schema"}, {"title": "API", "after": ["Schema"], "priority": 1}]\'`.',
+            answer="a list of `id, short, title, ref, depth`",
+            needs="CREATE",
+            errors=(_MISSING, (5, "the dependencies form a cycle"), _DENIED),
+            may="work",
+            subtree=("under",),
+        ),
+    ),
+)
