@@ -130,8 +130,8 @@ def forgets_closed(former: Callable[..., list[Any]]) -> object:
 
 
 def keeps_rows(former: Callable[..., list[Any]]) -> object:
-    def drain(rows: Any, *, whole: bool) -> list[Any]:
-        drained = former(rows, whole=whole)
+    def drain(rows: Any, **options: Any) -> list[Any]:
+        drained = former(rows, **options)
         for slot, row in drained:
             rows.keep(slot, row)
         return drained

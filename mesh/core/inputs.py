@@ -7,6 +7,8 @@ from crdt.classes import frozen
 from mesh.core.writes import Write
 
 LOCAL = "local"
+#: As LOCAL, but a progress value is gossiped and reaches the log later; see `mesh.swarm.progress`.
+SOFT = "soft"
 EVENTUAL = "eventual"
 
 #: The source of addresses that anybody in the same network may have announced.

@@ -191,7 +191,7 @@ class Engine:
             self.membership.deadline,
             self.broadcast.deadline,
             self.reconcile.deadline,
-            self.replica.pending.due_ms,
+            self.replica.pending.deadline,
             self.replica.wake_mono_ms,
             self.unheard.deadline,
             self.machines.deadline,
@@ -201,9 +201,9 @@ class Engine:
     def _tick(self, now: Now) -> list[Effect]:
         effects = self.membership.handle(Tick(), now) + self.machines.tick(now)
         effects += self._let_go((), now) + self.broadcast.tick(now) + self.reconcile.tick(now)
-        due = self.replica.pending.due_ms
+        due = self.replica.pending.deadline
         if due is not None and due <= now.mono_ms:
-            effects += self.replica.seal_pending(now)
+            effects += self.replica.seal_pending(now, self.replica.pending.due(now.mono_ms))
         return effects
 
     def status(self, now: Now, heard_ms: Mapping[int, int] | None = None) -> dict[str, object]:

@@ -49,11 +49,19 @@ from mesh.replica.replica import RESTORED, RULES_VERSION, Replica
 from mesh.replica.write.grants import revoked_by
 from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
+from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
 
 PROTO_MIN: Final = 1
 PROTO_MAX: Final = 1
-FEATURES: Final = FEATURE_BEATS | FEATURE_LOANS | FEATURE_STATES | FEATURE_FILES | FEATURE_CONFIRM
+FEATURES: Final = (
+    FEATURE_BEATS
+    | FEATURE_LOANS
+    | FEATURE_STATES
+    | FEATURE_FILES
+    | FEATURE_CONFIRM
+    | FEATURE_PROGRESS
+)
 #: The ticket's chain as this node has kept it; a chain is at most nine entries.
 _CHAIN_BYTES_MAX: Final = 64 * 1024
 #: A hello comes within this time, whatever else is said, in ms. A guess: as the first message.

@@ -36,6 +36,7 @@ from mesh.replica.replica import Replica
 from mesh.replica.rights import would_count
 from mesh.swarm.confirmations import Confirmations
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
+from mesh.swarm.progress import Progress
 from mesh.transfer.machine import FileTransfer
 from mesh.worknode.levels import level_of, seen
 from mesh.worknode.voters import named
@@ -100,8 +101,11 @@ class Machines:
         )
         files = FileTransfer.create(replica.author, encode_message, partial(need, membership))
         confirmations = Confirmations(replica.port, beats, encode_message)
-        machines = (introductions, *chosen, beats, lending, following, voting, files, confirmations)
-        return cls(machines, beats, voting, lending, files, confirmations)
+        progress = Progress(beats, lambda: replica.store, replica.pending, encode_message)
+        machines = (introductions, *chosen, beats, lending, following, voting, files)
+        return cls(
+            (*machines, confirmations, progress), beats, voting, lending, files, confirmations
+        )
 
     def do(
         self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now

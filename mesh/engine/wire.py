@@ -78,6 +78,7 @@ from mesh.replica.bootstrap.sender import (
 )
 from mesh.swarm.confirmations import Seen, Written, read_seen, read_written
 from mesh.swarm.heartbeats import Beat
+from mesh.swarm.progress import Report, read_report
 from mesh.swarm.relays import Relay, read_relay
 from mesh.transfer.messages import (
     Chunk,
@@ -103,6 +104,7 @@ Message = (
     | TransferMessage
     | Written
     | Seen
+    | Report
 )
 
 
@@ -402,6 +404,7 @@ _TABLE: Final[
     (27, Chunk, _plain, read_chunk),
     (32, Written, _plain, read_written),
     (33, Seen, _plain, read_seen),
+    (34, Report, _plain, read_report),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}

@@ -262,10 +262,10 @@ class Replica:
         # Also when no group is open: the pen may have issued a grant, or sealed one, on the way.
         return self.writer.seal() + self.finish()
 
-    def seal_pending(self, now: Now) -> list[Effect]:
-        """Seal all LOCAL rows."""
+    def seal_pending(self, now: Now, only: set[WorknodeId] | None = None) -> list[Effect]:
+        """Seal all LOCAL rows, or those of the Worknodes *only*."""
         self.held.tell_displaced()  # When a node stops this is the last that it does.
-        return self.writer.seal_pending(now) + self.writer.seal() + self.finish()
+        return self.writer.seal_pending(now, only=only) + self.writer.seal() + self.finish()
 
     def finish(self) -> list[Effect]:
         """Bring the frontier and the fold up to date and give out events."""

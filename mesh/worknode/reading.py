@@ -28,7 +28,7 @@ from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.writes import Append, Increment, SetRegister
 from mesh.worknode.levels import DECISIONS, decided
-from mesh.worknode.store import STATUS, Store
+from mesh.worknode.store import PROGRESS, STATUS, Store
 from mesh.worknode.task import status_of
 
 
@@ -154,6 +154,19 @@ class Sight:
 _NOTHING: Final[Mapping[CellKey, Cell]] = {}
 
 
+@frozen
+class Gossiped:
+    """A row that waits on the node which holds the task."""
+
+    author: NodeKey
+    hlc: int
+    write: SetRegister
+
+    @property
+    def cell(self) -> tuple[WorknodeId, CellKey]:
+        return self.write.node, (*PROGRESS, REGISTER)
+
+
 def look(replica: Readable, node: WorknodeId) -> Sight:
     """What is to be seen of *node* now; what is folded later shows in it or not."""
     record = replica.store.worknodes.get(node)
@@ -162,6 +175,11 @@ def look(replica: Readable, node: WorknodeId) -> Sight:
         return Sight(_NOTHING, rows)
     course = record.course(replica.store.order)
     status = status_of(record, course) if course.top else None
+    if course.holder is not None and replica.store.reported:
+        author = replica.table.authors[dot_entry(course.holder.at)]
+        if node in (reported := replica.store.reported.get(author, {})):
+            hlc, percent = reported[node]
+            rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]
     signed = decided(replica.store, node) if DECISIONS in record.cells else None
     return Sight(record.cells, rows, status, signed)
 

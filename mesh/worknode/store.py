@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import repeat
-from typing import Final
+from typing import Final, TypeAlias
 
 from capability.columns import Registers
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_WORK, OP_REGISTER
 from crdt.cells import (
     DOT_INDEX_BITS,
@@ -59,6 +59,11 @@ _KEYS_MAX: Final = 4_096
 _TREE_WAITING_MAX: Final = 4_096
 #: The field whose writes are steps on the course of a task, too.
 STATUS: Final = (NS_WORK, "status")
+#: The field whose current value is also gossiped outside the log; see `mesh.swarm.progress`.
+PROGRESS: Final = (NS_WORK, "progress")
+
+#: One node's current progress: task → (stamp, percent).
+Reported: TypeAlias = dict[WorknodeId, tuple[int, int]]
 
 
 @define
@@ -72,6 +77,8 @@ class Store:
     worknodes: Shelf[Worknode] = field(init=False)
     _tree: MovableTree[WorknodeId] = field(factory=MovableTree)
     dirty: set[WorknodeId] = field(factory=set)
+    #: What other nodes have gossiped. It is neither stored nor hashed.
+    reported: dict[NodeKey, Reported] = field(factory=dict, repr=False, eq=False)
     #: How often births were forgotten: what is indexed by their order begins anew then.
     forgotten: int = 0
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)

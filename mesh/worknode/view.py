@@ -22,7 +22,7 @@ from crdt.codec import encode
 from crdt.hlc import milliseconds
 from mesh.worknode.kinds import ROOT_KIND, KindRegistry
 from mesh.worknode.names import Place, name_of, place_of, short_id, title_of
-from mesh.worknode.reading import Readable, Sight, log, look
+from mesh.worknode.reading import Gossiped, Readable, Sight, log, look
 from mesh.worknode.schema import NAMESPACE_NAMES, TYPE_NAMES, Kind
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
@@ -246,7 +246,8 @@ class Views:
         author = self.replica.table.authors[n]
         for row in sight.rows:
             if row.hlc > hlc:
-                hlc, author = row.hlc, self.replica.author
+                hlc = row.hlc
+                author = row.author if isinstance(row, Gossiped) else self.replica.author
         return self._stamp(hlc, author) if author else self.created(node)
 
 

@@ -125,3 +125,18 @@ def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_revie
     finally:
         new.end()
         old.end()
+
+
+def test_confirmed_claims_and_gossiped_progress_converge_with_an_old_node(machines):
+    founder, member = machines
+    member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *APART)
+    for title in ("one", "two"):
+        founder.ok("create", title)
+    tasks = []
+    for machine, peer in (machines, reversed(machines)):
+        converge(peer, machine)
+        tasks.append(machine.ok("ready", "--claim", "--session", "worker")["id"])
+        machine.ok("progress", tasks[-1], "40", "--session", "worker")
+        converge(machine, peer)
+        assert peer.ok("show", tasks[-1])["fields"]["progress"] == 40
+    assert len(set(tasks)) == 2

@@ -91,6 +91,11 @@ class BlockingTask(Held):
         """Say how far it is. Raises Conflict if the task is lost."""
         self._mesh.progress(self, percent, note)
 
+    def report(self, percent: int) -> None:
+        """Report progress on a best-effort basis: calls within a second of the last are dropped."""
+        if self.is_report_due(percent):
+            self._mesh.call(self.send_report, percent)
+
     def __enter__(self) -> Self:
         self._mesh.call(self._begin)
         return self

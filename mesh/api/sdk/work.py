@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import random
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from types import TracebackType
@@ -28,6 +30,8 @@ LOOK_S: Final = 5.0
 _SPREAD_S: Final = 0.1
 #: What a program that is being stopped may take to give a task back.
 GIVE_BACK_S: Final = 5.0
+#: The least time between two best-effort progress reports; nodes gossip them no more often.
+REPORT_S: Final = 1.0
 _REASON_CHARACTERS_MAX: Final = 1_000
 _log: Final = logging.getLogger("mesh")
 
@@ -44,7 +48,7 @@ class Snooze(Exception):
 class Held(Worknode):
     """A task that is held, and what becomes of it."""
 
-    __slots__ = ("is_ended", "is_lost", "result", "session")
+    __slots__ = ("is_ended", "is_lost", "reported_s", "result", "session")
 
     def __init__(self, found: dict[str, Any], session: Session) -> None:
         super().__init__(found)
@@ -54,6 +58,7 @@ class Held(Worknode):
         #: Whether somebody has said within the block what became of it.
         self.is_ended = False
         self.is_lost = False
+        self.reported_s = -math.inf
 
     @property
     def attempt(self) -> int:
@@ -64,6 +69,25 @@ class Held(Worknode):
     def token(self) -> str:
         """For resources outside: they refuse whoever brings a lesser one than they have seen."""
         return str(self["claim"]["token"])
+
+    def is_report_due(self, percent: int) -> bool:
+        """Whether `report` sends this value: at most one each `REPORT_S`, and always 100."""
+        now_s = time.monotonic()
+        if self.is_lost or (percent != 100 and now_s < self.reported_s + REPORT_S):
+            return False
+        self.reported_s = now_s
+        return True
+
+    async def send_report(self, percent: int) -> None:
+        """Send a percentage. A lost claim is noted; an unavailable node is not an error."""
+        try:
+            await self.session.ask("progress", node=self.id, percent=percent, answer="short")
+        except Conflict:
+            self.lose()
+        except UsageError:
+            raise
+        except MeshError as error:
+            _log.debug("progress of task %s was not reported: %s", self.short, error)
 
     def lose(self) -> None:
         """Take note that it is nobody's business here any more."""
@@ -140,9 +164,16 @@ class Task(Held):
         """Say how far it is. Raises Conflict if the task is lost."""
         await self.session.progress(self, percent, note)
 
+    async def report(self, percent: int) -> None:
+        """Report progress on a best-effort basis: calls within a second of the last are dropped."""
+        if self.is_report_due(percent):
+            await self.send_report(percent)
+
     def lose(self) -> None:
         super().lose()
-        self._scope.cancel()
+        # `report` can find the claim lost before the block is entered.
+        if hasattr(self, "_scope"):
+            self._scope.cancel()
 
     async def __aenter__(self) -> Self:
         self._scope = anyio.CancelScope()

@@ -16,6 +16,7 @@ from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES
 from mesh.replica.replica import RULES_VERSION
 from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
+from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.worknode.node_profile import has_left
 
@@ -26,6 +27,7 @@ _LACKS: Final = {
     FEATURE_STATES: "lends its log only whole: who joins a very large mesh through it waits longer",
     FEATURE_FILES: "does not store, fetch or relay attached files",
     FEATURE_CONFIRM: "does not confirm claims: under load a task may start twice",
+    FEATURE_PROGRESS: "shows the progress of newer nodes up to two minutes late",
 }
 
 

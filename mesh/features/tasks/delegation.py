@@ -147,9 +147,9 @@ async def _carry_out(node: Node, act: Lend | Withdraw) -> None:
     try:
         if isinstance(act, Lend):
             await node.request(lambda number: act.request(number, node.replica.label(act.helper)))
+            node.log(Log("info", "steal.granted", fields))
         else:
             await node.request(act.request)
+            node.log(Log("info", "steal.revoked", fields))
     except MeshError as error:
         node.log(Log("warning", "steal.failed", (*fields, ("error", error.message))))
-    else:
-        node.log(Log("info", "steal.granted" if isinstance(act, Lend) else "steal.revoked", fields))

@@ -6,7 +6,7 @@ from typing import Literal, TypedDict
 
 from capability.ids import NodeKey, session_id
 from capability.ops import NS_WORK
-from mesh.core.inputs import LOCAL
+from mesh.core.inputs import LOCAL, SOFT
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import (
     Caller,
@@ -49,7 +49,7 @@ class AgentView(TypedDict):
 
 
 async def progress(context: Context, args: ProgressArgs) -> WorkView:
-    """Percent and a note; whoever has lost the task is told instead."""
+    """Record a percentage and a note, or raise Conflict if the caller has lost the task."""
     task_id = resolve(context.node.replica, args["node"])
     refuse_lost(context, task_id)
     writes: list[Write] = [SetRegister(task_id, NS_WORK, "progress", args["percent"])]
@@ -57,7 +57,12 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
         *note_writes(context, task_id, args["note"]),
         *branch_writes(context, task_id, args["branch"]),
     ]
-    await context.submit(writes, level=LOCAL)
+    holder = context.node.replica.store.course(task_id).holder
+    # Peers accept gossiped progress only from the node that holds the task.
+    is_own = (
+        holder is not None and context.node.replica.author_of(holder.at) == context.node.node_key
+    )
+    await context.submit(writes, level=SOFT if is_own else LOCAL)
     return work_view(context, task_id)
 
 

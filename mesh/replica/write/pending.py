@@ -4,6 +4,9 @@ LOCAL writes: durable as rows with their stamps, shared with nobody until they a
 A row holds one register write, increment or append. A later write of the same session to the same
 register replaces it, increments add up: ten progress reports a second cost one operation every
 `FLUSH_INTERVAL_MS`. Reads overlay the rows; the state hash covers sealed entries only.
+
+A *soft* row is a progress report that peers receive by gossip. It is sealed with the next other
+write to its task, or after `SOFT_FLUSH_MS`. Softness is not stored: a restart seals all rows.
 """
 
 from __future__ import annotations
@@ -20,9 +23,10 @@ from capability.ops import Op
 from crdt.cells import COUNTER, LOG, REGISTER, CellKey
 from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX, Value, decode, encode
-from mesh.core.limits import EARLY_ENTRIES_MAX, TEXT_BYTES_MAX
+from mesh.core.limits import EARLY_ENTRIES_MAX, FLUSH_INTERVAL_MS, SOFT_FLUSH_MS, TEXT_BYTES_MAX
 from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.core.writes import Append, Increment, SetRegister
+from mesh.worknode.store import Reported
 
 LocalWrite = SetRegister | Increment | Append
 
@@ -101,6 +105,10 @@ class PendingRows:
     next_slot: int = 1
     #: When the oldest row is to be sealed, monotonic ms.
     due_ms: int | None = None
+    #: The slots of soft rows, when they are to be sealed, and the stamp of the latest.
+    soft: dict[int, None] = field(factory=dict)
+    soft_due_ms: int | None = None
+    soft_hlc: int = 0
     #: Rows up to this slot wait for a peer's word (`mesh.replica.repair.startup_rows`).
     found_until: int = 0
     #: What of these an operation sealed before that word: the entries, all of such rows, the
@@ -110,6 +118,39 @@ class PendingRows:
 
     def __len__(self) -> int:
         return len(self.rows)
+
+    @property
+    def deadline(self) -> int | None:
+        """When some rows are to be sealed, in monotonic ms."""
+        return min(
+            (due for due in (self.due_ms, self.soft_due_ms) if due is not None), default=None
+        )
+
+    def schedule(self, slot: int, now_ms: int, *, is_soft: bool) -> None:
+        """Set the time by which the row just added is sealed."""
+        if is_soft:
+            self.soft[slot], self.soft_hlc = None, self.rows[slot].hlc
+            if self.soft_due_ms is None:
+                self.soft_due_ms = now_ms + SOFT_FLUSH_MS
+        else:
+            self.soft.pop(slot, None)
+            if self.due_ms is None:
+                self.due_ms = now_ms + FLUSH_INTERVAL_MS
+
+    def due(self, now_ms: int) -> set[WorknodeId] | None:
+        """Return the Worknodes whose rows are due at the `deadline`; None means all."""
+        if not self.soft or (self.soft_due_ms is not None and self.soft_due_ms <= now_ms):
+            return None
+        self.due_ms = None
+        return {row.write.node for slot, row in self.rows.items() if slot not in self.soft}
+
+    def reported(self) -> Reported:
+        """Return the latest soft value of each task."""
+        found: Reported = {}
+        for row in sorted(map(self.rows.__getitem__, self.soft), key=lambda row: row.hlc):
+            if isinstance(row.write, SetRegister) and isinstance(row.write.value, int):
+                found[row.write.node] = row.hlc, row.write.value
+        return found
 
     def load(self, stored: list[tuple[int, bytes]]) -> None:
         """Take over what is on disk."""
@@ -155,6 +196,10 @@ class PendingRows:
         """Whether a row waits for *node*."""
         return node in self._by_node
 
+    def has_found(self) -> bool:
+        """Whether rows that were found at the start still wait."""
+        return self.found_until > 0 and min(self.rows, default=INT_MAX) <= self.found_until
+
     def last_hlc(self) -> int:
         """The latest stamp of a row, 0 if none waits."""
         return max((row.hlc for row in self.rows.values()), default=0)
@@ -163,18 +208,25 @@ class PendingRows:
         """Put back what was drained and could not be sealed."""
         self._put(slot, row)
 
-    def drain(self, *, whole: bool) -> list[tuple[int, Row]]:
+    def drain(
+        self, *, whole: bool, only: Collection[WorknodeId] | None = None
+    ) -> list[tuple[int, Row]]:
         """
-        Take the rows: those that were found first, then by session and slot.
+        Take all rows, or those of the Worknodes *only*: found ones first, then by session and slot.
 
         Found ones only if *whole*; else they stay, and with them what was written to their places
         since: of one place nothing is ever sealed before what is older.
         """
         until = self.found_until
-        held = {row.place for slot, row in self.rows.items() if slot <= until and not whole}
-        drained = [(slot, row) for slot, row in self.rows.items() if row.place not in held]
+        slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
+        rows = [(slot, self.rows[slot]) for slot in slots]
+        held = {row.place for slot, row in rows if slot <= until and not whole}
+        drained = [(slot, row) for slot, row in rows if row.place not in held]
         self.drop([slot for slot, _ in drained])
-        self.due_ms = None
+        if only is None or len(self.rows) == len(self.soft):
+            self.due_ms = None
+        if only is None or not self.soft:
+            self.soft_due_ms = None
         return sorted(drained, key=lambda item: (item[0] > until, item[1].session, item[0]))
 
     def sealed(self, entry_id: bytes, slots: Sequence[int]) -> list[Record]:
@@ -192,6 +244,7 @@ class PendingRows:
         """Forget these rows."""
         for slot in slots:
             node = self.rows.pop(slot).write.node
+            self.soft.pop(slot, None)
             self._by_node[node].remove(slot)
             if not self._by_node[node]:
                 del self._by_node[node]

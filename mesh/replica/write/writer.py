@@ -7,7 +7,7 @@ into the open group and seals the group: fresh stamp, header, signature, one `Pe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from capability import ops
@@ -33,8 +33,8 @@ from crdt import tree
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Effect, Log, Persist, Reply
 from mesh.core.errors import Denied, Precondition, UsageError
-from mesh.core.inputs import LOCAL, IssueGrant, Now, Submit
-from mesh.core.limits import FLUSH_INTERVAL_MS, GROUP_OPS_MAX, PENDING_ROWS_MAX
+from mesh.core.inputs import LOCAL, SOFT, IssueGrant, Now, Submit
+from mesh.core.limits import FLUSH_INTERVAL_MS, GROUP_OPS_MAX, PENDING_ROWS_MAX, SOFT_FLUSH_MS
 from mesh.core.records import PutEntry, PutPending, Record
 from mesh.core.sessions import is_found
 from mesh.core.writes import Create
@@ -46,6 +46,7 @@ from mesh.replica.write.group import Group
 from mesh.replica.write.pending import LocalWrite, PendingRows, Row
 from mesh.replica.write.plan import Planner, check_text, size_of
 from mesh.replica.write.session_grants import Standing
+from mesh.worknode.store import PROGRESS
 
 #: Names and values of one submit: with tables and operations it stays below an entry's body.
 SUBMIT_BYTES_MAX: Final = 128 * 1024
@@ -113,12 +114,13 @@ class Writer:
         # Everything that may refuse stands above this line: from here on something changes.
         authority, effects = self.open_session(authority, request.session, now)
         may_wait = (
-            request.level == LOCAL
+            request.level in {LOCAL, SOFT}
             and not planner.course.is_on_claimed
-            and not self._ends_soon(authority, now)
+            and not self._ends_soon(authority, FLUSH_INTERVAL_MS, now)
         )
         if may_wait and all(isinstance(w, LocalWrite) for w in request.writes):
-            return effects + self._put_rows(request, now)
+            is_soft = request.level == SOFT and not self._ends_soon(authority, SOFT_FLUSH_MS, now)
+            return effects + self._put_rows(request, now, is_soft=is_soft)
         effects += self._seal_overlaid(request, now)
         if self.group is not None and planner.course.undoes(self.group.facts.n):
             effects += self.seal()  # In one entry it would look like an echo.
@@ -147,10 +149,10 @@ class Writer:
                 hint="run `mesh doctor`",
             )
 
-    def _ends_soon(self, authority: Authority, now: Now) -> bool:
+    def _ends_soon(self, authority: Authority, wait_ms: int, now: Now) -> bool:
         """Whether a row that is written now might be sealed after the end of its grant."""
         # Twice the time, since a tick may be late.
-        return authority.exp_ms - self.standing.stamp_ms(now) <= 2 * FLUSH_INTERVAL_MS
+        return authority.exp_ms - self.standing.stamp_ms(now) <= 2 * wait_ms
 
     def _answer(self, request: int, created: tuple[WorknodeId, ...]) -> list[Effect]:
         if self.group is not None:
@@ -246,7 +248,7 @@ class Writer:
 
     # -- LOCAL rows -----------------------------------------------------------------------------
 
-    def _put_rows(self, request: Submit, now: Now) -> list[Effect]:
+    def _put_rows(self, request: Submit, now: Now, *, is_soft: bool) -> list[Effect]:
         records: list[Record] = []
         hlc = 0
         for write in request.writes:
@@ -254,8 +256,8 @@ class Writer:
             hlc = self.held.clock.tick(now.wall_ms)
             slot, row = self.pending.add(Row(request.session, hlc, write))
             records.append(PutPending(slot, row.encode()))
-        if self.pending.due_ms is None:
-            self.pending.due_ms = now.mono_ms + FLUSH_INTERVAL_MS
+            is_progress = (write.ns, write.name) == PROGRESS
+            self.pending.schedule(slot, now.mono_ms, is_soft=is_soft and is_progress)
         effects: list[Effect] = [
             Persist(tuple(records)),
             Reply(request.request, Submitted((), hlc)),
@@ -266,35 +268,40 @@ class Writer:
 
     def _seal_overlaid(self, request: Submit, now: Now) -> list[Effect]:
         """An operation on a Worknode with waiting rows first seals these, in the same commit."""
-        return self.seal_pending(now, whole=True) if self._overlays(request) else []
+        named = self._overlays(request)
+        if not named:
+            return []
+        # Rows that were found at the start are sealed before any that was written since.
+        return self.seal_pending(now, whole=True, only=None if self.pending.has_found() else named)
 
-    def _overlays(self, request: Submit) -> bool:
-        named = {
-            write.parent if isinstance(write, Create) else write.node for write in request.writes
-        }
-        return any(map(self.pending.touches, named))
+    def _overlays(self, request: Submit) -> set[WorknodeId]:
+        """Return the Worknodes that the request names and for which rows wait."""
+        named = (w.parent if isinstance(w, Create) else w.node for w in request.writes)
+        return set(filter(self.pending.touches, named))
 
     def _ahead(self, request: Submit) -> int:
         """How many entries may be sealed before that of this submit, at most."""
         rows = len(self.pending) if self._overlays(request) else 0
         return rows + (self.group is not None)
 
-    def seal_pending(self, now: Now, *, whole: bool = False) -> list[Effect]:
+    def seal_pending(
+        self, now: Now, *, whole: bool = False, only: Collection[WorknodeId] | None = None
+    ) -> list[Effect]:
         """
-        Turn rows into entries, with the stamps at which they were written.
+        Turn all rows, or those of the Worknodes *only*, into entries with their own stamps.
 
         Those that were found at the start are left until a peer has spoken, unless *whole*; then
         they get entries of their own, of which it is remembered that nobody had spoken.
         """
         if self.bar():
-            self.pending.due_ms = None
+            self.pending.due_ms = self.pending.soft_due_ms = None
             return []
         effects: list[Effect] = []
         if self.group is not None and self.group.facts.hlc < self.pending.last_hlc():
             # The group was opened before a row was written, and an operation has no age below 0.
             effects += self.seal()
         until = self.pending.found_until
-        drained = self.pending.drain(whole=whole)
+        drained = self.pending.drain(whole=whole, only=only)
         found = [item for item in drained if item[0] <= until]
         if found:
             effects += self.seal() + self._put_drained(found, now) + self.seal()

@@ -24,6 +24,7 @@ from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import Borrow, BorrowPart, Lent
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
+from mesh.swarm.progress import TASKS_MAX, Report
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
 from tests.vectors.naive import pack
@@ -169,6 +170,10 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "read": (Read((A, B), 300, b"\x00f", 70_000, 9), [26, [A, B], 300, b"\x00f", 70_000, 9]),
     "chunk": (Chunk((A, B), 300, 70_000, b"data"), [27, [A, B], 300, 70_000, b"data"]),
     "chunk_missing": (Chunk((A, B), 300, None, b""), [27, [A, B], 300, None, b""]),
+    "report": (
+        Report(A, 300, is_full=True, items=((LOT, 70_000, 40),), signature=b"s" * 64),
+        [34, A, 300, True, [[LOT, 70_000, 40]], b"s" * 64],
+    ),
     "written": (Written(300), [32, 300]),
     "seen": (Seen(300, 7), [33, 300, 7]),
     "clock": (m.Clock(300), [18, 300]),
@@ -208,7 +213,7 @@ def test_a_message_survives_its_bytes(name: str) -> None:
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 28), 32, 33]
+    assert sorted(TAGS.values()) == [*range(1, 28), 32, 33, 34]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])
@@ -258,8 +263,6 @@ def wrong_forms() -> list[object]:
         (12, ONE.value(), HEADS[1].value()),
         (2, 1, "x" * 201),
         (18, -1),
-        (32, -1),
-        (33, 1),
         (18, 1, 1),
         (1, *((0,) * 12)),
         (1, *hello_fields(software=long_text)),
@@ -408,3 +411,18 @@ def test_a_full_part_of_rows_fits_64_kib() -> None:
         for index in range(limits.ROWS_MAX)
     )
     assert len(encode_message(m.Rows(2**62, A, 2047, True, rows))) <= 64 * 1024
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        (32, -1),
+        (33, 1),
+        (34, A, 1, 1, (), b"s" * 64),
+        (34, A, 1, True, ((LOT, 1, 101),), b"s" * 64),
+        (34, A, 1, True, ((LOT, 1, 1),) * (TASKS_MAX + 1), b"s" * 64),
+    ],
+)
+def test_malformed_confirmations_and_reports_are_refused(form: tuple[object, ...]) -> None:
+    with pytest.raises(ProtocolViolation):
+        decode_message(encode(form), size_max=SIZE_MAX)

@@ -392,3 +392,17 @@ async def test_subtree_can_respect_assignees(both):
         await anna.update(project, set={"respect_assignees": True})
         assert (len(await anna.ready()), len(await bob.ready())) == (1, 0)
         assert (await bob.claim(task)).stage == "running"
+
+
+async def test_best_effort_reports_are_thinned_and_do_not_raise(both):
+    async with both as join, join("ana") as ana, join("ben") as ben:
+        task = await ana.claim(await ana.create("build"))
+        await task.report(10)
+        task.reported_s += 3_600
+        await task.report(20)
+        assert (await ana.show(task)).fields["progress"] == 10
+        await task.report(100)
+        assert (await ana.show(task)).fields["progress"] == 100
+        await ben.update(task, set={"status": "pending"})
+        await task.report(100)
+        assert task.is_lost

@@ -1,0 +1,183 @@
+"""
+Progress as soft state: the percentages of a node's claimed tasks, gossiped outside the log.
+
+Each node owns one map from task to (stamp, percent), made of its SOFT rows. At most once a second
+it signs and sends the changes; every `FULL_MS` it sends the whole map, which repairs lost deltas
+and removes what has reached the log. Reports travel along the trees that `mesh.swarm.relays` keeps
+for heartbeats. A reader uses a value only while its author holds the task, and only if it is newer
+than the log's, so the state hash never depends on it.
+
+Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types", 2018.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from itertools import islice
+from typing import Final, Protocol
+
+from attrs import evolve
+
+from capability.errors import FormError
+from capability.form import Value, array, fixed, record, unsigned
+from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
+from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
+from crdt.classes import define, field, frozen
+from crdt.codec import encode
+from crdt.hlc import milliseconds
+from mesh.core.effects import Effect, Send
+from mesh.core.errors import ProtocolViolation
+from mesh.core.inputs import Now
+from mesh.core.limits import PEERS_MAX, SKEW_MS_MAX
+from mesh.core.ports import Peer
+from mesh.swarm.heartbeats import Beats
+from mesh.worknode.store import Reported, Store
+
+#: The bit of the hello by which a node says that it receives and relays `Report`.
+FEATURE_PROGRESS: Final = 32
+DELTA_MS: Final = 1_000
+FULL_MS: Final = 15_000
+#: Tasks in one node's map. The progress of further ones arrives with the log.
+TASKS_MAX: Final = 1_024
+_DOMAIN: Final = b"worknode-mesh progress\0"
+
+
+@frozen
+class Report:
+    """A delta or all of *author*'s map; *number* grows with each. Items: task, stamp, percent."""
+
+    author: NodeKey
+    number: int
+    is_full: bool
+    items: tuple[tuple[WorknodeId, int, int], ...]
+    signature: bytes = b""
+
+    def signed_bytes(self, mesh_id: bytes) -> bytes:
+        return _DOMAIN + mesh_id + encode((self.author, self.number, self.is_full, self.items))
+
+
+def read_report(fields: tuple[Value, ...]) -> Report:
+    """Decode the message's fields. Raises FormError."""
+    author, number, is_full, items, signature = record(fields, 5, "report")
+    if not isinstance(is_full, bool):
+        raise FormError(f"report: expected a flag, got {is_full!r:.80}")
+    return Report(
+        NodeKey(fixed(author, PUBLIC_BYTES, "author")),
+        unsigned(number, "number"),
+        is_full,
+        tuple(map(_read_item, array(items, "items", most=TASKS_MAX))),
+        fixed(signature, SIGNATURE_BYTES, "signature"),
+    )
+
+
+def _read_item(value: Value) -> tuple[WorknodeId, int, int]:
+    task, hlc, percent = record(value, 3, "item")
+    task_id = WorknodeId(fixed(task, WORKNODE_BYTES, "task"))
+    return task_id, unsigned(hlc, "stamp"), unsigned(percent, "percent", most=100)
+
+
+class OwnRows(Protocol):
+    """This node's map, and the stamp of its latest change."""
+
+    @property
+    def soft_hlc(self) -> int: ...
+    def reported(self) -> Reported: ...
+
+
+@define
+class Progress:
+    """The state machine of one node. It writes what it receives to `Store.reported`."""
+
+    beats: Beats
+    store: Callable[[], Store]
+    own: OwnRows
+    encode: Callable[[Report], bytes]
+    _links: dict[int, NodeKey] = field(factory=dict)
+    #: The last number of each author, the least recent first. At most `PEERS_MAX`.
+    _numbers: dict[NodeKey, int] = field(factory=dict)
+    _number: int = 0
+    _sent_hlc: int = 0
+    _sent_ms: int = -DELTA_MS
+    #: When the whole map is sent next; None while the peers know it to be empty.
+    _full_ms: int | None = None
+
+    hears: tuple[type, ...] = (Report,)
+
+    def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
+        if peer.features & FEATURE_PROGRESS:
+            self._links[link] = peer.key
+            if self._full_ms is not None:
+                self._full_ms = now.mono_ms
+        return []
+
+    def closed(self, link: int) -> None:
+        self._links.pop(link, None)
+
+    @property
+    def deadline(self) -> int | None:
+        if not self._links:
+            return None
+        if self.own.soft_hlc > self._sent_hlc:
+            return self._sent_ms + DELTA_MS
+        return None if self._full_ms is None else max(self._full_ms, self._sent_ms + DELTA_MS)
+
+    def tick(self, now: Now) -> list[Effect]:
+        """Send a report if one is due."""
+        if (due_ms := self.deadline) is None or now.mono_ms < due_ms:
+            return []
+        own, is_full = self.own.reported(), self._full_ms is None or self._full_ms <= now.mono_ms
+        since = 0 if is_full else self._sent_hlc
+        items = tuple(islice(((t, *v) for t, v in own.items() if v[0] > since), TASKS_MAX))
+        self._sent_hlc, self._sent_ms = self.own.soft_hlc, now.mono_ms
+        if is_full:
+            self._full_ms = now.mono_ms + FULL_MS if own else None
+        # From the clock, so that numbers also grow across a restart.
+        self._number = max(self._number + 1, now.wall_ms)
+        signer = self.beats.signer
+        report = Report(signer.public, self._number, is_full, items)
+        signature = signer.sign(report.signed_bytes(self.beats.mesh_id))
+        return self._send(evolve(report, signature=signature), source=None)
+
+    def handle(self, link: int, message: Report, now: Now) -> list[Effect]:
+        """
+        Join and relay a member's new report.
+
+        Raises:
+            ProtocolViolation: Its author has not signed it.
+        """
+        author, beats = message.author, self.beats
+        is_new = self._numbers.get(author, -1) < message.number <= now.wall_ms + SKEW_MS_MAX
+        if not is_new or author == beats.signer.public or not beats.is_member(author, now):
+            return []
+        if not beats.verify(author, message.signed_bytes(beats.mesh_id), message.signature):
+            raise ProtocolViolation("a progress report that its author has not signed")
+        reported = self.store().reported
+        self._numbers.pop(author, None)
+        self._numbers[author] = message.number
+        if len(self._numbers) > PEERS_MAX:
+            oldest = next(iter(self._numbers))
+            del self._numbers[oldest]
+            reported.pop(oldest, None)
+        known = {} if message.is_full else reported.get(author, {})
+        reported[author] = _join(known, message, now)
+        return self._send(message, source=link)
+
+    def _send(self, report: Report, *, source: int | None) -> list[Effect]:
+        spares = self.beats.relays.spares
+        links = [
+            link
+            for link, peer in self._links.items()
+            if link != source and peer != report.author and not spares(link, report.author)
+        ]
+        data = self.encode(report) if links else b""
+        return [Send(link, data) for link in links]
+
+
+def _join(known: Mapping[WorknodeId, tuple[int, int]], report: Report, now: Now) -> Reported:
+    joined = dict(known)
+    for task, hlc, percent in report.items:
+        # A stamp far in the future would hide the log's later values.
+        is_plausible = milliseconds(hlc) <= now.wall_ms + SKEW_MS_MAX
+        if is_plausible and (task in joined or len(joined) < TASKS_MAX):
+            joined[task] = max(joined.get(task, (0, 0)), (hlc, percent))
+    return joined
