@@ -18,6 +18,7 @@ from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.replica.write.writer import Submitted
 from simulations.agents import Agents
+from simulations.files import FileLoad
 from simulations.helping import Helping
 from simulations.intruder import Intruder
 from simulations.lending import Lending
@@ -81,6 +82,8 @@ class Load:
     stays_home: bool = False
     #: Whether regions need a grant to work outside their own swarm; see `simulations.lending`.
     is_confined: bool = False
+    #: Files that hosts fetch from each other; see `simulations.files`.
+    files: int = 0
 
     def at(self, pace: float) -> Load:
         """The same writes, so many times as often."""
@@ -150,6 +153,8 @@ class Workload(Watcher):
             )
             self.helping.lending = Lending(self.world) if load.is_confined else None
             self.helping.start()
+        if self.load.files:
+            FileLoad(self.world, self.load.files).start()
         for host in self.world.hosts:
             self.later(host, EVENTUAL, self.load.eventual_per_s)
             self.later(host, LOCAL, self.load.local_per_s)

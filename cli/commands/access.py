@@ -16,7 +16,7 @@ from cli.parsing.from_spec import by_hand
 from mesh.core.errors import LocalError, Unknown, UsageError
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
-from mesh.storage import blobs
+from mesh.storage import attempt_logs, blobs
 
 #: The answer may take so much longer than the wait for a member.
 _SLACK_S: Final = 10.0
@@ -94,7 +94,8 @@ def leave(app: App, operation: Operation, given: dict[str, Any]) -> int:
                 "the node has not stopped, so its key is still here",
                 hint="`mesh down`, and then again: mesh leave --force",
             )
-        shutil.rmtree(app.home.path / blobs.FOLDER, ignore_errors=True)
+        for folder in (blobs.FOLDER, attempt_logs.FOLDER):
+            shutil.rmtree(app.home.path / folder, ignore_errors=True)
         undo(app.home)
 
     return agreed(

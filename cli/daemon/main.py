@@ -187,6 +187,7 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
     from mesh.features.automation.runner import control  # noqa: PLC0415 - as above
     from mesh.features.backup.schedule import back_up_hourly  # noqa: PLC0415 - as above
     from mesh.features.backup.snapshots import keep_saved  # noqa: PLC0415 - as above
+    from mesh.features.files.log_publisher import publish_logs  # noqa: PLC0415 - as above
     from mesh.features.files.replication import replicate  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import watch_over  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
@@ -200,6 +201,7 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
         "files": partial(
             replicate, node, lambda: now().get("files_quota_mb", settings.FILES_QUOTA_MB) << 20
         ),
+        "logs": partial(publish_logs, node),
         "triggers": partial(control, node),
         "helpers": partial(delegate, node),
         "expiry": partial(watch_expiry, node),

@@ -12,7 +12,7 @@ import trio
 from mesh.core.effects import FileJob, ReadRange, StoreRange
 from mesh.core.errors import MeshError
 from mesh.core.inputs import Input, RangeRead, RangeStored
-from mesh.node.file_subjects import path_of
+from mesh.node.file_subjects import content_of
 from mesh.replica.replica import Replica
 from mesh.storage.blobs import BlobStore
 
@@ -43,21 +43,23 @@ class FileJobs:
             nursery.start_soon(self._run_stores)
             async for job in self._reads[1]:
                 try:
-                    path = path_of(self._home, self._replica(), job.subject)
+                    content = content_of(self._home, self._replica(), job.subject)
                 except MeshError:
-                    path = None  # The record is damaged; the engine rebuilds it when it notices.
-                await self._put(await trio.to_thread.run_sync(_read, path, job))
+                    content = None  # The record is damaged; the engine rebuilds it when it notices.
+                await self._put(await trio.to_thread.run_sync(_read, content, job))
 
     async def _run_stores(self) -> None:
         async for job in self._stores[1]:
             await self._put(await trio.to_thread.run_sync(_store, BlobStore.of(self._home), job))
 
 
-def _read(path: Path | None, job: ReadRange) -> RangeRead:
-    if path is None:
+def _read(content: Path | bytes | None, job: ReadRange) -> RangeRead:
+    if content is None:
         return RangeRead(job.job, None, b"")
+    if isinstance(content, bytes):
+        return RangeRead(job.job, len(content), content[job.offset : job.offset + job.length])
     try:
-        with path.open("rb", buffering=0) as file:
+        with content.open("rb", buffering=0) as file:
             size = os.fstat(file.fileno()).st_size
             length = min(job.length, size - job.offset)
             data = os.pread(file.fileno(), length, job.offset) if length > 0 else b""

@@ -851,6 +851,13 @@ class SyncArgs(TypedDict):
     timeout: float
 
 
+class TaskLogArgs(TypedDict):
+    node: str
+    attempt: int | None
+    after: int | None
+    lines: int
+
+
 class TellArgs(TypedDict):
     to: str
     text: str

@@ -8,6 +8,7 @@ file support replicate and ignore. Whether the bytes are present never affects t
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Mapping
 from typing import Final
@@ -38,6 +39,7 @@ ROLE_LOG: Final = "log"
 INTERNAL_ROLES: Final = frozenset({ROLE_LOG, "bundle"})
 #: The size of one file. The hash is flat, so a corrupted download is repeated in full.
 FILE_BYTES_MAX: Final = 1024 * 1024 * 1024
+_ATTEMPT: Final = re.compile(r"[0-9]{1,18}")
 
 
 @frozen
@@ -101,6 +103,15 @@ def files_of(store: Store, owner: WorknodeId) -> list[FileRecord]:
     """Return the files attached to *owner*, oldest first, including deleted ones."""
     records = (file_record(store, child) for child in store.siblings(owner))
     return [record for record in records if record is not None]
+
+
+def logs_of(store: Store, task: WorknodeId) -> dict[tuple[NodeKey, int], FileRecord]:
+    """Return the latest attached log of each run, by the node that attached it and the attempt."""
+    return {
+        (record.author, int(attempt)): record
+        for record in files_of(store, task)
+        if record.role == ROLE_LOG and _ATTEMPT.fullmatch(attempt := record.meta.get("attempt", ""))
+    }
 
 
 def is_internal(store: Store, node: WorknodeId) -> bool:

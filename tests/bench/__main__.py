@@ -26,6 +26,7 @@ QUESTIONS = (
     "calls",
     "doors",
     "claims",
+    "transfer",
     "deciding",
     "months",
     "load",

@@ -102,8 +102,8 @@ def _routes():
     for path, methods in document["paths"].items():
         for method, spec in methods.items():
             facts = [parameter["name"] for parameter in spec.get("parameters", ())]
-            if "requestBody" in spec:
-                body = spec["requestBody"]["content"]["application/json"]["schema"]
+            if content := spec.get("requestBody", {}).get("content", {}).get("application/json"):
+                body = content["schema"]
                 facts += _schema(body["properties"], body.get("required", ()))
             yield f"route {method.upper()} {path}", facts
 

@@ -3,7 +3,8 @@
 import pytest
 
 from simulations.files import FileLoad
-from simulations.run import recover
+from simulations.run import Plan, recover, simulate
+from simulations.workload import Load
 from simulations.world import World
 
 
@@ -18,3 +19,13 @@ def test_files_cross_a_line_of_relays_despite_a_crash_and_a_partition(seed: int)
     recover(world)
     assert [len(host.blobs.complete) for host in hosts] == [4] * 5
     assert all(len(host.running.links) <= 2 for host in hosts)
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 12))]
+)
+def test_files_arrive_intact_under_random_faults(seed: int) -> None:
+    faults = ("partitions", "network", "disk_full", "clocks", "pause", "kill", "power_loss")
+    load = Load(0.05, 0.05, intruders=0, files=4)
+    plan = Plan(seed=seed, nodes=5, minutes=1.0, faults=faults, load=load, overlay="drawn")
+    assert simulate(plan).violations == ()

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
 from typing import Final, TypedDict
 
-import trio
-
-from capability.ids import NodeKey, WorknodeId
+from capability.ids import NodeKey
 from capability.values import Value
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.limits import BEAT_MS
@@ -20,21 +17,14 @@ from mesh.features.processes.service import keeper_of
 from mesh.features.processes.spec import THERE, Health, Plan, State
 from mesh.features.processes.supervisor import Keeper, Kept
 from mesh.observe.processes import Usage, lives, look
-from mesh.operations.args import LogsArgs, PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
+from mesh.operations.args import PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
 from mesh.operations.context import Context
-from mesh.storage import attempt_logs
-from mesh.worknode.names import short_id
-from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
-from mesh.worknode.view import kind_of
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,63}")
 _SIZE: Final = re.compile(r"(\d+)\s*([KMG]?)(?:i?B)?", re.IGNORECASE)
 #: Beats of a node that may be missed before nobody answers for its processes.
 _MISSED_MAX: Final = 3
-#: What is read of the output at once.
-OUTPUT_BYTES_MAX: Final = 256 * 1024
 
 
 class ProcessView(TypedDict):
@@ -58,15 +48,6 @@ class ProcessView(TypedDict):
     memory_bytes: int | None
     cpu_s: float | None
     healthy: bool | None
-
-
-class LogChunk(TypedDict):
-    """Output of a process, or of a task's `attempt`; `place` is the offset to continue from."""
-
-    text: str
-    place: int
-    over: bool
-    attempt: int | None
 
 
 async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
@@ -258,68 +239,16 @@ async def restart(context: Context, args: RestartArgs) -> ProcessView:
     return await _begun(context, keeper.begin(kept.plan, State()))
 
 
-async def logs(context: Context, args: LogsArgs) -> LogChunk:
-    """Read the end of a process's or a task's output, or continue from the offset `after`."""
+def is_process(context: Context, name: str) -> bool:
+    """Whether any node has a process of this name."""
     keeper = context.services.find(Keeper)
-    is_process = keeper is not None and args["name"] in keeper.kept
-    if not is_process and (task := _task_named(context, args["name"])) is not None:
-        return await _attempt_log(context, task, args)
-    kept = _find(context, args["name"])
+    is_local = keeper is not None and name in keeper.kept
+    return is_local or any(one.name == name for one in told(context.node))
+
+
+def output_of(context: Context, name: str) -> tuple[Path, bool]:
+    """Return the log file of a process on this node, and whether the process has ended."""
+    kept = _find(context, name)
     if not kept.plan.is_ours:
         raise Precondition(f"{kept.plan.name} was started by others", hint="see where it writes")
-    is_over = kept.over.is_set()
-    return await _chunk(launch.log_of(context.node, kept.plan.name), args, is_over=is_over)
-
-
-def _task_named(context: Context, name: str) -> WorknodeId | None:
-    replica = context.node.replica
-    if any(one.name == name for one in told(context.node)):
-        return None
-    try:
-        found = resolve(replica, name)
-    except NotFound:
-        return None
-    return found if kind_of(replica.store, found) in CLAIMABLE else None
-
-
-async def _attempt_log(context: Context, task: WorknodeId, args: LogsArgs) -> LogChunk:
-    home, task_id = context.node.home.path, id_text(task)
-    attempts = attempt_logs.attempts_of(home, task_id)
-    attempt = args["attempt"] or max(attempts, default=0)
-    if attempt not in attempts:
-        short = short_id(context.node.replica, task)
-        listed = ", ".join(map(str, attempts))
-        raise NotFound(
-            f"this node has no log of {f'attempt {attempt} of ' if attempt else ''}{short}",
-            hint=f"choose --attempt from {listed}"
-            if attempts
-            else f"mesh show {short} lists its runs",
-        )
-    path = attempt_logs.log_path(home, task_id, attempt)
-    # Checked before reading, so that a finished log is read to its end.
-    is_over = not attempt_logs.is_being_written(path)
-    return {**await _chunk(path, args, is_over=is_over), "attempt": attempt}
-
-
-async def _chunk(path: Path, args: LogsArgs, *, is_over: bool) -> LogChunk:
-    text, place, size = await trio.to_thread.run_sync(_read, path, args["after"])
-    if args["after"] is None:
-        text = "".join(text.splitlines(keepends=True)[-args["lines"] :])
-    return {"text": text, "place": place, "over": is_over and place >= size, "attempt": None}
-
-
-def _read(path: Path, after: int | None) -> tuple[str, int, int]:
-    """Return a chunk of text, the offset after it, and the file's size."""
-    try:
-        with path.open("rb") as file:
-            size = file.seek(0, os.SEEK_END)
-            if after is None:
-                after = max(0, size - OUTPUT_BYTES_MAX)
-            # A process's log is truncated when it is full.
-            start = file.seek(0 if after > size else after)
-            data = file.read(OUTPUT_BYTES_MAX)
-    except FileNotFoundError:
-        return "", 0, 0
-    if start + len(data) < size:
-        data = data[: data.rfind(b"\n") + 1] or data
-    return data.decode(errors="replace"), start + len(data), size
+    return launch.log_of(context.node, kept.plan.name), kept.over.is_set()

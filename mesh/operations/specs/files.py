@@ -118,6 +118,25 @@ _GET: Final = Operation(
     ),
 )
 
+_LOG: Final = Operation(
+    "task_log",
+    "mesh.features.files.log_reader:task_log",
+    (
+        _TASK,
+        Argument("attempt", "int", least=1, help="Default: the latest that has a log."),
+        Argument("after", "int", least=0, help="Continue from this offset, a previous `place`."),
+        Argument("lines", "int", default=100, least=1, most=10_000, help="Without `after`."),
+    ),
+    effect="read",
+    is_command=False,
+    help="Read the output of a task's attempt, on whichever node it ran.",
+    text="To follow it, repeat the call with `attempt` and `after` until `over` is true.",
+    answer="`text, place, over, attempt`",
+    errors=((3, "no such task or log"), (7, "no node that has the log is reachable")),
+    may="read",
+    subtree=("node",),
+)
+
 FAMILY: Final = Family(
     "files",
     "Files",
@@ -137,6 +156,7 @@ FAMILY: Final = Family(
         _UPLOAD,
         _SHOW,
         _GET,
+        _LOG,
         Operation(
             "file_pin",
             "mesh.features.files.handlers:pin",

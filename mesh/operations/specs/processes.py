@@ -102,7 +102,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "logs",
-            "mesh.features.processes.handlers:logs",
+            "mesh.features.monitoring.logs:logs",
             (
                 _NAME._replace(help="A process's name, or a task."),
                 Argument(
@@ -114,7 +114,7 @@ FAMILY: Final = Family(
             ),
             is_by_hand=True,
             help="Show the output of a process or a task.",
-            text="A task's output is that of its `mesh work` command, with secrets masked. Process "
+            text="A task's output is that of its `mesh work` command, on any node. Process "
             "names are matched first.",
             answer="`text, place, over, attempt`",
             errors=(_MISSING, (5, "it is another node's"), _STOPPED),

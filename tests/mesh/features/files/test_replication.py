@@ -16,6 +16,10 @@ from mesh.core.writes import AddToSet
 from mesh.features.files import replication
 from mesh.features.files.replication import replicate
 from mesh.features.files.storage import FileStorage
+from mesh.node.clock import wall_ms
+from mesh.node.node import open_node
+from mesh.node.setup import prepare_join
+from mesh.operations.context import Context
 from mesh.storage.blobs import BlobStore
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.worknode.files import COPIES
@@ -53,6 +57,23 @@ async def test_a_file_is_read_after_its_author_has_gone(tmp_path: Path) -> None:
         async with replicating(dan):
             await trio.sleep(0.3)
         assert await wait_for_copies(dan, file, 3) == ["anna", "ben", "cleo"]
+
+
+async def test_nodes_that_cannot_dial_each_other_use_a_relay(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        for name in ("ben", "cleo"):
+            prepare_join(tmp_path / name, (await mesh.anna.do("invite"))["ticket"], name, wall_ms())
+        async with (
+            open_node(tmp_path / "ben", listen=(), mdns=False) as first,
+            open_node(tmp_path / "cleo", listen=(), mdns=False) as second,
+        ):
+            ben, cleo = (Member(Context(node, is_running=True)) for node in (first, second))
+            await mesh.agree(mesh.anna, ben, cleo)
+            file = await attach(ben, "/", DATA)
+            await mesh.agree(mesh.anna, ben, cleo)
+            assert await read(cleo, file, wait=WAIT_S) == DATA
+            assert list(second.hellos()) == [mesh.anna.node.node_key]
+        assert not blob(mesh.anna, file).exists()
 
 
 async def test_an_unreachable_file_names_its_holders(tmp_path: Path) -> None:

@@ -1,0 +1,108 @@
+"""A background service that attaches finished attempt logs, so that they outlive this node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.core.effects import Log
+from mesh.core.errors import MeshError
+from mesh.features.files.attach import NewFile, attach_path
+from mesh.features.files.storage import FileStorage
+from mesh.features.files.views import is_present
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.storage import attempt_logs
+from mesh.worknode.files import ROLE_LOG, logs_of
+from mesh.worknode.store import Store
+from mesh.worknode.text import id_bytes, id_text
+
+#: How often the tasks that have changed are looked at, and how often all that have logs here.
+POLL_S: Final = 1.0
+SWEEP_S: Final = 600.0
+
+
+@define(eq=False)
+class LogPublisher:
+    """The state of the service on one node."""
+
+    node: Node
+    _store: Store | None = None
+    _changed: set[WorknodeId] = field(factory=set)
+    #: Tasks with a log that is still being written. Closing it changes no Worknode.
+    _running: set[WorknodeId] = field(factory=set)
+    _sweep_due_s: float = 0.0
+
+    async def step(self) -> None:
+        """Attach the logs that have been finished since the last call."""
+        node = self.node
+        if self._store is not node.replica.store:
+            self._store = node.replica.store
+            self._changed, self._sweep_due_s = self._store.follow(), 0.0
+        changed = set(self._changed)
+        self._changed.clear()
+        is_sweep = trio.current_time() >= self._sweep_due_s
+        if not (changed or self._running or is_sweep):
+            return
+        # A node that is alone has nobody to share with. It sweeps as soon as that changes.
+        members = node.replica.held.ledger.members()
+        if not any(key != node.node_key and is_present(node, key) for key in members):
+            self._sweep_due_s = 0.0
+            return
+        tasks = await trio.to_thread.run_sync(_tasks_with_logs, node.home.path)
+        if is_sweep:
+            self._sweep_due_s = trio.current_time() + SWEEP_S
+        elif tasks:
+            records = (await FileStorage.of(node).index(is_patient=True)).records
+            owners = {records[each].owner for each in changed & records.keys()}
+            tasks &= changed | owners | self._running
+        self._running = set()
+        for task in sorted(tasks):
+            try:
+                await self._publish(task)
+            except MeshError as error:
+                fields = (("task", id_text(task)), ("error", error.message))
+                node.log(Log("warning", "file.log_not_attached", fields))
+
+    async def _publish(self, task: WorknodeId) -> None:
+        node, home = self.node, self.node.home.path
+        attempts = await trio.to_thread.run_sync(attempt_logs.attempts_of, home, id_text(task))
+        await node.settled()
+        if not node.replica.store.exists(task):
+            return
+        for attempt in attempts:
+            path = attempt_logs.log_path(home, id_text(task), attempt)
+            record = logs_of(node.replica.store, task).get((node.node_key, attempt))
+            if attempt_logs.is_being_written(path):
+                self._running.add(task)
+            elif record is not None and record.is_deleted:
+                path.unlink(missing_ok=True)
+            elif (size := _size_of(path)) > (0 if record is None else record.size):
+                new = NewFile(
+                    task, f"attempt-{attempt}.log", ROLE_LOG, meta={"attempt": str(attempt)}
+                )
+                await attach_path(Context(node, is_running=True), new, path, size)
+
+
+async def publish_logs(node: Node) -> None:
+    """Run the publisher for as long as the node runs."""
+    publisher = LogPublisher(node)
+    while True:
+        await trio.sleep(POLL_S)
+        await publisher.step()
+
+
+def _tasks_with_logs(home: Path) -> set[WorknodeId]:
+    folders = (home / attempt_logs.FOLDER).glob("*")
+    return {task for folder in folders if (task := id_bytes(folder.name)) is not None}
+
+
+def _size_of(path: Path) -> int:
+    try:
+        return path.stat().st_size
+    except FileNotFoundError:
+        return 0

@@ -1,0 +1,178 @@
+"""
+Reading attempt logs from any node.
+
+A log is read from the worker's file on the node that ran the attempt. Elsewhere it is read from
+the attached copy or, until there is one, from that node. Offsets are the same in all three.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, TypedDict, cast
+
+import trio
+
+from capability.ids import NodeKey, WorknodeId
+from crdt.classes import frozen
+from mesh.core.errors import NotFound, Unavailable, Unknown
+from mesh.core.inputs import ReadRemote
+from mesh.features.files.fetch import ensure_local
+from mesh.features.files.storage import FileStorage
+from mesh.node.file_subjects import LogState, log_state_subject, log_subject, parse_log_state
+from mesh.operations.args import TaskLogArgs
+from mesh.operations.context import Context
+from mesh.storage import attempt_logs
+from mesh.transfer.messages import FEATURE_FILES
+from mesh.worknode.files import FileRecord, logs_of
+from mesh.worknode.names import short_id
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
+
+#: Output in one response.
+OUTPUT_BYTES_MAX: Final = 256 * 1024
+#: The latest runs that are searched for a log.
+RUNS_MAX: Final = 10
+
+
+class LogChunk(TypedDict):
+    """Output of a process, or of a task's `attempt`; `place` is the offset to continue from."""
+
+    text: str
+    place: int
+    over: bool
+    attempt: int | None
+
+
+@frozen
+class LogSource:
+    """A log at one instant. `read` takes an offset and a length, and may return fewer bytes."""
+
+    size: int
+    is_over: bool
+    read: Callable[[int, int], Awaitable[bytes]]
+
+    @classmethod
+    def of_file(cls, path: Path, *, is_over: bool) -> LogSource:
+        """Open a local log. Determine *is_over* first, so that a finished log is read in full."""
+        try:
+            size = path.stat().st_size
+        except FileNotFoundError:
+            size = 0
+        return cls(size, is_over, partial(_read_file, path))
+
+    async def chunk(self, after: int | None, lines: int) -> LogChunk:
+        """Read the last *lines*, or continue from the offset *after*."""
+        start = max(0, self.size - OUTPUT_BYTES_MAX) if after is None else after
+        if start > self.size:
+            start = 0  # A process's log is truncated when it is full.
+        data, length = b"", min(self.size - start, OUTPUT_BYTES_MAX)
+        while len(data) < length and (
+            more := await self.read(start + len(data), length - len(data))
+        ):
+            data += more
+        if start + len(data) < self.size:
+            data = data[: data.rfind(b"\n") + 1] or data
+        text, place = data.decode(errors="replace"), start + len(data)
+        if after is None:
+            text = "".join(text.splitlines(keepends=True)[-lines:])
+        is_over = self.is_over and place >= self.size
+        return {"text": text, "place": place, "over": is_over, "attempt": None}
+
+
+async def task_log(context: Context, args: TaskLogArgs) -> LogChunk:
+    task = resolve(context.node.replica, args["node"])
+    return await read_log(context, task, args["attempt"], args["after"], args["lines"])
+
+
+async def read_log(
+    context: Context, task: WorknodeId, attempt: int | None, after: int | None, lines: int
+) -> LogChunk:
+    """
+    Read the log of an attempt; by default, of the latest one that has a readable log.
+
+    Raises:
+        NotFound: There is no such log, or it was deleted or has expired.
+        Unavailable: No node that has it is reachable.
+    """
+    node = context.node
+    attached = logs_of(node.replica.store, task)
+    local = attempt_logs.attempts_of(node.home.path, id_text(task))
+    runs = {
+        *node.replica.store.course(task).claims,
+        *((node.node_key, n) for n in local),
+    }
+    # Partitioned nodes can use the same number. The order keeps a follower on one of them.
+    ordered = sorted(runs, key=lambda run: (-run[1], run[0] != node.node_key, run[0]))
+    failure: Unavailable | None = None
+    for author, number in [run for run in ordered if attempt in {None, run[1]}][:RUNS_MAX]:
+        try:
+            source = await _open(context, task, author, number, attached.get((author, number)))
+            if source is not None:
+                chunk = await source.chunk(after, lines)
+                if failure is not None:
+                    context.warn(f"showing attempt {number}: {failure.message}")
+                return {**chunk, "attempt": number}
+        except Unavailable as error:
+            failure = failure or error
+    if failure is not None:
+        raise failure
+    short = short_id(node.replica, task)
+    known = ", ".join(map(str, sorted({*local, *(number for _, number in attached)})))
+    raise NotFound(
+        f"there is no log of {f'attempt {attempt} of ' if attempt else ''}{short}",
+        hint=f"choose --attempt from {known}" if known else "only `mesh work` writes logs",
+    )
+
+
+async def _open(
+    context: Context, task: WorknodeId, author: NodeKey, attempt: int, record: FileRecord | None
+) -> LogSource | None:
+    node = context.node
+    path = attempt_logs.log_path(node.home.path, id_text(task), attempt)
+    if author == node.node_key and path.exists() and not (record and record.is_deleted):
+        return LogSource.of_file(path, is_over=not attempt_logs.is_being_written(path))
+    if record is not None:
+        await ensure_local(context, record)
+        return LogSource.of_file(FileStorage.of(node).blobs.path(record.digest), is_over=True)
+    if author == node.node_key:
+        return None
+    read = partial(_read_remote, context, (author, attempt))
+    state, size = parse_log_state(await read(log_state_subject(task, author, attempt), 0, 16))
+    if state is LogState.MISSING:
+        return None
+    return LogSource(
+        size, state is LogState.FINISHED, partial(read, log_subject(task, author, attempt))
+    )
+
+
+async def _read_remote(
+    context: Context, run: tuple[NodeKey, int], subject: bytes, offset: int, length: int
+) -> bytes:
+    node, (author, attempt) = context.node, run
+    where = f"the log of attempt {attempt} is only on {context.views().who(author)}"
+    hello = node.hellos().get(author)
+    if hello is not None and not hello.features & FEATURE_FILES:
+        raise Unavailable(f"{where}, whose version does not share logs", hint="upgrade that node")
+    if hello is not None or author in node.beats.alive(node.now()):
+        with suppress(Unavailable, Unknown):
+            reply = await node.request(lambda n: ReadRemote(n, subject, (author,), offset, length))
+            return cast("tuple[int, bytes]", reply)[1]
+    raise Unavailable(
+        f"{where}, which is not reachable",
+        hint="try again when both nodes are running and connected; `mesh peers` shows that",
+    )
+
+
+async def _read_file(path: Path, offset: int, length: int) -> bytes:
+    def read() -> bytes:
+        try:
+            with path.open("rb") as file:
+                file.seek(offset)
+                return file.read(length)
+        except FileNotFoundError:
+            return b""
+
+    return await trio.to_thread.run_sync(read)

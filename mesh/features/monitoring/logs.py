@@ -1,0 +1,31 @@
+"""The operation `logs`: the output of a supervised process, or of a task."""
+
+from __future__ import annotations
+
+from capability.ids import WorknodeId
+from mesh.core.errors import NotFound
+from mesh.features.files.log_reader import LogChunk, LogSource, read_log
+from mesh.features.processes.handlers import is_process, output_of
+from mesh.operations.args import LogsArgs
+from mesh.operations.context import Context
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.view import kind_of
+
+
+async def logs(context: Context, args: LogsArgs) -> LogChunk:
+    """Read the end of the output, or continue from the offset `after`."""
+    name = args["name"]
+    if not is_process(context, name) and (task := _task_named(context, name)) is not None:
+        return await read_log(context, task, args["attempt"], args["after"], args["lines"])
+    path, is_over = output_of(context, name)
+    return await LogSource.of_file(path, is_over=is_over).chunk(args["after"], args["lines"])
+
+
+def _task_named(context: Context, name: str) -> WorknodeId | None:
+    replica = context.node.replica
+    try:
+        found = resolve(replica, name)
+    except NotFound:
+        return None
+    return found if kind_of(replica.store, found) in CLAIMABLE else None
