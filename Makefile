@@ -11,12 +11,13 @@ READY  := $(VENV)/.ready
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
-.PHONY: help setup generate demo lint quick test slow seeds coverage mutants bench docs clean distclean
+.PHONY: help setup generate demo lint quick test test-agents slow seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    the main job on this machine (DATA=folder: with your own data)"
 	@echo "make quick   lint and the fast tests"
 	@echo "make test    everything CI runs: format, lint, types, tests"
+	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make slow    the long tests, with new random examples on every run"
 	@echo "make coverage  which lines the tests run; make mutants: whether they notice changes"
 	@echo "make seeds   simulate with new seeds and all faults, and keep count (MOST=runs)"
@@ -82,6 +83,21 @@ QUICK := tests/crdt tests/capability tests/vectors \
 quick: lint
 	$(BIN)/python -m pytest --quiet -n $(CORES) --maxprocesses=8 --dist worksteal \
 	  --hypothesis-profile=few -m 'not (integration or slow or bench)' $(QUICK)
+
+# The pinned coding agents, about 1.2 GB. They run only in a network namespace with nothing but
+# loopback, with an empty environment. Their homes are not in /tmp, which Codex may always write to.
+AGENTS_DIR ?= $(CURDIR)/build/agents
+
+$(AGENTS_DIR)/.installed: tests/agents/package.json
+	@mkdir -p $(AGENTS_DIR)
+	cp $< $(AGENTS_DIR)/package.json
+	npm install --prefix $(AGENTS_DIR) --ignore-scripts --no-audit --no-fund
+	@touch $@
+
+test-agents: $(READY) $(AGENTS_DIR)/.installed
+	unshare --net --map-root-user env -i LANG=C.UTF-8 AGENTS_DIR=$(AGENTS_DIR) \
+	  PATH="$(abspath $(BIN)):$$PATH:/usr/sbin:/sbin" sh -c 'ip link set lo up && exec "$$@"' sh \
+	  python -m pytest -m slow --timeout=300 --basetemp $(AGENTS_DIR)/tmp tests/agents
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)

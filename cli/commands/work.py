@@ -19,11 +19,11 @@ from cli.app import App, OutputClosed, discard
 from cli.client.link import linked_project
 from cli.git.options import GitOptions, git_options
 from cli.parsing.options import command
+from cli.worker.agents.options import AgentOptions, agent_options, show_dry_run
 from cli.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from cli.worker.connection import Connection, NodeDown, is_transient
 from cli.worker.execution import Toolkit
 from cli.worker.plain import PlainDriver
-from cli.worker.programs import find_program
 from cli.worker.protocols import Driver
 from cli.worker.runner import Worker
 from mesh.core import sessions
@@ -56,10 +56,11 @@ _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIG
     help="Merge finished work into BRANCH and push it. Implies --worktree.",
 )
 @git_options
+@agent_options
 @click.option(
     "--until-empty", is_flag=True, help="Exit when nothing is ready, claimed or deferred."
 )
-@click.argument("words", nargs=-1, required=True, metavar="-- COMMAND…", type=click.UNPROCESSED)
+@click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
 def work(
     app: App,
     *,
@@ -70,10 +71,10 @@ def work(
     role: str | None,
     until_empty: bool,
     words: tuple[str, ...],
-    **git: Any,
+    **more: Any,
 ) -> int:
     """
-    Claim tasks one after another, and run COMMAND for each.
+    Claim tasks one after another, and run COMMAND or a coding agent for each.
 
     COMMAND gets the task as JSON on standard input, and MESH_TASK_ID, _SHORT, _TITLE, _PRIORITY,
     _ATTEMPT, _TOKEN and _BRANCH; with --role also MESH_ROLE and MESH_MODEL. Its standard output
@@ -84,17 +85,29 @@ def work(
     With --land, a task is done only when its commits are merged, checked and pushed. Its patch and
     check output are attached to it, where every member can read them.
     """
-    find_program(words[0])
-    options, under = GitOptions(**git), under or linked_project()
-    words = options.anchored(words)
-    is_validator = checks or ("gate", "check") in pairwise(words)
-    driver: Driver = PlainDriver(words, {"checks": True} if is_validator else {})
+    agents = AgentOptions.take(more)
+    agents.check(app, words)
+    if checks and agents.agent:
+        raise UsageError("--checks does not go with --agent", hint="use: -- mesh gate check")
+    options, under = GitOptions(**more), under or linked_project()
+    if agents.dry_run:
+        model = None if role is None else _model_of(app.call("roles"), role)
+        show_dry_run(app, agents.driver(app, words, model), {"under": under, "skills": skills})
+        return 0
     connection = connect(app)
+    model = None if role is None else _model_of(connection.call("roles", {}), role)
+    is_validator = checks or ("gate", "check") in pairwise(words)
+    driver: Driver = (
+        agents.driver(app, words, model)
+        if agents.agent
+        else PlainDriver(
+            options.anchored(words), {"checks": True} if is_validator else {}, agents.stall_s
+        )
+    )
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
     workspace = options.workspace(Path.cwd(), shell, under)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
     task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)
-    model = None if role is None else _model_of(connection, role)
     environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
     toolkit = Toolkit(driver, workspace, environment)
@@ -155,8 +168,8 @@ def _accepted(
     return task_filter
 
 
-def _model_of(connection: Connection, role: str) -> str | None:
-    models: dict[str, str | None] = {r["name"]: r["model"] for r in connection.call("roles", {})}
+def _model_of(roles: list[dict[str, Any]], role: str) -> str | None:
+    models: dict[str, str | None] = {r["name"]: r["model"] for r in roles}
     if role not in models:
         raise UsageError(f"no role {role!r:.60}", hint=f"choose one of {', '.join(models)}")
     return models[role] or None

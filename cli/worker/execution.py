@@ -158,11 +158,12 @@ class Execution:
         with closing(LogWriter(path)) as log:
 
             def on_output(stream: Stream, text: str) -> None:
-                masked = streams[stream].feed(text)
-                log.write(masked)
-                if stream == "stdout":
-                    self._note_progress(masked)
-                self._handle(Output())
+                if text:
+                    masked = streams[stream].feed(text)
+                    log.write(masked)
+                    if stream == "stdout":
+                        self._note_progress(masked)
+                    self._handle(Output())
                 try:
                     run.feed(stream, text)
                 except Exception as error:  # noqa: BLE001 - the command has to be ended first
@@ -197,7 +198,7 @@ class Execution:
             watchdog.guard(session, process.leader)
             checkpoints.start()
             while not process.wait() and not self._should_terminate():
-                pass
+                on_output("stdout", "")
             if self.connection.stopping.wait(_SIGNAL_DELAY_S):
                 self._handle(Stop())
         finally:

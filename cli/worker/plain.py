@@ -87,7 +87,9 @@ class PlainDriver:
 
     argv: tuple[str, ...]
     task_filter: Mapping[str, Any] = field(factory=dict)
+    stall_s: float | None = None
 
     def start(self, assignment: Assignment, checkout: Checkout) -> PlainRun:  # noqa: ARG002
         document = json.dumps({**brief_of(assignment), **assignment.task}, ensure_ascii=False)
-        return PlainRun(Command(self.argv, stdin=document.encode(errors="replace")))
+        stdin = document.encode(errors="replace")
+        return PlainRun(Command(self.argv, stdin, stall_s=self.stall_s))

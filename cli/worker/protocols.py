@@ -155,7 +155,11 @@ class Run(Protocol):
     def command(self) -> Command: ...
 
     def feed(self, stream: Stream, text: str) -> None:
-        """Consume decoded, unmasked output in chunks of any size. Memory use must be bounded."""
+        """
+        Consume decoded, unmasked output in chunks of any size. Memory use must be bounded.
+
+        While the command is silent, empty chunks arrive, so that a run can act on a timeout.
+        """
 
     def finish(self, exit_code: int) -> Report:
         """

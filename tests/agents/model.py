@@ -1,0 +1,171 @@
+"""
+A scripted model server on loopback, for running real coding agents without an account.
+
+It answers the streaming endpoints of Anthropic, OpenAI (Responses) and Gemini. Each request that
+offers tools takes the next step of the script; other requests, such as for a title, get a word.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+#: The usage that every response reports.
+INPUT_TOKENS, OUTPUT_TOKENS = 700, 30
+
+Json = dict[str, Any]
+
+
+@dataclass
+class Say:
+    text: str
+
+
+@dataclass
+class Use:
+    """A tool call. Codex takes a string for its `exec` tool, which runs JavaScript."""
+
+    tool: str
+    arguments: Json | str
+
+
+@dataclass
+class Reject:
+    """An HTTP error, for this request and all later ones."""
+
+    status: int
+    body: Json
+    headers: dict[str, str] = field(default_factory=dict)
+
+
+Step = Say | Use | Reject
+_serial = itertools.count(1)
+
+
+def _anthropic(step: Say | Use, request: Json) -> list[Json]:
+    if isinstance(step, Say):
+        start, stop = {"type": "text", "text": ""}, "end_turn"
+        delta = {"type": "text_delta", "text": step.text}
+    else:
+        start = {"type": "tool_use", "id": f"toolu_{next(_serial)}", "name": step.tool, "input": {}}
+        delta = {"type": "input_json_delta", "partial_json": json.dumps(step.arguments)}
+        stop = "tool_use"
+    message = {
+        "id": f"msg_{next(_serial)}",
+        "type": "message",
+        "role": "assistant",
+        "model": request["model"],
+        "content": [],
+        "usage": {"input_tokens": INPUT_TOKENS, "output_tokens": 1},
+    }
+    end = {"delta": {"stop_reason": stop}, "usage": {"output_tokens": OUTPUT_TOKENS}}
+    return [
+        {"type": "message_start", "message": message},
+        {"type": "content_block_start", "index": 0, "content_block": start},
+        {"type": "content_block_delta", "index": 0, "delta": delta},
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", **end},
+        {"type": "message_stop"},
+    ]
+
+
+def _openai(step: Say | Use) -> list[Json]:
+    serial = next(_serial)
+    if isinstance(step, Say):
+        item = {"type": "message", "id": f"msg_{serial}", "role": "assistant"}
+        item["content"] = [{"type": "output_text", "text": step.text}]
+    else:
+        item = {"type": "custom_tool_call", "call_id": f"call_{serial}", "name": step.tool}
+        item["input"] = step.arguments
+    response = {"id": f"resp_{serial}"}
+    usage = {"input_tokens": INPUT_TOKENS, "output_tokens": OUTPUT_TOKENS}
+    usage["total_tokens"] = sum(usage.values())
+    return [
+        {"type": "response.created", "response": response},
+        {"type": "response.output_item.done", "item": item},
+        {"type": "response.completed", "response": {**response, "usage": usage}},
+    ]
+
+
+def _gemini(step: Say | Use) -> list[Json]:
+    if isinstance(step, Say):
+        part: Json = {"text": step.text}
+    else:
+        part = {"functionCall": {"name": step.tool, "args": step.arguments}}
+    usage = {"promptTokenCount": INPUT_TOKENS, "candidatesTokenCount": OUTPUT_TOKENS}
+    usage["totalTokenCount"] = sum(usage.values())
+    content = {"role": "model", "parts": [part]}
+    return [{"candidates": [{"content": content, "finishReason": "STOP"}], "usageMetadata": usage}]
+
+
+class Model(ThreadingHTTPServer):
+    """The server; `requests` has the body of each request that took a step."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.script: list[Step] = []
+        self.requests: list[str] = []
+
+    def next_step(self, body: str) -> Step:
+        if self.script and isinstance(self.script[0], Reject):
+            return self.script[0]
+        if '"tools":[{' not in body.replace(" ", ""):
+            return Say("ok")
+        self.requests.append(body)
+        return self.script.pop(0) if self.script else Say("The script has ended.")
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: Model
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        path = self.path.split("?")[0]
+        if not path.endswith(("/messages", "/responses", ":streamGenerateContent")):
+            self.send_error(404)
+            return
+        step = self.server.next_step(body)
+        if isinstance(step, Reject):
+            headers = {"Content-Type": "application/json", **step.headers}
+            self._send(step.status, headers, json.dumps(step.body))
+            return
+        if path.endswith("/messages"):
+            events = _anthropic(step, json.loads(body))
+        else:
+            events = _openai(step) if path.endswith("/responses") else _gemini(step)
+        self._send(200, {"Content-Type": "text/event-stream"}, "".join(map(_frame, events)))
+
+    def _send(self, status: int, headers: dict[str, str], text: str) -> None:
+        self.send_response(status)
+        for name, value in {**headers, "Content-Length": str(len(text.encode()))}.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+    def log_message(self, *_: object) -> None:
+        return
+
+
+def _frame(event: Json) -> str:
+    name = f"event: {event['type']}\n" if "type" in event else ""
+    return f"{name}data: {json.dumps(event)}\n\n"
+
+
+@contextmanager
+def serving() -> Iterator[Model]:
+    """Run a model server in a thread."""
+    with Model() as model:
+        thread = threading.Thread(target=model.serve_forever)
+        thread.start()
+        try:
+            yield model
+        finally:
+            model.shutdown()
+            thread.join()

@@ -1,0 +1,196 @@
+"""
+The real coding agents as workers, against the scripted model. Run them with `make test-agents`.
+
+That installs the pinned versions and starts these tests in a network namespace with only loopback,
+with an empty environment. Anywhere else they are skipped.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import shlex
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from cli.worker.agents.driver import PROFILES
+from tests.agents import programs
+from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Model, Say, serving
+from tests.cli.machine import APART, Machine
+
+INSTALLED = os.environ.get("AGENTS_DIR")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not INSTALLED, reason="run `make test-agents`"),
+]
+
+
+@dataclass
+class Bench:
+    """A node, a repository with one task, and a home in which the agents use the scripted model."""
+
+    machine: Machine
+    model: Model
+    home: Path
+    repository: Path
+    task: str
+
+    def environment(self, agent: str, *, is_subscriber: bool = False) -> dict[str, str]:
+        settings = programs.configure(agent, self.home, self.model.url, is_subscriber=is_subscriber)
+        return {
+            "PATH": os.pathsep.join([*program_folders(), os.environ["PATH"]]),
+            "HOME": str(self.home),
+            "MESH_HOME": str(self.machine.home),
+            **settings,
+        }
+
+    def work(self, agent: str, *words: str, is_subscriber: bool = False):
+        environment = self.environment(agent, is_subscriber=is_subscriber)
+        words = ("work", "--agent", agent, "--until-empty", *words)
+        return self.machine.run(*words, cwd=self.repository, **environment)
+
+    def converse(self, agent: str, *argv: str) -> subprocess.CompletedProcess[str]:
+        """Run the agent without a worker, in a project that `mesh setup` has prepared."""
+        self.machine.ok("setup", agent, "--mcp", cwd=self.repository)
+        programs.trust(agent, self.home, self.repository)
+        return subprocess.run(
+            argv,
+            input="Work.",
+            text=True,
+            capture_output=True,
+            cwd=self.repository,
+            env={**self.environment(agent), "PWD": str(self.repository)},
+            timeout=100,
+            check=False,
+        )
+
+    def show(self) -> dict:
+        return self.machine.ok("show", self.task)
+
+
+def program_folders() -> list[str]:
+    # No install scripts are run, so the native programs are still in their platform's package.
+    modules = Path(INSTALLED or "") / "node_modules"
+    system = f"linux-{'arm64' if platform.machine() == 'aarch64' else 'x64'}"
+    folders = (f"@anthropic-ai/claude-code-{system}", f"opencode-{system}/bin", ".bin")
+    return [str(modules / folder) for folder in folders]
+
+
+@pytest.fixture
+def bench(tmp_path: Path) -> Iterator[Bench]:
+    assert [name for _, name in socket.if_nameindex()] == ["lo"], "the network is not isolated"
+    home, repository, machine = tmp_path / "user", tmp_path / "shop", Machine(tmp_path / "node")
+    home.mkdir()
+    # Codex runs commands in a login shell, which resets PATH.
+    (home / ".profile").write_text(f"PATH={shlex.quote(os.environ['PATH'])}\n")
+    repository.mkdir()
+    for words in (
+        "init -q -b main",
+        "config user.name test",
+        "config user.email test@example.com",
+        "commit -q --allow-empty -m start",
+    ):
+        subprocess.run(["git", *words.split()], cwd=repository, check=True)
+    machine.ok("init", "--name", "shop")
+    machine.ok("up", *APART)
+    try:
+        task = machine.ok("create", "Greet the user", "--set", "max_retries=0")["id"]
+        with serving() as model:
+            yield Bench(machine, model, home, repository, task)
+    finally:
+        machine.end()
+
+
+@pytest.mark.parametrize("agent", PROFILES)
+def test_it_edits_a_file_and_finishes_the_task(bench: Bench, agent: str):
+    bench.model.script = [
+        programs.edit(agent, bench.repository / "hello.txt", "hello"),
+        programs.shell(agent, "cat hello.txt > copy.txt && git add . && git commit -m greet"),
+        Say("DONE: Added hello.txt."),
+    ]
+    run = bench.work(agent)
+    assert run.returncode == 0, run
+    committed = subprocess.check_output(["git", "show", "HEAD:copy.txt"], cwd=bench.repository)
+    assert committed == b"hello\n"
+    assert "Greet the user" in bench.model.requests[0]
+    shown = bench.show()
+    assert (shown["status"], shown["result"]["text"]) == ("completed", "Added hello.txt.")
+    assert shown["usage"]["tokens"] == 3 * (INPUT_TOKENS + OUTPUT_TOKENS)
+    assert shown["attempts"][0]["agent_session"]
+
+
+@pytest.mark.parametrize("agent", PROFILES)
+def test_it_commits_in_a_worktree_and_asks_as_the_workers_session(bench: Bench, agent: str):
+    question = "Which language?"
+    has_tools = agent in {"claude", "codex"}
+    bench.model.script = [
+        programs.shell(agent, "echo hi > hi.txt && git add hi.txt && git commit -m greet"),
+        programs.mesh_tool(agent, "finish", id=bench.task, outcome="asked", text=question)
+        if has_tools
+        else programs.shell(agent, f"mesh ask {bench.task} '{question}'"),
+        Say("I have asked."),
+    ]
+    run = bench.work(agent, "--worktree")
+    shown = bench.show()
+    assert shown["stage"] == "needs_answer", run
+    assert [(one["outcome"], one["reason"]) for one in shown["attempts"]] == [("asked", question)]
+    log = subprocess.check_output(["git", "log", "--all", "--format=%s"], cwd=bench.repository)
+    assert b"greet" in log.splitlines()
+    assert not (bench.repository / "hi.txt").exists()
+
+
+@pytest.mark.parametrize("error", ["quota", "bad_key"])
+@pytest.mark.parametrize("agent", PROFILES)
+def test_a_quota_error_or_a_bad_key_fails_no_task(bench: Bench, agent: str, error: str):
+    bench.model.script = [getattr(programs, error)(agent)]
+    run = bench.work(agent, is_subscriber=error == "quota")
+    assert run.returncode == 7, run
+    shown = bench.show()
+    assert (shown["stage"], shown["failure"]) == ("ready", None)
+
+
+@pytest.mark.parametrize("agent", PROFILES)
+def test_after_setup_its_shell_and_its_tools_are_one_agent(bench: Bench, agent: str):
+    bench.model.script = [
+        programs.shell(agent, f"mesh claim {bench.task}"),
+        programs.mesh_tool(agent, "finish", id=bench.task, outcome="done"),
+    ]
+    command = {
+        "claude": "claude -p --mcp-config .mcp.json",
+        "codex": "codex exec --trust",
+        "gemini": "gemini --approval-mode yolo",
+        "opencode": "opencode run",
+    }[agent]
+    run = bench.converse(agent, *command.split())
+    assert f"claimed {bench.task[:8]}" in bench.model.requests[1], run
+    assert [one["outcome"] for one in bench.show()["attempts"]] == ["done"], run
+
+
+@pytest.mark.parametrize("agent", ["claude", "codex"])
+def test_only_the_allowed_subcommands_leave_its_sandbox(bench: Bench, agent: str):
+    if agent == "claude" and not (shutil.which("bwrap") and shutil.which("socat")):
+        pytest.skip("the sandbox of Claude Code needs bubblewrap and socat")
+    commands = ("mesh ready", "mesh work --until-empty -- true")
+    bench.model.script = [programs.shell(agent, command) for command in commands]
+    command = {
+        "claude": (
+            "claude",
+            "-p",
+            "--allowedTools",
+            "Bash",
+            "--settings",
+            '{"sandbox": {"enabled": true}}',
+        ),
+        "codex": ("codex", "exec", "--trust"),
+    }[agent]
+    run = bench.converse(agent, *command)
+    _, after_ready, after_work = bench.model.requests[:3]
+    assert "TITLE" in after_ready and "does not let this command" not in after_ready, run
+    assert "does not let this command connect to the node" in after_work, run
+    assert bench.show()["attempts"] == []
