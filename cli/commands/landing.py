@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from attrs import evolve
 
 from cli.app import App
 from cli.client.link import LINK_FILE, linked_project
@@ -61,6 +62,8 @@ def land(
     """
     settings, repository = GitOptions(**options), Repository.open(Path.cwd())
     connection = connect(app, "lander")
+    if app.is_json:
+        connection = evolve(connection, say=connection.note)
     with closing(settings.shell(connection.stopping)) as shell, stop_signals(connection.stopping):
         lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
         lander.queue(connection)  # Report a mistake in an option before taking the role.

@@ -14,6 +14,7 @@ from cli.git import evidence
 from cli.git.merge import Merged, Merger, Rejected, Unchanged, find_landing, merge_message
 from cli.git.remote import Remote
 from cli.git.repository import Busy, Repository
+from cli.git.shell import mask
 from cli.worker.protocols import Client
 from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
 
@@ -96,6 +97,11 @@ class Lander:
             if last is None or last.error.code != error.code:
                 hint = f" — {error.hint}" if error.hint else ""
                 client.say(f"waiting {delivery['short']}  {error.message}{hint}")
+                if not error.retryable:
+                    # Only a person can remove this obstacle, and may not be watching the output.
+                    text = mask(f"Waiting to land: {error.message}{hint}")
+                    with suppress(MeshError):
+                        client.call("comment", {"node": task, "text": text})
 
     def _land(self, client: Client, delivery: QueuedDelivery) -> None:
         task, commit = delivery["id"], delivery["commit"]

@@ -12,20 +12,18 @@ from typing import Any, Final
 import click
 from attrs import frozen
 
-from cli.git.bundles import BundleRemote
 from cli.git.lander import Lander
 from cli.git.merge import Merger
-from cli.git.remote import VIA_MESH
+from cli.git.remote import DEFAULT_REMOTE
 from cli.git.repository import Repository
-from cli.git.server import ServerRemote
 from cli.git.shell import TIMEOUT_S, Shell
+from cli.git.transports import open_remote
 from cli.git.workspace import GitWorkspace
 from cli.git.worktree import Worktree
 from cli.worker.protocols import Workspace
 from cli.worker.workspaces import SharedFolder
 from mesh.core.errors import LocalError, UsageError
 
-_DEFAULT_REMOTE: Final = "origin"
 _INTERPRETER: Final = re.compile(r"(ba|z)?sh|python[\d.]*|node|ruby|perl")
 
 
@@ -103,14 +101,10 @@ class GitOptions:
 
     def lander(self, repository: Repository, shell: Shell, **selection: str | None) -> Lander:
         """Build a lander; *selection* are further arguments of `landing_queue`."""
-        branch, via = self.branch, self.via or _DEFAULT_REMOTE
+        branch, via = self.branch, self.via or DEFAULT_REMOTE
         if branch is None or not repository.is_branch_name(branch):
             raise UsageError(f"{branch!r:.80} is not a valid branch name", hint="for example: main")
-        remote = (
-            BundleRemote(repository, branch)
-            if via == VIA_MESH
-            else ServerRemote(repository, via, branch)
-        )
+        remote = open_remote(repository, via, branch)
         worktree = Worktree.named(repository, "landing")
         merger = Merger(worktree, branch, shell, self.check or None, self.setup_in(repository))
         selection |= {"branch": branch, "via": via, "repository": repository.identity()}

@@ -8,6 +8,7 @@ from cli.worker.protocols import Client
 
 #: The value of `--via` that selects bundles in the mesh's files. Any other names a git remote.
 VIA_MESH: Final = "mesh"
+DEFAULT_REMOTE: Final = "origin"
 
 
 class Remote(Protocol):

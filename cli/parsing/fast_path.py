@@ -24,7 +24,7 @@ RUNS: Final = {
     "hook": "cli.coding_agents.hook:run",
     "edit": "cli.commands.edit:run",
     "mcp": "cli.coding_agents.mcp_stdio:run",
-    "gate_check": "cli.worker.gate_check:run",
+    "gate_check": "cli.commands.gate_check:run",
     "artifacts": "cli.commands.files:artifacts",
     "attach": "cli.commands.files:attach",
     "file_get": "cli.commands.files:get",

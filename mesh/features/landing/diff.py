@@ -41,6 +41,7 @@ class DiffView(WorknodeRef):
     """A task's change. If `patch` is None, `unavailable` says why."""
 
     target: str | None
+    via: str | None
     base: str | None
     commit: str
     patch: str | None
@@ -70,6 +71,7 @@ async def diff(context: Context, args: DiffArgs) -> DiffView:
     return {
         **reference(replica, task_id),
         "target": target["branch"] if target else None,
+        "via": target["via"] if target else None,
         "base": commit_in(patch.meta.get("base")) if patch else base,
         "commit": commit,
         "patch": text,

@@ -61,7 +61,7 @@ _DIFF: Final = Operation(
     effect="read",
     help="Show the change that was made for a task.",
     text="The patch and the output of the landing check come from files attached to the task.",
-    answer="`id, short, title, target, base, commit, patch, truncated, unavailable`, "
+    answer="`id, short, title, target, via, base, commit, patch, truncated, unavailable`, "
     "`check` (`command, passed, output`) and `landed` (`branch, commit, merged, term`)",
     errors=((3, "no such task, or no commit is recorded on it"),),
     is_by_hand=True,

@@ -166,6 +166,9 @@ def test_a_protected_branch_suggests_an_integration_branch(worker: Workers, orig
     error = one.lander.obstacles[task]
     assert isinstance(error, Denied) and "protected branch" in error.message
     assert "mesh land integration --instead-of main" in error.hint
+    one.land()
+    (comment,) = one.client.show(task)["fields"]["comments"]
+    assert error.hint in comment["text"]
     assert one.client.stage(task) == "landing"
     other = worker(branch="integration")
     other.lander.selection = {**other.lander.selection, "instead_of": "main"}

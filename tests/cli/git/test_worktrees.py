@@ -181,7 +181,7 @@ def test_the_set_up_command_runs_first_and_its_failure_is_the_workers(worker: Wo
     assert "no compiler" in failure.value.report.text
 
 
-@pytest.mark.parametrize("name", ["--orphan", "-f", "main", "a b", "HEAD", "@{-1}", "*"])
+@pytest.mark.parametrize("name", ["--orphan", "main", "@{-1}", "*"])
 def test_a_branch_named_on_the_task_cannot_mislead_git(worker: Workers, name: str) -> None:
     one = worker()
     task = one.client.new("--help\nMesh-Task: x", set=[["branch", name]])

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from cli.commands.gate_check import _copy
 from cli.worker.code_metrics import findings, functions_of, read_lcov
-from cli.worker.gate_check import _copy
 from tests.cli.commands.test_git import Git, git, repository
 from tests.cli.machine import Machine
 

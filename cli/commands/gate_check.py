@@ -16,11 +16,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
+from cli.commands.work import connect
+from cli.git.repository import Repository
+from cli.git.transports import fetch_delivery
 from cli.output.gates import gate_check
 from cli.worker.code_metrics import findings, is_measured
 from cli.worker.plain import LATER
 from cli.worker.programs import git
-from mesh.core.errors import Precondition, Unavailable, UsageError
+from mesh.core.errors import MeshError, Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX
 
 if TYPE_CHECKING:
@@ -52,6 +55,8 @@ def _check(app: App, given: dict[str, Any]) -> int:
         app.session = find_session()[0]
     about = app.call("gate_check", {"node": node})
     commit = about["commit"] if about["is_check"] else None
+    if commit is not None:
+        _fetch(app, about["id"], commit)
     with _copy(commit) as top:
         files = about["files"]
         if any(map(is_measured, about["gates"])) and (given.get("all") or not files):
@@ -67,6 +72,16 @@ def _check(app: App, given: dict[str, Any]) -> int:
     code = Precondition.exit_code if found and not about["is_check"] else 0
     app.done(data, gate_check(data), code=code)
     return code
+
+
+def _fetch(app: App, task: str, commit: str) -> None:
+    """Get a commit that a worker with `--land` has published, unless it is already here."""
+    try:
+        repository = Repository.open(Path.cwd())
+        if not repository.has(commit):
+            fetch_delivery(repository, connect(app, "validator"), task, commit)
+    except MeshError as error:
+        app.warn(error)
 
 
 @contextmanager
