@@ -19,6 +19,7 @@ _SECONDS_CHARACTERS: Final = 19
 SPANS: Final = frozenset({"actual", "estimate", "expires_after", "max_duration", "span"})
 #: Fields that are days and times, which people mean by the clock beside them.
 _MOMENTS: Final = frozenset({"due", "not_before"})
+_REVIEW_FIELDS: Final = frozenset({"delivered", "attested", "reviewed", "override"})
 
 
 def create(data: dict[str, Any]) -> str:
@@ -122,9 +123,21 @@ def _as_people_say(name: str, value: Any) -> Any:
         from datetime import datetime  # noqa: PLC0415 - most answers have no such field
 
         return f"{datetime.fromisoformat(value).astimezone():%a %Y-%m-%d %H:%M}"
+    if name in _REVIEW_FIELDS and isinstance(value, dict) and "by" in value:
+        return _review_record(name, value)
     if isinstance(value, dict):
         return ", ".join(f"{key}: {known(one)}" for key, one in value.items() if one != [])
     return value
+
+
+def _review_record(name: str, record: dict[str, Any]) -> str:
+    """A delivery, or a verdict on one, in a line."""
+    delivery = record if name == "delivered" else record.get("delivered")
+    commit = delivery.get("commit") if isinstance(delivery, dict) else None
+    what = f"commit {str(commit)[:12]} " if commit else ""
+    verdict = "rejected " if record.get("findings") else "approved " if "findings" in record else ""
+    reason = f": {record['reason']}" if record.get("reason") else ""
+    return f"{what}{verdict}by {record['by']}{reason}"
 
 
 def _field(name: str, value: Any) -> list[str]:
@@ -148,7 +161,7 @@ def _item(item: Any) -> str:
 _NOTABLE: Final = frozenset({"review", "landing", "needs_answer", "paused"})
 _LINE: Final = frozenset({"kind", "path", "priority", "status", "title"})
 #: Kinds of which each day of work leaves more than it has tasks.
-_BESIDE: Final = frozenset({"agent", "alert", "message", "result"})
+_BESIDE: Final = frozenset({"agent", "alert", "artefact", "message", "result"})
 
 
 def brief(found: dict[str, Any]) -> str:

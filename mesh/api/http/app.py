@@ -27,7 +27,16 @@ from mesh.api.http import openapi
 from mesh.api.http.events import Events
 from mesh.api.http.files import FileRoutes
 from mesh.api.http.mcp_http import McpDoor
-from mesh.api.http.request import HEADERS, admitted, answering, body_of, refuse, respond, token_of
+from mesh.api.http.request import (
+    HEADERS,
+    admitted,
+    answering,
+    body_of,
+    refuse,
+    respond,
+    sized,
+    token_of,
+)
 from mesh.api.http.rest import Paths
 from mesh.api.http.streams import Streamed
 from mesh.api.http.ui import Page
@@ -76,12 +85,12 @@ class _Http:
 
     async def answer(self, request: Request) -> Response:
         operation = operation_of(request.path_params["name"])
-        with self.calls.place(operation):
+        with self.calls.place(sized(request, operation)):
             body = await body_of(request, operation.bytes_max)
             given = admitted(request, operation, body)
             if request.headers.get("accept") != LINES_TYPE:
                 return respond(*await self.calls.answer(operation, given, token_of(request)))
-        return self._lines(operation, given, token_of(request))
+        return self._lines(sized(request, operation), given, token_of(request))
 
     def _lines(self, operation: Operation, given: object, token: Token | None) -> Response:
         """What is told, then the answer."""

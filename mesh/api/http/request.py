@@ -53,6 +53,14 @@ def admitted(request: Request, operation: Operation, given: Any) -> Any:
     return given
 
 
+def sized(request: Request, operation: Operation) -> Operation:
+    """Lower the operation's size limit to this request's, to admit a small call as small."""
+    length = request.headers.get("content-length", "0")
+    if "transfer-encoding" in request.headers or not (length.isascii() and length.isdecimal()):
+        return operation
+    return operation._replace(bytes_max=min(operation.bytes_max, int(length[:18])))
+
+
 async def body_of(request: Request, bytes_max: int) -> Any:
     """The JSON value that was sent; an empty object if there is none. Raises UsageError."""
     data = bytearray()
@@ -109,7 +117,7 @@ async def ask(calls: Calls, request: Request, name: str, given: dict[str, Any]) 
     operation = operation_of(name)
     known = {key: value for key, value in given.items() if value is not None}
     arguments = admitted(request, operation, known)
-    with calls.place(operation):
+    with calls.place(sized(request, operation)):
         document, status = await calls.answer(operation, arguments, token_of(request))
     if "error" in document:
         raise error_of({**document, "status": status})

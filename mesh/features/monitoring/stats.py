@@ -19,6 +19,7 @@ from mesh.features.tasks.ready import BacklogCounts, count
 from mesh.observe.processes import own_memory
 from mesh.operations.args import StatsArgs
 from mesh.operations.context import Context
+from mesh.operations.timeslice import READ_AT_ONCE, Turns
 from mesh.worknode.task_state import Step
 
 #: What is said of agents is of so long.
@@ -97,7 +98,7 @@ async def stats(context: Context, args: StatsArgs) -> Stats:
 
 
 async def figures(context: Context) -> Stats:
-    """Measured now, or counted since the node's start. Cost: O(tasks), some 20 ms for 100,000."""
+    """Measured now, or counted since the node's start. Cost: O(tasks), in time slices."""
     import resource  # noqa: PLC0415 - no command needs it
 
     node = context.node
@@ -133,7 +134,7 @@ async def figures(context: Context) -> Stats:
         "storage": _shown(node.commits),
         "operations": calls,
         "tasks": count(context),
-        "agents": _agents(context),
+        "agents": await _agents(context),
         "duplicates": len(node.tasks.duplicated),
     }
 
@@ -157,16 +158,20 @@ class _Work:
     busy_ms: int = 0
 
 
-def _agents(context: Context) -> list[AgentStats]:
+async def _agents(context: Context) -> list[AgentStats]:
     """Those that have held a task within the last hour, whoever's they are."""
     tasks, store = context.node.tasks, context.node.replica.store
-    tasks.refresh()
+    turns = Turns(context.node)
+    while not tasks.look_back(READ_AT_ONCE):
+        await turns.next()
     now_ms = context.node.now().wall_ms
     since_ms = now_ms - round(1000 * WORK_S)
     found: defaultdict[str, _Work] = defaultdict(_Work)
-    for task_id, row in tasks.rows.items():
-        if row.holder is None and row.ended_ms < since_ms:
-            continue
+    recent = [pair for pair in tasks.rows.items() if pair[1].holder or pair[1].ended_ms >= since_ms]
+    for task_id, row in recent:
+        await turns.next()
+        if context.node.replica.store is not store:
+            break  # The replica was rebuilt meanwhile, and these rows are void.
         course = store.course(task_id)
         if row.holder is not None:
             _add_time(found[who_holds(context, row.holder)], row.holder, since_ms, now_ms)

@@ -16,7 +16,7 @@ from mesh.operations.args import LogArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import Turns
-from mesh.worknode.delivery import DELIVERED
+from mesh.worknode.delivery import DELIVERED, LANDED
 from mesh.worknode.names import above
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import iso
@@ -25,7 +25,7 @@ from mesh.worknode.view import HIDDEN, kind_of
 #: Entries that one call reads, from the newest back.
 ENTRIES_MAX: Final = 20_000
 #: Kinds that the mesh maintains for itself.
-_BOOKKEEPING: Final = frozenset({"", "agent", "process", "folder", "result"})
+_BOOKKEEPING: Final = frozenset({"", "agent", "artefact", "process", "folder", "result"})
 
 
 class Activity(WorknodeRef):
@@ -92,7 +92,8 @@ def _action(payloads: Sequence[object], names: Sequence[str]) -> str | None:
     if ops.Create in found:
         return "created"
     if isinstance(result, ops.Result):
-        return "completed" if result.ok else "failed"
+        has_landed = any(getattr(payload, "name", "") == LANDED for payload in payloads)
+        return "failed" if not result.ok else "landed" if has_landed else "completed"
     if ops.Release in found:
         return "delivered" if DELIVERED in names else "released"
     if ops.Claim in found:

@@ -278,3 +278,11 @@ def test_every_operation_names_its_arguments_once() -> None:
     for operation in dispatch.OPERATIONS.values():
         names = [argument.name for argument in operation.arguments]
         assert len(set(names)) == len(names) and "session" not in names
+
+
+async def test_calls_are_admitted_by_their_real_size(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.api.calls.LARGE_AT_ONCE_MAX", 0)
+    async with served(tmp_path / "a") as ask:
+        task = json.loads((await ask("create", {"title": "x"}))[2])["data"]["id"]
+        assert (await ask("done", {"node": task, "result": "x" * 2_000_000}))[0] == 503
+        assert (await ask("done", {"node": task, "result": "ok"}))[0] == 200

@@ -1,0 +1,18 @@
+"""`stats` counts recent work without holding up other calls."""
+
+from mesh.features.monitoring.stats import _agents
+from tests.mesh.features.tasks.test_lifecycle import desk
+
+
+async def test_other_calls_get_a_turn_between_the_tasks_of_stats(tmp_path, monkeypatch):
+    turns = []
+
+    async def take_turn(_):
+        turns.append(1)
+
+    async with desk(tmp_path) as mesh:
+        for _ in range(5):
+            await mesh.do("done", "ada", node=await mesh.new())
+        monkeypatch.setattr("mesh.operations.timeslice.Turns.next", take_turn)
+        [agent] = await _agents(mesh.context)
+    assert agent["completed"] == 5 and len(turns) >= 5
