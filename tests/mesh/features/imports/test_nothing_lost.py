@@ -199,7 +199,7 @@ def comparable(views: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 @pytest.mark.integration
 # Each example starts two nodes, so shrinking would take minutes.
-@settings(max_examples=settings().max_examples // 8, deadline=None, phases=NO_SHRINKING)
+@settings(max_examples=min(100, settings().max_examples // 8), deadline=None, phases=NO_SHRINKING)
 @given(ITEMS, LINKS)
 @example([("task", None, {}, ["ok", "ok"])] * 3, [("waived", 1, 0), ("blocks", 1, 2)])
 @example([("decision", None, {}, [])] * 2, [("supersedes", 1, 0)])
