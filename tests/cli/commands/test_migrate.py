@@ -43,7 +43,7 @@ def test_a_file_of_tasks_moves_whole_and_takes_no_more_work(
     (said,) = found["first"]["fields"]["comments"]
     assert (said["text"], said["author"]) == ("half of it", "ana")
     assert re.match(r"20\d\d-", said["at"])
-    assert [one["title"] for one in founded.ok("ready")] == ["last", "waits"]
+    assert [one["title"] for one in founded.ok("ready")] == ["waits"], "its project blocks last"
 
 
 def test_what_is_no_such_file_is_left_alone(founded: Machine, tmp_path: Path) -> None:
