@@ -22,7 +22,8 @@ __all__ = [
 
 def forget(found: dict[str, Any]) -> str:
     """Who is off the list."""
-    return f"✓ {peer_name(found)} is forgotten here; if it calls again, it is back"
+    where = "on all nodes" if found.get("everywhere") else "here"
+    return f"✓ {peer_name(found)} is forgotten {where}; if it calls again, it is back"
 
 
 def rename(data: dict[str, Any]) -> str:

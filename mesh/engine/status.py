@@ -27,9 +27,10 @@ from mesh.gossip.membership import PeerView
 from mesh.gossip.messages import Clock, Hello
 from mesh.gossip.reconcile import LinkSync
 from mesh.replica.replica import Replica
+from mesh.replica.transient import current_members
 from mesh.replica.write.grants import session_of
 from mesh.swarm.heartbeats import FEATURE_BEATS
-from mesh.worknode.node_profile import has_left, name_on_card
+from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.text import iso
 
 #: Revocations that a status names.
@@ -143,7 +144,7 @@ def status_of(
         ),
         "outdated": _outdated(replica, links.values()),
         "dials": _dials(view for view in peers if view not in known),
-        "members": sum(not has_left(replica.store, member) for member in members),
+        "members": len(current_members(replica, {view.node for view in known})),
         "member": is_member,
         # Of who is not (yet) a member nobody can say whether its use of a ticket is confirmed.
         "provisional": replica.held.ledger.join_keys.provisional(replica.author)

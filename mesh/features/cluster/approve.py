@@ -55,7 +55,14 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
             )
         made = await invite(
             context,
-            InviteArgs(role=args["role"], under=args["under"], ttl=_TTL, uses=1, no_address=False),
+            InviteArgs(
+                role=args["role"],
+                under=args["under"],
+                ttl=_TTL,
+                uses=1,
+                no_address=False,
+                ephemeral=False,
+            ),
         )
         await offered.admit(made["ticket"])
     finally:

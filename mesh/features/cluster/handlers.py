@@ -26,6 +26,7 @@ from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, St
 from mesh.operations.context import Context
 from mesh.operations.timeslice import READ_AT_ONCE
 from mesh.operations.version import VERSION
+from mesh.replica.transient import current_members, ephemeral_label, forget_write
 from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.resolve import resolve
@@ -77,6 +78,12 @@ class InviteResult(TypedDict):
     tickets: list[str]
     expires_at: str
     role: str
+
+
+class ForgetResult(PeerStatus):
+    """The forgotten peer, and whether all nodes forget it."""
+
+    everywhere: bool
 
 
 class DownResult(TypedDict):
@@ -143,9 +150,11 @@ async def peers(context: Context, _: PeersArgs) -> list[PeerStatus]:
     return found
 
 
-async def forget(context: Context, args: ForgetArgs) -> PeerStatus:
+async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
     wanted = args["peer"]
     known = await peers(context, {})
+    if args["everywhere"]:
+        known += _unlisted(context, {peer["node_id"] for peer in known})
     found = [peer for peer in known if peer["name"] == wanted]
     found = found or [p for p in known if searchable(p["name"] or "") == searchable(wanted)]
     found = found or [peer for peer in known if peer["node_id"].startswith(wanted.lower())]
@@ -161,11 +170,33 @@ async def forget(context: Context, args: ForgetArgs) -> PeerStatus:
         raise Precondition(
             f"{wanted!r:.80} is connected, so it is not gone", hint="stop its node first"
         )
-    await context.node.forget(NodeKey(bytes.fromhex(peer["node_id"])))
+    key = NodeKey(bytes.fromhex(peer["node_id"]))
+    if args["everywhere"]:
+        await context.submit([forget_write(context.node.replica, key)])
+    await context.node.forget(key)
     # That it is down is no news to anybody any more.
     if writes := over(context.node.replica, peer["node_id"]):
         await context.submit(writes)
-    return peer
+    return {**peer, "everywhere": args["everywhere"]}
+
+
+def _unlisted(context: Context, listed: set[str]) -> list[PeerStatus]:
+    """Return the members that this node does not list as peers; other nodes still may."""
+    node, label = context.node, context.labels()
+    return [
+        {
+            "node_id": key.hex(),
+            "name": label(key),
+            "address": None,
+            "state": "unknown",
+            "region": None,
+            "rtt_ms": None,
+            "in_sync": None,
+            "last_heard_s": None,
+        }
+        for key in current_members(node.replica, ())
+        if key != node.node_key and key.hex() not in listed
+    ]
 
 
 async def sync(context: Context, args: SyncArgs) -> SyncResult:
@@ -207,8 +238,11 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
     exp_ms = node.now().wall_ms + ttl_ms
     role = role_of(replica.store, args["role"])
     addresses = () if args["no_address"] else _addresses(context)
+    label = ephemeral_label(role.name) if args["ephemeral"] else role.name
     tickets = [
-        await _ticket(context, under=under, role=role, exp_ms=exp_ms, addresses=addresses)
+        await _ticket(
+            context, under=under, role=role, label=label, exp_ms=exp_ms, addresses=addresses
+        )
         for _ in range(args["uses"])
     ]
     return {
@@ -220,7 +254,13 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
 
 
 async def _ticket(
-    context: Context, *, under: WorknodeId, role: Role, exp_ms: int, addresses: tuple[Address, ...]
+    context: Context,
+    *,
+    under: WorknodeId,
+    role: Role,
+    label: str,
+    exp_ms: int,
+    addresses: tuple[Address, ...],
 ) -> str:
     """One ticket for one use: two uses of one join key would fork its log."""
     node = context.node
@@ -238,7 +278,7 @@ async def _ticket(
             (CAVEAT_GRANTS, 1),
             (CAVEAT_ISSUE_BEFORE, exp_ms),
         ),
-        label=role.name,
+        label=label,
     )
     assert isinstance(grant, bytes)
     # Asked anew after the wait: the replica is replaced when a commit fails.

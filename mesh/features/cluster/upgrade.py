@@ -14,11 +14,11 @@ from mesh.operations.args import UpgradeArgs
 from mesh.operations.context import Context
 from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES
 from mesh.replica.replica import RULES_VERSION
+from mesh.replica.transient import current_members
 from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
 from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
-from mesh.worknode.node_profile import has_left
 
 #: What somebody does not do whose version lacks a feature.
 _LACKS: Final = {
@@ -56,8 +56,8 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
     node, replica = context.node, context.node.replica
     hellos, refused = node.hellos(), _refused(node_status(node))
     members: list[MemberVersion] = []
-    for key in sorted(replica.held.ledger.members()):
-        if key == node.node_key or has_left(replica.store, key):
+    for key in current_members(replica, node.peer_names()):
+        if key == node.node_key:
             continue
         hello = hellos.get(key)
         members.append(

@@ -16,6 +16,7 @@ from mesh.core.writes import Write
 from mesh.features.monitoring.alerts import Alert, Alerts
 from mesh.features.monitoring.channels import deliver
 from mesh.features.monitoring.checks import CHECKS, Check
+from mesh.features.monitoring.departures import prune_peers
 from mesh.features.monitoring.peer_down import outlived, over, writes
 from mesh.features.monitoring.problem import Problem
 from mesh.node.node import Node
@@ -145,7 +146,9 @@ async def watch_over(
     """Look after *node* until it stops."""
     monitor = node.services.add(Monitor(node, settings, backup_folder))
     try:
-        await monitor.run()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(prune_peers, node)
+            await monitor.run()
     finally:
         node.services.remove(Monitor)
 

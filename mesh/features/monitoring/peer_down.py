@@ -15,10 +15,12 @@ from capability.ids import CLASS_OWN, NodeKey, WorknodeId, digest, own_key, work
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.hlc import milliseconds
 from mesh.core.writes import Create, SetRegister, Write
+from mesh.features.monitoring.departures import departed
 from mesh.features.monitoring.problem import Problem
 from mesh.gossip.targets import PeerView
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
+from mesh.replica.transient import is_ephemeral
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.reading import look
 
@@ -34,8 +36,12 @@ _ORDER: Final = b"worknode-mesh alert order"
 
 def down(node: Node) -> Iterator[Problem]:
     """The members that were heard since this node's start, are silent, and are ours to tell of."""
-    now, beats = node.now(), node.beats
-    members = node.replica.held.ledger.members()
+    now, beats, replica = node.now(), node.beats, node.replica
+    # Ephemeral machines neither raise these alerts nor are their subject.
+    members = {key for key in replica.held.ledger.members() if not is_ephemeral(replica, key)}
+    if node.node_key not in members:
+        return
+    members -= departed(node)
     silent: dict[NodeKey, float] = {}
     views = node.known_peers()
     for view in views:
@@ -54,7 +60,9 @@ def down(node: Node) -> Iterator[Problem]:
         who = said_by(node.replica, key, now.wall_ms - round(1000 * silent_s))
         if who == node.node_key or (who is None and silent_s >= DOWN_S + turn * TURN_S):
             name = f"{names.get(key, '')} ({key.hex()[:8]})".strip()
-            remedy = f"look at that machine; if it is gone for good: mesh forget {key.hex()[:8]}"
+            remedy = (
+                f"check that machine; if it is gone: mesh forget {key.hex()[:8]} [--everywhere]"
+            )
             yield Problem(key.hex(), f"the node {name} is down: not heard for a minute", remedy)
 
 

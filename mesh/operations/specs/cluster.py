@@ -31,6 +31,12 @@ _INVITE: Final = Operation(
             help="How many tickets; each is for one node.",
         ),
         Argument("no_address", "flag", default=False, help="Leave out where this node listens."),
+        Argument(
+            "ephemeral",
+            "flag",
+            default=False,
+            help="For short-lived machines: their absence raises no alert, and peers forget them.",
+        ),
     ),
     effect="write",
     is_by_hand=True,
@@ -70,11 +76,17 @@ FAMILY: Final = Family(
                 Argument(
                     "peer", required=True, place="PEER", help="Its name, or how its id begins."
                 ),
+                Argument(
+                    "everywhere",
+                    "flag",
+                    default=False,
+                    help="Remove it from the lists of all nodes. Needs ADMIN.",
+                ),
             ),
-            help="Take a peer that is gone off this node's list.",
+            help="Remove a peer that is gone from this node's list.",
             text="Nothing is taken from it: its work and its rights stay, and if it calls again it "
             "is back on the list.",
-            answer="the peer, as in `status`",
+            answer="the peer, as in `status`, and `everywhere`",
             errors=((3, "no such peer"), (4, "several have that name"), (5, "it is connected")),
         ),
         Operation(

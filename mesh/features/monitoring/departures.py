@@ -1,0 +1,45 @@
+"""Peers that are not expected back: they raise no alert, and are taken off the peer list."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from capability.ids import NodeKey
+from mesh.core.errors import MeshError
+from mesh.node.node import Node
+from mesh.replica.transient import forgotten, is_ephemeral
+from mesh.swarm.heartbeats import MISSED_MIN
+
+#: Between two passes over the peer list.
+PRUNE_S: Final = 1.0
+
+
+def departed(node: Node) -> set[NodeKey]:
+    """Return the disconnected peers that were ephemeral, or were forgotten mesh-wide."""
+    replica, beats, now = node.replica, node.beats, node.now()
+    absent = [view for view in node.known_peers() if view.node and view.state != "connected"]
+    marks = forgotten(replica) if absent else {}
+    found = set()
+    for view in absent:
+        beat, heard_s = beats.last_beat(view.node), beats.last_heard_s(view.node, now)
+        # One that is still heard through other nodes merely has no link to this one.
+        patience_s = MISSED_MIN * (beat.beat_ms if beat else beats.beat_ms) / 1000
+        is_silent = view.state == "waiting" and (heard_s is None or heard_s > patience_s)
+        seen_ms = view.last_seen_ms if heard_s is None else now.wall_ms - 1000 * heard_s
+        if (is_silent and is_ephemeral(replica, view.node)) or marks.get(view.node, -1) > seen_ms:
+            found.add(view.node)
+    return found
+
+
+async def prune_peers(node: Node) -> None:
+    """Stop listing and dialling departed peers, for as long as the node runs."""
+    while True:
+        # A node that is too busy, or cannot write, tries again.
+        with suppress(MeshError):
+            await node.settled()
+            for peer in sorted(departed(node)):
+                await node.forget(peer)
+        await trio.sleep(PRUNE_S)

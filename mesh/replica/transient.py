@@ -1,0 +1,69 @@
+"""
+Members whose absence is expected: ephemeral machines, and those forgotten mesh-wide.
+
+Neither loses any right. Both marks use existing formats, so older nodes store and ignore them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from capability.bodies import JOIN
+from capability.ids import NodeKey
+from capability.limits import LABEL_BYTES_MAX
+from capability.ops import NS_CONFIG
+from crdt.cells import SET, DotCell
+from crdt.hlc import milliseconds
+from mesh.core.writes import AddToSet, Write
+from mesh.replica.replica import Replica
+from mesh.worknode.node_profile import has_left
+
+#: Ends the label of an ephemeral machine's ticket, which the inviter signs.
+_EPHEMERAL: Final = " (ephemeral)"
+#: The root's set of node keys; its namespace requires ADMIN.
+_FORGOTTEN: Final = (NS_CONFIG, "_forgotten")
+
+
+def ephemeral_label(role: str) -> str:
+    """Return the label of a ticket for an ephemeral machine."""
+    return role.encode()[: LABEL_BYTES_MAX - len(_EPHEMERAL)].decode(errors="ignore") + _EPHEMERAL
+
+
+def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
+    """Whether the member joined with an ephemeral ticket."""
+    tickets = (one.parent for _, one in replica.held.ledger.grants_to(member))
+    return any(
+        ticket and ticket.akind == JOIN and ticket.grant and ticket.grant.label.endswith(_EPHEMERAL)
+        for ticket in tickets
+    )
+
+
+def forget_write(replica: Replica, member: NodeKey) -> Write:
+    """Return the write that makes every node forget the member."""
+    return AddToSet(replica.store.root, *_FORGOTTEN, member)
+
+
+def forgotten(replica: Replica) -> dict[bytes, int]:
+    """Return when each member was last forgotten mesh-wide, in wall ms."""
+    cell = replica.store.cell(replica.store.root, (*_FORGOTTEN, SET))
+    found: dict[bytes, int] = {}
+    for hlc, key in cell.dots.values() if isinstance(cell, DotCell) else ():
+        if isinstance(key, bytes):
+            found[key] = max(found.get(key, 0), milliseconds(hlc))
+    return found
+
+
+def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeKey]:
+    """Return the members that have not left. Transient ones count only while they are *listed*."""
+    marks = forgotten(replica)
+    return [
+        key
+        for key in replica.held.ledger.members()
+        if not has_left(replica.store, key)
+        and (
+            key in listed
+            or key == replica.author
+            or not (key in marks or is_ephemeral(replica, key))
+        )
+    ]
