@@ -359,6 +359,12 @@ DRILLS: Final[dict[str, Drill]] = {
         ("few lost claims", "begun once"),
         seed=1,
     ),
+    "progress not gossiped": Drill(
+        "progress reaches peers only with the log (`mesh.swarm.progress`)",
+        plant("mesh.swarm.progress:Progress", "handle", never([])),
+        evolve(_HELPING, minutes=1.0, load=evolve(_HELPING.load, work_s=20.0, reports=True)),
+        ("fresh progress",),
+    ),
     "started unconfirmed": Drill(
         "work starts before the peers have seen the claim (`mesh.swarm.confirmations`)",
         plant("mesh.swarm.confirmations:Confirmations", "confirm", mistakes.confirms_at_once),

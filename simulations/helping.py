@@ -19,12 +19,14 @@ from attrs import define, field
 from capability.ids import CLASS_SHARED, WorknodeId, session_id, worknode_id
 from capability.ops import NS_PLAIN
 from crdt.cells import dot_entry
-from mesh.core.inputs import Confirm, Idle
+from mesh.core.inputs import SOFT, Confirm, Idle
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
 from mesh.swarm.offers import Offers, is_silent
 from mesh.swarm.waiting import Waiting
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.store import PROGRESS
 from simulations.agents import LEASE_MS
+from simulations.checkers.fresh_progress import REPORT_S, FreshProgress
 from simulations.checkers.hands import Hands
 from simulations.checkers.starts import FewLost, Starts
 from simulations.homes import swarm_of
@@ -70,6 +72,8 @@ class Helping(Watcher):
     #: Whether everybody does the tasks of his region alone, for comparison.
     stays_home: bool = False
     lending: Lending | None = None
+    #: If set, agents report their progress while they work.
+    fresh: FreshProgress | None = None
     random: Random = field(init=False)
     is_stopped: bool = False
     #: (where the agent is, where the task is) → tasks of which the first result came from there.
@@ -94,6 +98,8 @@ class Helping(Watcher):
     def start(self) -> None:
         for watcher in (self, self.starts, self.lost):
             self.world.watch.add(watcher)
+        if self.fresh is not None:
+            self.world.watch.add(self.fresh)
         if self.lending is not None:
             self.lending.start()
         for host in self.world.hosts:
@@ -251,9 +257,19 @@ class Helping(Watcher):
             self.starts.begin(hand.host, hand.task)
             work_s = self.work_s * self.random.uniform(0.8, 1.2)
             self.world.after(round(work_s * 1_000_000), self._end, hand)
+            self._report(hand, hand.task, 1)
         else:
             self.lost.lose(left=sum(self.tasks.values()) - len(self._finished))
             self._plan(hand, 0)
+
+    def _report(self, hand: Hand, task: WorknodeId, percent: int) -> None:
+        if self.fresh is None or hand.task != task or percent > 100 or not self._holds(hand):
+            return
+        if percent > 1:
+            self.fresh.expect(hand.host, task, percent - 1)
+        write = SetRegister(task, *PROGRESS, percent)
+        self.world.submit(hand.host, write, level=SOFT, session=hand.session)
+        self.world.after(round(REPORT_S * 1_000_000), self._report, hand, task, percent + 1)
 
     def _end(self, hand: Hand) -> None:
         if self._holds(hand):

@@ -244,7 +244,9 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         strikes=lambda _hosts, _minutes: (),
         latency="wan",
         regions=("us-east", "us-west", "eu"),
-        load=Load(0.0, 0.0, intruders=0, hands=20, tasks=(("us-east", 240),), work_s=30.0),
+        load=Load(
+            0.0, 0.0, intruders=0, hands=20, tasks=(("us-east", 240),), work_s=30.0, reports=True
+        ),
     ),
     "thousand": Scenario(
         "a thousand full replicas, half of the time in two halves",

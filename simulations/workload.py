@@ -18,6 +18,7 @@ from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.replica.write.writer import Submitted
 from simulations.agents import Agents
+from simulations.checkers.fresh_progress import FreshProgress
 from simulations.files import FileLoad
 from simulations.helping import Helping
 from simulations.intruder import Intruder
@@ -84,6 +85,8 @@ class Load:
     is_confined: bool = False
     #: Files that hosts fetch from each other; see `simulations.files`.
     files: int = 0
+    #: Whether these sessions report their progress.
+    reports: bool = False
 
     def at(self, pace: float) -> Load:
         """The same writes, so many times as often."""
@@ -152,6 +155,7 @@ class Workload(Watcher):
                 self.world, load.hands, dict(load.tasks), load.work_s, load.stays_home
             )
             self.helping.lending = Lending(self.world) if load.is_confined else None
+            self.helping.fresh = FreshProgress(self.world) if load.reports else None
             self.helping.start()
         if self.load.files:
             FileLoad(self.world, self.load.files).start()

@@ -351,6 +351,7 @@ class FileUploadArgs(TypedDict):
 
 class ForgetArgs(TypedDict):
     peer: str
+    everywhere: bool
 
 
 class GateAddArgs(TypedDict):
@@ -450,6 +451,7 @@ class InviteArgs(TypedDict):
     ttl: str
     uses: int
     no_address: bool
+    ephemeral: bool
 
 
 class KindAddArgs(TypedDict):

@@ -82,3 +82,10 @@ def test_another_delegator_grants_the_right_while_the_founder_is_cut_off() -> No
     result = simulate(confined(Strike(30_500_000, 240 * SECOND_US, "halves", (0,))))
     assert result.violations == ()
     assert result.worked["eu for us-east"] >= 4
+
+
+def test_progress_stays_fresh_over_relays_and_converges_after_a_partition() -> None:
+    cut = Strike(70 * SECOND_US, 40 * SECOND_US, "halves", (0, 1))
+    plan = plan_of("steal_race", nodes=5, minutes=5.0)
+    load = evolve(plan.load, hands=2, tasks=(("us-east", 30),), work_s=80.0)
+    assert simulate(evolve(plan, load=load, strikes=(cut,), overlay="tree")).violations == ()
