@@ -24,7 +24,6 @@ from capability.ids import NodeKey
 from capability.keys import SeedSigner
 from capability.passphrase import SEALED, WrongPassphrase, opened
 from crdt.classes import frozen
-from mesh.consensus.voting import META_VOTING
 from mesh.core.errors import MeshError, Precondition, StorageError, UsageError
 from mesh.core.records import PutMeta
 from mesh.node.backup import (
@@ -191,8 +190,7 @@ def _made(stage: Home, told: dict[str, Any], wall_ms: int) -> tuple[NodeKey, int
         if has_met:
             reason = f"this home was restored from a back-up of {iso(made_ms)}"
             restored = PutMeta(META_RESTORED, str(wall_ms).encode())
-            votes_no_more = PutMeta(META_VOTING, key)
-            store.commit([PutMeta(META_BLOCKED, reason.encode()), restored, votes_no_more])
+            store.commit([PutMeta(META_BLOCKED, reason.encode()), restored])
     try:
         waits = repair_home(stage).waits
     except MeshError as error:

@@ -25,22 +25,24 @@ from mesh.features.voting.voters import claim_writes, exclusive, voters_write
 from mesh.operations.args import VotersRecoverArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import create_writes
+from mesh.worknode.delivery import DELIVERED, LAND
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
+from mesh.worknode.task import PAUSE
 from mesh.worknode.text import instant_value, node_value
-from mesh.worknode.view import kind_of
+from mesh.worknode.view import HIDDEN, kind_of
 from mesh.worknode.voters import named
 
 #: When the task was last recovered. It is in the namespace that requires ADMIN, so one batch both
 #: checks the permission and leaves a record for the audit.
 _RECOVERED: Final = "_recovered"
 #: Fields that describe the original task's own attempts or origin.
-_NOT_INHERITED: Final = frozenset(
-    {"title", "delivered", "_result", "_question", "close_reason", "closed_at", "source_id"}
-)
+_NOT_INHERITED: Final = frozenset({"title", DELIVERED, "close_reason", "closed_at", "source_id"})
+#: Hidden fields are records of past attempts, except for these settings.
+_HIDDEN_SETTINGS: Final = frozenset({LAND, PAUSE, "_repository"})
 _WARNING: Final = "the task may run twice: an absent node may have started or finished it"
 
 
@@ -167,7 +169,8 @@ def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> I
     """Give the successor the task's fields and gates."""
     fields = look(context.node.replica, task)
     for ns, name, cell_type in fields.cell_keys():
-        if ns not in {NS_PLAIN, NS_PLAN} or name in _NOT_INHERITED:
+        is_setting = name in _HIDDEN_SETTINGS or not name.startswith(HIDDEN)
+        if ns != NS_PLAN and (ns != NS_PLAIN or not is_setting or name in _NOT_INHERITED):
             continue
         if cell_type == REGISTER:
             yield SetRegister(successor, ns, name, fields.register(ns, name))

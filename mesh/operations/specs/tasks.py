@@ -144,7 +144,8 @@ _PROGRESS: Final = Operation(
     effect="write",
     acts=True,
     help="Say how far a task is.",
-    text="As often as one likes: reports are coalesced for some seconds before they spread.",
+    text="The value is durable here at once. It is gossiped to the other nodes within a second, "
+    "and enters the log with the task's next write or after two minutes.",
     answer=_CLAIMED,
     needs="WRITE",
     errors=(_MISSING, _LOST, _DENIED),
