@@ -22,6 +22,8 @@ _RUN: Final = (
     f"import sys; sys.path.insert(0, {FOLDER!r}); "
     "from cli.daemon.main import main; sys.exit(main())"
 )
+#: A supervised command may start the node, which must not end with that command's process tree.
+_TREE_MARKERS: Final = ("MESH_PROCESS", "MESH_WORKER")
 
 
 class Launched(NamedTuple):
@@ -43,8 +45,7 @@ def launch(home: str) -> Launched:
         # Arguments, no shell; a session of its own, so that the terminal's end is not its end.
         process = subprocess.Popen(  # noqa: S603 - our own interpreter, a fixed list
             [sys.executable, "-P", "-c", _RUN, str(theirs.fileno()), home],
-            # An agent that is looked after may start the node: it is none of that one's then.
-            env={name: value for name, value in os.environ.items() if name != "MESH_PROCESS"},
+            env={name: value for name, value in os.environ.items() if name not in _TREE_MARKERS},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,

@@ -15,7 +15,7 @@ from typing import Final, assert_never
 
 from attrs import define, evolve, frozen
 
-from cli.worker.protocols import Call, Outcome, Report
+from cli.worker.protocols import Call, Fault, Outcome, Report
 from mesh.core.workers import ClaimState
 
 #: How long a command may keep running after it has concluded the attempt itself.
@@ -66,6 +66,7 @@ class Exited:
     """The command has exited; *report* is the driver's interpretation."""
 
     report: Report
+    by_signal: bool = False
 
 
 Event = Stop | ClaimChanged | Aborted | Output | Tick | Exited
@@ -82,10 +83,21 @@ class Attempt:
     _concluded_s: float | None = None
     _termination: Report | None = None
     _exit: Report | None = None
+    _was_signalled: bool = False
 
     @property
     def must_terminate(self) -> bool:
         return self._termination is not None
+
+    @property
+    def was_cut_short(self) -> bool:
+        """Whether the command failed at an arbitrary point, so that its effects are unknown."""
+        report = self.report()
+        if self._exit is None or self.claim is not ClaimState.HELD or report.fault is Fault.LOGIN:
+            return False
+        return report.outcome in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED} and (
+            self.must_terminate or self._was_signalled or report.fault is Fault.QUOTA
+        )
 
     def handle(self, event: Event, now_s: float) -> None:
         match event:
@@ -99,8 +111,8 @@ class Attempt:
                 self.last_output_s = now_s
             case Tick():
                 self._check_deadlines(now_s)
-            case Exited(report):
-                self._exit = report
+            case Exited(report, by_signal):
+                self._exit, self._was_signalled = report, by_signal
             case _:
                 assert_never(event)
 

@@ -22,6 +22,8 @@ class Delivery:
     connection: Connection
     assignment: Assignment
     report: Report
+    #: Where the worker was started.
+    folder: Path
     has_run: bool
     #: Whether the result awaits review or landing.
     is_pending: bool = False
@@ -49,7 +51,7 @@ class Delivery:
         return True
 
     def _final(self) -> Call | None:
-        task, folder = self.assignment.task["id"], str(Path.cwd())
+        task, folder = self.assignment.task["id"], str(self.folder)
         return final_call(task, self.report, folder=folder, has_run=self.has_run)
 
     def _spool(self) -> None:

@@ -113,6 +113,10 @@ class Execution:
             failure = self._masked(self._explain(error))
             return evolve(failure, records=(*report.records, *failure.records))
 
+    @property
+    def was_cut_short(self) -> bool:
+        return self._attempt.was_cut_short
+
     def _masked(self, report: Report) -> Report:
         return evolve(report, text=self._masker.mask(report.text))
 
@@ -173,7 +177,7 @@ class Execution:
             last_line = streams["stdout"].flush()
             self._note_progress(last_line)
             log.write(last_line + streams["stderr"].flush())
-        self._handle(Exited(run.finish(exit_code)))
+        self._handle(Exited(run.finish(exit_code), by_signal=exit_code < 0))
 
     def _run_command(
         self,

@@ -23,11 +23,11 @@ def _claim(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:
     task = send("ready", {**task_filter, "claim": True, "waits": True})
     if task is not None:
         releases = min(task["claim"]["attempt"] - 1, FREE_RELEASES_MAX)
-        return {"task": task, "releases": releases, "empty": False}
+        return {"task": task, "empty": False, "releases": releases, "exclusive": False}
     left = send("backlog", task_filter)
     is_empty = not (left["ready"] or left["claimed"] or left["later"])
     time.sleep(min(_POLL_S, arguments["seconds"]))
-    return {"task": None, "releases": 0, "empty": is_empty and arguments["until_empty"]}
+    return {"task": None, "empty": is_empty and arguments["until_empty"]}
 
 
 def _status(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:

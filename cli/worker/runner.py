@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from attrs import define, evolve, field
@@ -25,7 +26,7 @@ from cli.worker.delivery import Delivery
 from cli.worker.execution import Execution, Toolkit
 from cli.worker.protocols import Assignment, Fault, Outcome, Report
 from mesh.core.errors import LocalError, MeshError, Unavailable
-from mesh.core.workers import job_session
+from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.storage.worker_registry import Registration
 
@@ -72,6 +73,7 @@ class Worker:
     breaker: Breaker
     failure: MeshError | None = None
     counts: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
+    _folder: Path = field(factory=Path.cwd)
     #: Set when no further task is to be started.
     _closing: threading.Event = field(factory=threading.Event)
     #: Guards the breaker, the counts, `_busy` and `_skipped`.
@@ -140,6 +142,8 @@ class Worker:
             if not threads:
                 break
             threads[0].join(_TICK_S)
+        if self.connection.stopping.is_set() and self._busy:
+            self.connection.note("ending the commands and releasing their tasks …")
         self._closing.set()
 
     def _shut_down(self, threads: list[threading.Thread]) -> None:
@@ -174,12 +178,13 @@ class Worker:
                 is_new = task["claim"]["token"] != last_token
                 may_start = is_new and self.breaker.admits(job.session, time.time())
                 self._busy.add(job.session)
+            assignment = Assignment(task, task["claim"]["attempt"], job)
             try:
                 if may_start and not self._closing.is_set():
-                    self._attempt(job, Assignment(task, task["claim"]["attempt"], job), claim)
+                    self._attempt(job, assignment, claim)
                 else:
-                    assignment = Assignment(task, task["claim"]["attempt"], job)
-                    Delivery(job, assignment, Report(Outcome.INTERRUPTED), has_run=False).run()
+                    unused = Report(Outcome.INTERRUPTED)
+                    Delivery(job, assignment, unused, self._folder, has_run=False).run()
             finally:
                 self._busy.discard(job.session)
             last_token = task["claim"]["token"]
@@ -238,7 +243,11 @@ class Worker:
         if (is_open and not was_open) or report.skip_s:
             # Otherwise this worker's idle jobs would receive the task that is about to be released.
             self._recall()
-        delivery = Delivery(job, assignment, report, execution.has_run)
+        final = report
+        if claim["exclusive"] and execution.was_cut_short:
+            question = f"{UNKNOWN_OUTCOME}\n{_last_line(report.text)}"
+            final = evolve(report, outcome=Outcome.NEEDS_ANSWER, text=question)
+        delivery = Delivery(job, assignment, final, self._folder, execution.has_run)
         self._announce(delivery, is_delivered=delivery.run(), began_s=began_s)
         if is_open != was_open and self.failure is None:
             job.say(self._pause_notice(report) if is_open else "resumed")

@@ -11,6 +11,11 @@ from mesh.core.sessions import Process, of_process
 #: A failure that may be the worker's fault, or its death, uses none of a task's attempts until the
 #: task has been released this many times.
 FREE_RELEASES_MAX: Final = 2
+#: The question on which an exclusive task is parked when its command did not run to the end.
+UNKNOWN_OUTCOME: Final = (
+    "This exclusive task was interrupted and may be partly or wholly done. "
+    "Check its effects, then answer to run it again, or cancel it."
+)
 _JOB_SESSION: Final = re.compile(r"@worker-\d+:")
 
 

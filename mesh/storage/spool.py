@@ -62,6 +62,10 @@ def files(home: Path) -> Iterator[tuple[Process, Path]]:
                 yield worker, path
 
 
+def contains(home: Path, task: str, attempt: int) -> bool:
+    return any((home / FOLDER).glob(f"*+{task}-{attempt}.json"))
+
+
 def load(path: Path) -> SpoolEntry | None:
     """Read an entry; return None if its writer died before completing it."""
     try:

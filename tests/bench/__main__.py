@@ -31,6 +31,7 @@ QUESTIONS = (
     "months",
     "load",
     "revoking",
+    "workers",
     "backends",
     "imports",
 )

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, OP_RELEASE, OP_RESULT
 from crdt.cells import SET
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
-from mesh.core.workers import FREE_RELEASES_MAX, ClaimState
-from mesh.core.writes import FinishTask, ReleaseTask, Write
+from mesh.core.workers import UNKNOWN_OUTCOME, ClaimState
+from mesh.core.writes import FinishTask, ReleaseTask
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.operations.args import WorkerAbandonArgs
 from mesh.operations.context import Context
@@ -23,11 +21,6 @@ from mesh.worknode.reading import look
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import id_text
-
-_UNKNOWN_OUTCOME: Final = (
-    "This exclusive task was interrupted and may be partly or wholly done. "
-    "Check its effects, then answer to run it again, or cancel it."
-)
 
 
 def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
@@ -55,18 +48,19 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
         for step in replica.store.worknodes[task].steps
         if step.hlc >= claim.hlc and caller.has_made(replica, step)
     ]
+    # The reaper ends an overdue attempt in its session's name.
+    limit_ms = deadline_ms(replica, task, claim)
+    timely = {
+        step.code for step in own_steps if limit_ms is None or milliseconds(step.hlc) < limit_ms
+    }
+    delivered = look(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     match course.fates[claim.at]:
-        case task_state.FAILED:
-            # The reaper fails an overdue attempt in its session's name.
-            limit_ms = deadline_ms(replica, task, claim)
-            is_overdue = limit_ms is not None and any(
-                step.code == OP_RESULT and milliseconds(step.hlc) >= limit_ms for step in own_steps
-            )
-            return ClaimState.WITHDRAWN if is_overdue else ClaimState.FAILED
-        case task_state.RELEASED if any(step.code == OP_RELEASE for step in own_steps):
-            if claim.attempt in look(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET):
-                return ClaimState.DELIVERED
+        case task_state.RELEASED if claim.attempt in delivered:
+            return ClaimState.DELIVERED
+        case task_state.RELEASED if OP_RELEASE in timely:
             return ClaimState.BLOCKED if course.status == "blocked" else ClaimState.RELEASED
+        case task_state.FAILED if OP_RESULT in timely:
+            return ClaimState.FAILED
         case task_state.LOST | task_state.TAKEN_OVER | task_state.COMPLETED:
             return ClaimState.SUPERSEDED
         case _:
@@ -99,21 +93,21 @@ async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
     return work_view(context, task)
 
 
-async def end_unfinished(context: Context, task: WorknodeId, *, is_crash: bool = False) -> None:
+async def end_unfinished(context: Context, task: WorknodeId, *, failure: str | None = None) -> None:
     """
     End the caller's claim on a task whose outcome is unknown.
 
-    *is_crash* means that the worker died while running it. The task may be the cause, so repeated
-    crashes use up its attempts.
+    An exclusive task waits for a person. Any other is released, or fails its attempt with the
+    reason *failure*.
     """
     replica = context.node.replica
     # A claim on a delivery is a review or a landing. It has not run the task.
     is_run = current_delivery(replica, task) is None
     if is_run and replica.store.worknodes[task].is_exclusive:
-        question = {"node": id_text(task), "text": _UNKNOWN_OUTCOME, "session": context.session}
+        question = {"node": id_text(task), "text": UNKNOWN_OUTCOME, "session": context.session}
         await perform(context, OPERATIONS["ask"], question)
-        return
-    write: Write = ReleaseTask(task)
-    if is_run and is_crash and releases(replica, task) >= FREE_RELEASES_MAX:
-        write = FinishTask(task, ok=False, account="the worker died while running this task")
-    await context.node.submit([write], session=context.session)
+    elif is_run and failure is not None:
+        write = FinishTask(task, ok=False, account=failure)
+        await context.node.submit([write], session=context.session)
+    else:
+        await context.node.submit([ReleaseTask(task)], session=context.session)

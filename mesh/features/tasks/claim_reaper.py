@@ -18,13 +18,14 @@ from capability.ids import TRASH, WorknodeId
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, Denied, MeshError, StorageError
-from mesh.core.workers import is_job_session
-from mesh.core.writes import FinishTask, Move, Write
+from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
+from mesh.core.writes import Move, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, process_of, session_name
 from mesh.features.memory.index import recollection
 from mesh.features.query.search import refreshed
-from mesh.features.tasks.claim_outcomes import claim_state, deadline_ms, end_unfinished
+from mesh.features.tasks.claim_outcomes import claim_state, deadline_ms, end_unfinished, releases
+from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
 from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import lives
@@ -35,6 +36,7 @@ from mesh.storage import attempt_logs, spool, worker_registry
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task_state import Step
+from mesh.worknode.text import id_text
 
 #: The reaper's period. A killed worker's task is offered again within twice this time.
 LOOK_S: Final = 1.0
@@ -130,7 +132,7 @@ async def give_back(node: Node) -> None:
             if task in orphaned:
                 await _end_orphaned(node, task, claim)
             elif current_delivery(node.replica, task) is None:
-                await _fail_overdue(node, task, claim)
+                await _end_overdue(node, task, claim)
         except Denied as error:
             _log_not_released(node, error)
 
@@ -144,27 +146,36 @@ def _holds(node: Node, task: WorknodeId, claim: Step) -> bool:
     return node.replica.store.course(task).holder == claim
 
 
-def _session_of(node: Node, claim: Step) -> str:
-    return session_name(node.replica, agent_of(node.replica, node.node_key, claim.session))
+def _context_of(node: Node, claim: Step) -> Context:
+    agent = agent_of(node.replica, node.node_key, claim.session)
+    return Context(node, is_running=True, session=session_name(node.replica, agent))
 
 
 async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
-    session = _session_of(node, claim)
-    is_worker = is_job_session(session)
-    if is_worker and not await trio.to_thread.run_sync(ProcessTree.of_worker(session).terminate, 0):
-        return
+    context, failure = _context_of(node, claim), None
+    if is_job_session(context.session):
+        tree = ProcessTree.of_worker(context.session)
+        if not await trio.to_thread.run_sync(tree.terminate, 0):
+            return
+        node.services.get(WorkerQueue).withhold(task, 0)
+        # The task may be the cause, for example by exhausting the machine's memory.
+        if releases(node.replica, task) >= FREE_RELEASES_MAX:
+            failure = "the worker died while running this task"
     if _holds(node, task, claim):
-        await end_unfinished(Context(node, True, session=session), task, is_crash=is_worker)
-        node.log(Log("info", "session.ended", (("session", session), ("task", task.hex()))))
+        await end_unfinished(context, task, failure=failure)
+        fields = (("session", context.session), ("task", task.hex()))
+        node.log(Log("info", "session.ended", fields))
 
 
-async def _fail_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
+async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
     limit_ms = deadline_ms(node.replica, task, claim)
-    if limit_ms is not None and node.now().wall_ms > limit_ms and _holds(node, task, claim):
+    if limit_ms is None or node.now().wall_ms <= limit_ms or not _holds(node, task, claim):
+        return
+    # The command may have finished in time, while the node was down.
+    if not spool.contains(node.home.path, id_text(task), claim.attempt):
         duration_s = (limit_ms - milliseconds(claim.hlc)) // 1_000
         reason = f"it took longer than its max_duration, {duration_s} s"
-        failure = FinishTask(task, ok=False, account=reason)
-        await node.submit([failure], session=_session_of(node, claim))
+        await end_unfinished(_context_of(node, claim), task, failure=reason)
 
 
 async def _deliver_spool(node: Node) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 from weakref import WeakValueDictionary
 
 import trio
@@ -52,8 +52,9 @@ class WorkerClaim(TypedDict):
     """A claimed task, or why there is none: the backlog is `empty`, or the wait has ended."""
 
     task: WorkView | None
-    releases: int
     empty: bool
+    releases: NotRequired[int]
+    exclusive: NotRequired[bool]
 
 
 class WorkerStatus(TypedDict):
@@ -101,16 +102,15 @@ class _Waiter:
 
     async def run(self) -> WorkerClaim:
         task_filter = TaskFilter.of(self.args)
-        own = ("skip", "seconds")
-        key = repr([value for name, value in self.args.items() if name not in own])
+        key = repr([value for name, value in self.args.items() if name != "seconds"])
         line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
         with self._turn:
             while (task := await self._claim(task_filter)) is None:
                 if self.args["until_empty"] and _is_empty(self.context, task_filter):
-                    return {"task": None, "releases": 0, "empty": True}
+                    return {"task": None, "empty": True}
                 await self._wait(line)
                 if trio.current_time() >= self.deadline_s:
-                    return {"task": None, "releases": 0, "empty": False}
+                    return {"task": None, "empty": False}
         return _claimed(self.context, task)
 
     def recall(self) -> None:
@@ -179,8 +179,13 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
 
 def _claimed(context: Context, task: WorknodeId) -> WorkerClaim:
     context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
-    count = releases(context.node.replica, task)
-    return {"task": work_view(context, task), "releases": count, "empty": False}
+    replica = context.node.replica
+    return {
+        "task": work_view(context, task),
+        "empty": False,
+        "releases": releases(replica, task),
+        "exclusive": replica.store.worknodes[task].is_exclusive,
+    }
 
 
 def _held_by(context: Context) -> WorknodeId | None:

@@ -34,7 +34,8 @@ FAMILY: Final = Family(
             help="Claim a task as `ready --claim` does, waiting until there is one.",
             text="A task that the session holds already is returned first. The call waits only if "
             "it is streamed, because only then does the node notice that the caller has gone.",
-            answer="`task` or null, `releases` (how often it was released before), and `empty`",
+            answer="`task` or null, and `empty`; with a task also `exclusive` and `releases` (how "
+            "often it was released before)",
             needs="CLAIM",
             errors=(_MISSING, (6, "no capability covers it")),
         ),

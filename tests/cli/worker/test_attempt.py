@@ -18,7 +18,7 @@ from cli.worker.attempt import (
     Tick,
     final_call,
 )
-from cli.worker.protocols import Call, Outcome, Report
+from cli.worker.protocols import Call, Fault, Outcome, Report
 from mesh.core.workers import ClaimState
 
 USAGE = (Call("usage_record", {}),)
@@ -64,6 +64,24 @@ def test_command_that_reported_itself_may_finish_but_not_run_for_ever() -> None:
     attempt.handle(Tick(), LINGER_S + 1)
     assert (was_terminated, attempt.must_terminate) == (False, True)
     assert attempt.report().outcome is Outcome.DONE
+
+
+@pytest.mark.parametrize(
+    ("events", "was_cut_short"),
+    [
+        ([FAILURE], False),
+        ([Exited(FAILURE.report, by_signal=True)], True),
+        ([Aborted(Report(Outcome.TASK_FAILED, "stalled")), SUCCESS], True),
+        ([Aborted(Report(Outcome.TASK_FAILED, "not started"))], False),
+        ([Exited(Report(Outcome.WORKER_FAILED, fault=Fault.QUOTA))], True),
+        ([Aborted(Report(Outcome.WORKER_FAILED, fault=Fault.LOGIN)), FAILURE], False),
+        ([ClaimChanged(ClaimState.FAILED), Stop(), FAILURE], False),
+    ],
+)
+def test_effects_are_unknown_unless_the_command_chose_its_end(
+    events: list[Event], was_cut_short: bool
+) -> None:
+    assert after(*events).was_cut_short is was_cut_short
 
 
 def test_silence_is_a_stall() -> None:

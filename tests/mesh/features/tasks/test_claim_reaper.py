@@ -7,12 +7,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import trio
 
 from mesh.core.sessions import Process
 from mesh.core.workers import FREE_RELEASES_MAX, job_session
 from mesh.features.tasks import claim_reaper
 from mesh.observe.process_tree import WORKER_MARKER
-from mesh.observe.processes import look
+from mesh.observe.processes import identity, look
 from mesh.storage import spool
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_lifecycle import desk
@@ -54,12 +55,12 @@ async def test_dead_worker_s_command_is_killed_before_its_task_is_released(tmp_p
     session = job_session(1, worker)
     async with mesh_of(tmp_path) as mesh:
         task = await mesh.anna.new("task")
-        await mesh.anna.do("claim", session, node=task, process=worker.text())
+        await mesh.anna.do("worker_claim", session, process=worker.text())
         environment = {**os.environ, WORKER_MARKER: session}
         with subprocess.Popen(["sleep", "30"], env=environment) as orphan:  # noqa: ASYNC220
             await claim_reaper.give_back(mesh.anna.node)
             assert orphan.wait(5) == -9
-        assert (await mesh.anna.do("show", node=task))["status"] == "pending"
+        assert (await mesh.anna.do("worker_claim", "next"))["task"]["id"] == task
 
 
 async def test_exclusive_task_with_an_unknown_outcome_waits_for_a_person(tmp_path: Path) -> None:
@@ -88,3 +89,15 @@ async def test_dead_worker_s_spooled_result_is_delivered_once(tmp_path: Path) ->
             shown = await anna.do("show", node=task)
             assert (shown["result"]["text"], shown["alternates"]) == ("kept", [])
             assert list(spool.files(home)) == []
+
+
+async def test_overdue_claim_is_kept_if_its_result_is_spooled(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task = await anna.new("task", set=[["max_duration", 0]])
+        await anna.do("claim", "a", node=task)
+        await trio.sleep(0.002)
+        entry = spool.SpoolEntry("a", task, 1, [], ("done", {"node": task}))
+        spool.save(anna.node.home.path, identity(os.getpid()), entry)
+        await claim_reaper.give_back(anna.node)
+        assert (await anna.do("show", node=task))["status"] == "claimed"
