@@ -89,3 +89,9 @@ def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:
     assert [task["title"] for task in reader.first.ok("view", "show", "urgent")] == ["Urgent"]
     assert len(reader.first.ok("trigger", "list")) >= 4
     assert [plan["phase"] for plan in reader.first.ok("plan", "show")] == ["build"]
+
+
+def test_the_guide_to_workers_runs(reader: Reader) -> None:
+    reader.type("mesh init --name acme; mesh up")
+    reader.follow("guides/workers.md")
+    assert reader.first.ok("logs", "/Report")["text"] == "50% halfway\nwrote Report\n"

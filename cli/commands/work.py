@@ -34,6 +34,8 @@ from mesh.storage.worker_registry import registrations
 #: Commands that one worker runs at once. Each has a thread.
 JOBS_MAX: Final = 64
 _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+#: A further signal after this time ends the worker at once. `timeout` sends its signal twice.
+_REPEAT_S: Final = 1.0
 
 
 @command("work")
@@ -141,7 +143,7 @@ def connect(app: App, name: str = "worker") -> Connection:
         note=printer(app.note),
     )
     try:
-        connection.call_once("backlog", {})
+        connection.call_once("status", {})
     except NodeDown as error:
         raise Precondition(error.message, hint=error.hint) from None
     except MeshError as error:
@@ -194,11 +196,18 @@ def _run(app: App, worker: Worker, jobs: int) -> int:
 def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
     """Set *stopping* on a termination signal, unless it is ignored, as under `nohup`."""
     received: list[int] = []
+    first_s = 0.0
 
     def handle(number: int, _: object) -> None:
+        nonlocal first_s
         received.append(number)
         if len(received) == 1:
+            first_s = time.monotonic()
             stopping.set()
+        elif time.monotonic() - first_s > _REPEAT_S:
+            # The watchdog kills the commands, and the node releases the tasks.
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
 
     heeded = [number for number in _STOP_SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
     previous = {number: signal.signal(number, handle) for number in heeded}
