@@ -14,7 +14,7 @@ _MISSING: Final = (3, "no such Worknode")
 
 FAMILY: Final = Family(
     "workers",
-    "Work",
+    "Workers",
     (
         Operation(
             "worker_claim",
