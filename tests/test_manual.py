@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.machine import ROOT, Machine
+from tests.released.test_mixed_versions import converge
 
 pytestmark = pytest.mark.integration
 
@@ -78,8 +79,7 @@ def test_the_quickstart_completes_all_its_tasks_on_two_machines(reader: Reader) 
     result = reader.first.ok("show", "/Website/Publish")["result"]
     assert result["text"].strip() == "finished Publish"
     assert "server" in result["by"]
-    reader.second.ok("sync", "--wait")
-    assert reader.first.ok("status")["state_hash"] == reader.second.ok("status")["state_hash"]
+    converge(reader.second, reader.first)
 
 
 def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:

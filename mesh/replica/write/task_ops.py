@@ -102,7 +102,12 @@ class CoursePlanner:
             return None
         own = (claim for claim in course.claims.values() if self.is_own(claim))
         late = (claim.attempt for claim in own if course.fates[claim.at] in _LATE)
-        done = {result.attempt for result in (*course.alternates, course.result) if result}
+        # Claims that were made during a partition share their attempt number.
+        done = {
+            result.attempt
+            for result in (*course.alternates, course.result)
+            if result and self.store.order(dot_entry(result.at))[0] == self.author
+        }
         return max((attempt for attempt in late if attempt not in done), default=None)
 
     def operation(self, write: CourseWrite, cite: Citer) -> Op | None:

@@ -14,7 +14,9 @@ from mesh.core.errors import Unavailable
 from mesh.features.tasks import claims, worker_queue
 from mesh.features.tasks.claim_reaper import give_back
 from mesh.features.tasks.worker_queue import WorkerQueue
-from mesh.worknode.text import id_text
+from mesh.node.node import open_node
+from mesh.operations.context import Context
+from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.features.members import Member, mesh_of, until
 
 
@@ -118,3 +120,31 @@ async def test_status_tells_the_command_s_own_reports_from_a_lost_claim(tmp_path
             await give_back(anna.node)
             status = await anna.do("worker_status", "a", node=task, attempt=1, finished=True)
             assert status["state"] == expected, (operation, arguments)
+
+
+@pytest.mark.parametrize("claims_first", [True, False])
+async def test_duplicate_that_finishes_after_a_partition_is_kept_as_an_alternate(
+    tmp_path: Path, claims_first: bool
+) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        task = await mesh.anna.new("task")
+        await mesh.join("ben")
+
+        async def claim_offline() -> None:
+            async with open_node(tmp_path / "ben", listen=(), mdns=False, is_offline=True) as node:
+                await Member(Context(node, is_running=False)).do("claim", "a", node=task)
+
+        await mesh.close("ben")
+        if claims_first:
+            await claim_offline()
+        await mesh.anna.do("done", "a", node=task, result="first")
+        if not claims_first:
+            await claim_offline()
+        ben = await mesh.open("ben")
+        await until(lambda: ben.node.replica.store.course(id_bytes(task)).result is not None)
+        assert (await ben.do("worker_status", "a", node=task, attempt=1))["state"] == "superseded"
+        shown = await ben.do("done", "a", node=task, result="second")
+        assert [each["text"] for each in (shown["result"], *shown["alternates"])] == [
+            "first",
+            "second",
+        ]
