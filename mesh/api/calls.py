@@ -146,7 +146,8 @@ async def _perform_while_valid(context: Context, operation: Operation, given: ob
             result = await perform(context, operation, given)
             nursery.cancel_scope.cancel()
     except ExceptionGroup as group:
-        raise group.exceptions[0] from None
+        error = group.exceptions[0]
+        raise error from error.__cause__
     return result
 
 

@@ -112,7 +112,8 @@ def back_up(
     except (OSError, sqlite3.Error) as error:
         raise storage_error(target, "write the back-up", error) from error
     finally:
-        part.unlink(missing_ok=True)
+        with suppress(OSError):  # Its name may be what failed.
+            part.unlink()
         shutil.rmtree(folder, ignore_errors=True)
         _ONE.release()
 

@@ -69,12 +69,11 @@ def _too_many(argument: Argument, count: str, most: int) -> UsageError:
 def _text(argument: Argument, value: object) -> str:
     if not isinstance(value, str):
         raise _refuse(argument, value, "a text")
-    try:
-        size = len(value.encode())
-    except UnicodeEncodeError:
-        raise _refuse(argument, value, "a text of Unicode characters") from None
+    size = len(_encoded(argument, value))
     if size > argument.bytes_max:
         raise _too_many(argument, f"{size} bytes", argument.bytes_max)
+    if "\0" in value and argument.is_path:
+        raise _refuse(argument, value, "a path without a NUL character")
     if argument.choices and value not in argument.choices:
         raise _refuse(argument, value, "one of " + ", ".join(argument.choices))
     return value
@@ -130,18 +129,27 @@ def _pairs(argument: Argument, value: object) -> tuple[tuple[str, Any], ...]:
     for item in _list(argument, value):
         if not isinstance(item, list) or len(item) != 2:
             raise _refuse(argument, item, "[name, value]")
-        _refuse_deep(argument, item[1], VALUE_DEPTH_MAX)
+        _check_value(argument, item[1], VALUE_DEPTH_MAX)
         found.append((_text(argument, item[0]), item[1]))
     return tuple(found)
 
 
-def _refuse_deep(argument: Argument, value: object, levels: int) -> None:
-    if not isinstance(value, list | dict):
-        return
-    if levels == 0:
-        raise _too_many(argument, "a value that nests deeper", VALUE_DEPTH_MAX)
-    for item in value.values() if isinstance(value, dict) else value:
-        _refuse_deep(argument, item, levels - 1)
+def _check_value(argument: Argument, value: object, levels: int) -> None:
+    """Refuse a field value that nests deeper than *levels*, or has text that is not Unicode."""
+    if isinstance(value, str):
+        _encoded(argument, value)
+    elif isinstance(value, list | dict):
+        if levels == 0:
+            raise _too_many(argument, "a value that nests deeper", VALUE_DEPTH_MAX)
+        for item in (*value, *value.values()) if isinstance(value, dict) else value:
+            _check_value(argument, item, levels - 1)
+
+
+def _encoded(argument: Argument, text: str) -> bytes:
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        raise _refuse(argument, text, "a text of Unicode characters") from None
 
 
 _CHECKS: Final[Mapping[ArgumentType, Callable[[Argument, object], Any]]] = {

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from capability.errors import CapabilityError
-from mesh.core.errors import Denied, MeshError, Unknown
+from mesh.core.errors import Denied, MeshError, StorageError, Unknown
 from mesh.operations.version import SCHEMA_VERSION
 
 #: Of an exit code.
 STATUS: Final = {1: 500, 2: 400, 3: 404, 4: 409, 5: 412, 6: 403, 7: 503}
+#: Causes of a storage error that mean the caller named an unusable path.
+_BAD_PATH: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG})
 
 
 def success(data: object, warnings: Sequence[str] = ()) -> dict[str, Any]:
@@ -32,6 +35,8 @@ def failure(error: MeshError) -> dict[str, Any]:
 
 def status_of(error: MeshError) -> int:
     """The HTTP status; the exit code of a command follows from it."""
+    if isinstance(error, StorageError) and getattr(error.__cause__, "errno", None) in _BAD_PATH:
+        return 422  # Not 400, whose exit code is 2: these errors have always exited with 1.
     return 504 if isinstance(error, Unknown) else STATUS.get(error.exit_code, 500)
 
 

@@ -64,6 +64,12 @@ class Argument(NamedTuple):
         return self.is_several or self.is_words or self.type == "texts"
 
     @property
+    def is_path(self) -> bool:
+        """Whether its name or its placeholder in the help marks it as a file system path."""
+        words = {self.place, self.value}
+        return self.name in {"folder", "paths"} or not words.isdisjoint({"FILE", "PATH", "DIR"})
+
+    @property
     def options(self) -> list[str]:
         """As it is typed: `-p`, `--priority`."""
         return (self.option or f"--{self.name.replace('_', '-')}").split("/")

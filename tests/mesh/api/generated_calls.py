@@ -66,20 +66,21 @@ class Call(NamedTuple):
             text = text.replace(placeholder, worknode_id)
         return Call(*json.loads(text))
 
-    @property
-    def names_target(self) -> bool:
-        return any(word in json.dumps(self) for word in (TARGET, PARENT))
-
 
 def operation_calls() -> Iterator[Call]:
-    """Yield every operation that writes, plainly and with each flag, field change and option."""
+    """Yield the calls of every operation that writes."""
     for operation in OPERATIONS.values():
         if operation.effect == "write" or any(a.name == "claim" for a in operation.arguments):
-            plain = _plain(operation)
-            yield Call(operation.name, plain)
-            for argument in operation.arguments:
-                for variant in _variants(argument):
-                    yield Call(operation.name, plain | variant)
+            yield from calls_of_operation(operation)
+
+
+def calls_of_operation(operation: Operation) -> Iterator[Call]:
+    """Yield a plain call, and one with each flag, field change and alternative option."""
+    plain = _plain(operation)
+    yield Call(operation.name, plain)
+    for argument in operation.arguments:
+        for variant in _variants(argument):
+            yield Call(operation.name, plain | variant)
 
 
 def _plain(operation: Operation) -> dict[str, Any]:

@@ -22,6 +22,7 @@ from capability import permissions
 from mesh import connect
 from mesh.api.socket.server import bind_socket, serve
 from mesh.core.errors import MeshError
+from mesh.operations.specs import OPERATIONS
 from mesh.transport import tcp
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.roles import SHIPPED
@@ -34,6 +35,7 @@ from tests.mesh.api.generated_calls import (
     TARGET,
     Call,
     Interfaces,
+    calls_of_operation,
     operation_calls,
     rest_calls,
     tool_calls,
@@ -182,6 +184,7 @@ async def test_no_call_breaks_a_protection(tmp_path: Path, caller: str, kind: st
         for interface, template in calls_of(caller):
             call, table = template.aimed_at(places), scene.node.node.replica.table
             entries, triggers = table.last, scene.spawn_triggers(places[PARENT])
+            before = caller in POWERLESS and await scene.anna.do("tree", node=places[PARENT])
             status = await getattr(scene.interfaces, interface)(call)
             statuses[status] += 1
             await scene.node.node.seal()
@@ -192,7 +195,8 @@ async def test_no_call_breaks_a_protection(tmp_path: Path, caller: str, kind: st
                 assert status != 500, "internal error"
                 if not has_written:
                     continue
-                assert caller not in POWERLESS or not template.names_target, "written"
+                if caller in POWERLESS:
+                    assert await scene.anna.do("tree", node=places[PARENT]) == before, "changed"
                 is_owner = caller == "owner" and interface in {"cli", "sdk"}
                 may_spawn = caller in {"owner", "all token"} and call.name.startswith("trigger_")
                 if not is_owner and not may_spawn:
@@ -206,3 +210,28 @@ async def test_no_call_breaks_a_protection(tmp_path: Path, caller: str, kind: st
     assert not failures, "\n".join(failures)
     # Most generated calls must get past validation, or the test would prove little.
     assert statuses[400] < statuses.total() / 3, statuses
+
+
+async def test_no_operation_shows_a_confined_token_what_is_outside(tmp_path: Path) -> None:
+    async with scene_of(tmp_path, "confined token") as scene:
+        anna, site = scene.anna, scene.interfaces.site
+        secrets = {"description": "SECRET", "branch": "SECRET"}
+        blocker = await anna.new("SECRET open", under="/outside", priority="0", set=secrets)
+        finished = await anna.new("SECRET finished", under="/outside", set=secrets)
+        await anna.do("done", node=finished, result="SECRET")
+        await anna.do("ask", "SECRET", node=await anna.new("SECRET question"), text="SECRET")
+        await anna.do("claim", "SECRET", node=await anna.new("SECRET claimed"))
+        await anna.do("remember", text="SECRET")
+        await anna.do("error_add", text="SECRET error", fix="SECRET")
+        await anna.do("tell", to="all", text="SECRET")
+        parent = await anna.new("project", kind="project", under="/inside")
+        operations = [spec for spec in OPERATIONS.values() if spec.subtree is not None]
+        for operation in (spec for spec in operations if not spec.is_stream):
+            for template in calls_of_operation(operation):
+                links = {"depends_on": [finished], "related": [blocker], "blocks": [blocker]}
+                task = await anna.new("task", under=parent, set=links)
+                waiting = await anna.new("waiting", under=parent, after=[blocker])
+                call = template.aimed_at({TARGET: task, PARENT: parent, ELSEWHERE: waiting})
+                answer = await site.ask("POST", f"/v1/op/{call.name}", call.args)
+                assert answer.status != 500 and b"SECRET" not in answer.body, (call, answer.body)
+                await anna.do("archive", node=[task, waiting])

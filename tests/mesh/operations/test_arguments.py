@@ -101,3 +101,9 @@ def test_pairs_may_be_written_as_an_object() -> None:
 def test_a_reason_is_as_long_as_an_entry_can_hold() -> None:
     (reason,) = (one for one in OPERATIONS["revoke"].arguments if one.name == "reason")
     assert reason.bytes_max == REASON_BYTES_MAX
+
+
+@pytest.mark.parametrize("value", ["\ud800", ["\ud800"], {"\ud800": 1}])
+def test_a_field_value_must_be_unicode(value: Any) -> None:
+    with pytest.raises(UsageError, match="set is"):
+        check(OPERATIONS["update"].arguments, {"node": "/", "set": [["title", value]]})

@@ -1,11 +1,15 @@
-"""A backup includes the home's HTTP tokens."""
+"""The operation `backup`: it includes tokens, and survives unusable paths."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
+from mesh.core.errors import MeshError
 from mesh.node.clock import wall_ms
 from mesh.node.restore import restore_home
+from mesh.operations.envelope import status_of
 from mesh.operations.tokens import Tokens
 from tests.mesh.features.members import mesh_of
 
@@ -17,3 +21,14 @@ async def test_a_token_works_in_the_restored_home(tmp_path: Path) -> None:
     home = restore_home(tmp_path / "backup", tmp_path / "restored", wall_ms()).home
     assert Tokens.of(home).find(secret, wall_ms()) is not None
     assert (home / "tokens.json").stat().st_mode & 0o77 == 0
+
+
+@pytest.mark.parametrize(("name", "status"), [("x" * 300, 422), ("no/such", 422), ("\0", 400)])
+async def test_an_unusable_path_is_the_callers_error(
+    tmp_path: Path, name: str, status: int
+) -> None:
+    async with mesh_of(tmp_path) as members:
+        with pytest.raises(MeshError) as caught:
+            await members.anna.do("backup", file=f"{tmp_path}/{name}")
+        assert status_of(caught.value) == status
+        assert (await members.anna.do("backup", file=str(tmp_path / "backup")))["entries"]
