@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-CHUNKS_MAX: Final = 6
+CHUNKS_MAX: Final = 4
 #: First requests are spread over this time, and are repeated at the interval below, in µs.
 SPREAD_US: Final = 50_000_000
 RETRY_US: Final = 5_000_000

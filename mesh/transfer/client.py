@@ -26,8 +26,8 @@ from mesh.transfer.neighbours import Neighbours
 TRANSFERS_MAX: Final = 16
 #: The rounds of one search: how many links it travels, and how long an answer is awaited in ms.
 SEARCH_ROUNDS: Final = ((1, 1_000), (HOPS_MAX, 2_000), (HOPS_MAX, 4_000))
-#: How long a chunk is awaited. A guess: it allows links down to 13 KiB/s.
-READ_MS_MAX: Final = 10_000
+#: How long a chunk is awaited. A guess: it allows links down to 17 KiB/s.
+READ_MS_MAX: Final = 15_000
 #: Failed reads in a row, and complete downloads with a wrong hash, after which a transfer fails.
 FAILURES_MAX: Final = 5
 MISMATCHES_MAX: Final = 5

@@ -44,11 +44,11 @@ def join(author: Machine, tmp_path: Path) -> Iterator[Callable[..., Machine]]:
         machine.end()
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + RUN_S_MAX
+def wait_until(condition: Callable[[], object], seconds: float = RUN_S_MAX) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline
-        time.sleep(0.5)
+        time.sleep(1)
 
 
 def sha256(path: Path) -> str:
@@ -56,7 +56,9 @@ def sha256(path: Path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-@pytest.mark.parametrize("megabytes", [1, pytest.param(200, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "megabytes", [1, pytest.param(200, marks=[pytest.mark.slow, pytest.mark.timeout(600)])]
+)
 def test_a_file_survives_its_author_and_a_corrupted_copy(
     author: Machine, join: Callable[..., Machine], tmp_path: Path, megabytes: int
 ) -> None:
@@ -67,7 +69,7 @@ def test_a_file_survives_its_author_and_a_corrupted_copy(
     (file,) = author.ok("attach", task, "model.bin", cwd=tmp_path)
     assert file["sha256"] == sha256(tmp_path / "model.bin")
     converge(author, ben)
-    wait_until(lambda: len(ben.ok("file", "list", task)[0]["copies"]) == 3)
+    wait_until(lambda: len(ben.ok("file", "list", task)[0]["copies"]) == 3, RUN_S_MAX + megabytes)
     author.end()
 
     stored = ben.home / "blobs" / file["sha256"]

@@ -31,6 +31,7 @@ from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
 from mesh.worknode import files
 from mesh.worknode.files import FILE_BYTES_MAX, ROLE_DEFAULT, FileRecord, file_record, files_of
 from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
 
 #: All keys and values of a file's metadata together.
 META_BYTES_MAX: Final = 8 * 1024
@@ -186,11 +187,12 @@ def _find_same(context: Context, new: NewFile, digest: bytes) -> FileRecord | No
 
 def _fields(new: NewFile, writer: BlobWriter) -> dict[str, Value]:
     media_type = new.media_type or _guess_media_type(new.name)
+    command = f"mesh artifacts {id_text(new.owner)} --save DIR"
     fields: dict[str, Value] = {
         "title": new.name,
         files.CONTENT: (TAG_ATTACHMENT, writer.digest, writer.size, media_type),
         # Agents read this in `mesh artifacts`, also on nodes without file support.
-        "body": f"{new.name} ({format_size(writer.size)}): save it with `mesh artifacts --save`",
+        "body": f"{new.name} ({format_size(writer.size)}); save it with: {command}",
     }
     if new.role != ROLE_DEFAULT:
         fields[files.ROLE] = new.role

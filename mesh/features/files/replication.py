@@ -24,7 +24,7 @@ from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import is_present
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import Turns, caught_up
 from mesh.replica.rights import would_count
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
@@ -86,6 +86,7 @@ class Replicator:
             index.changed.update(record.digest for record in index.records.values())
         turns = Turns(self.node, is_patient=True)
         while index.changed:
+            await caught_up(self.node, turns)  # Expiry depends on the state of tasks.
             try:
                 await self._review(index.changed.pop())
             except MeshError as error:
