@@ -82,7 +82,8 @@ def _command(name, command):
         for label in (*labels, *param.secondary_opts):
             facts += [label, *(f"{label}={value}" for value in getattr(param.type, "choices", ()))]
         if param.required:
-            facts.append(f"!{max(labels, key=len)}")
+            # The first long spelling names it; later ones are aliases.
+            facts.append("!" + next((one for one in labels if one.startswith("--")), labels[0]))
     yield name, facts
     if isinstance(command, click.Group):
         for word in command.list_commands(context):
