@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cli import interrupts
 from cli.client.branch import current_branch
-from cli.client.link import linked_project
+from cli.client.link import blaming_link, linked_project
 from cli.output import renderer_of
 from cli.output.render import short
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown, UsageError
@@ -140,6 +140,8 @@ def _call(app: App, operation: Operation, given: dict[str, Any]) -> Any:
         except MeshError as error:
             if error.code != NotFound.code:
                 raise
+            if (explained := blaming_link(error)) is not error:
+                raise explained from None
             from cli.client import titles  # noqa: PLC0415 - only after a mistake
 
             given = titles.with_ids(app, operation, given, error)

@@ -10,7 +10,7 @@ import click
 from attrs import evolve
 
 from cli.app import App
-from cli.client.link import LINK_FILE, linked_project
+from cli.client.link import LINK_FILE, blaming_link, linked_project
 from cli.commands.work import connect, stop_signals
 from cli.git.bundles import BundleRemote
 from cli.git.evidence import PATCH_OPTIONS
@@ -22,7 +22,15 @@ from cli.git.role import RoleHolder
 from cli.output import landing as output
 from cli.parsing.options import command
 from cli.worker.connection import Connection
-from mesh.core.errors import LocalError, Precondition, Unavailable, UsageError
+from mesh.core.errors import (
+    Conflict,
+    LocalError,
+    MeshError,
+    NotFound,
+    Precondition,
+    Unavailable,
+    UsageError,
+)
 
 #: How often a lander that keeps running looks at the queue.
 POLL_S: Final = 1.0
@@ -105,7 +113,9 @@ def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, 
         if holder is not None:
             try:
                 holder.maintain(connection)
-            except Unavailable as error:
+            except MeshError as error:
+                if error.code == Conflict.code:
+                    raise
                 connection.note(error.message)
         waiting = len(lander.land_all(connection))
         if lander.counts.total() == decided:
@@ -152,25 +162,29 @@ def link(app: App, *, item: str | None, remove: bool) -> int:
     In this clone, `create`, `ready`, `prime` and `work` then default to that subtree. Workers in
     other repositories are no longer offered its tasks.
     """
-    repository = Repository.open(Path.cwd())
-    path, item = repository.common / LINK_FILE, item or linked_project()
-    if item is None:
+    repository, linked = Repository.open(Path.cwd()), linked_project()
+    path = repository.common / LINK_FILE
+    if item is None and linked is None:
         raise Precondition(f"{repository.top} is not linked", hint="link it: mesh link PROJECT")
     if remove:
+        try:
+            project = app.call("link", {"node": item or linked}, is_write=True)
+        except MeshError as error:
+            if item is not None or error.code != NotFound.code:
+                raise
+            project = None
         path.unlink(missing_ok=True)
-        project = app.call("link", {"node": item}, is_write=True)
-    elif click.get_current_context().params["item"] is None:
-        project = app.call("show", {"node": item})
+        app.done(project, f"✓ {repository.top} is no longer linked")
+        return 0
+    if item is None:
+        try:
+            project = app.call("show", {"node": linked})
+        except MeshError as error:
+            raise blaming_link(error) from None
     else:
-        identity = repository.identity()
-        if identity is None:
-            raise Precondition(
-                f"{repository.top} is a shallow clone, so its first commit is unknown",
-                hint="git fetch --unshallow",
-            )
-        project = app.call("link", {"node": item, "repository": identity}, is_write=True)
-        (repository.state / path.name).write_text(f"{project['id']}\n")
-    app.done(
-        project, f"✓ {repository.top} is {'no longer ' if remove else ''}{output.link(project)}"
-    )
+        arguments = {"node": item, "repository": repository.full_identity()}
+        project = app.call("link", arguments, is_write=True)
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(f"{project['id']}\n")
+    app.done(project, f"✓ {repository.top} is {output.link(project)}")
     return 0

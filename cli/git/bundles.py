@@ -20,7 +20,7 @@ from cli.git.process import MECHANICAL, is_commit_id
 from cli.git.remote import VIA_MESH
 from cli.git.repository import Repository
 from cli.worker.protocols import Client
-from mesh.core.errors import MeshError, Precondition, Unavailable
+from mesh.core.errors import Conflict, MeshError, Unavailable
 
 if TYPE_CHECKING:
     from mesh.features.landing.role import RoleView, Segment
@@ -42,13 +42,7 @@ class BundleRemote:
     _identity: str = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        identity = self.repository.identity()
-        if identity is None:
-            raise Precondition(
-                f"--via mesh needs the full history, and {self.repository.top} is a shallow clone",
-                hint="git fetch --unshallow",
-            )
-        self._identity = identity
+        self._identity = self.repository.full_identity()
 
     @property
     def mirror(self) -> str:
@@ -84,7 +78,9 @@ class BundleRemote:
     def push(self, client: Client, commit: str, *, onto: str) -> bool:
         role = self.role(client)
         segments = role["segments"]
-        if not role["is_mine"] or not segments or segments[-1]["commit"] != onto:
+        if not role["is_mine"]:
+            raise Conflict(f"{role['holder'] or 'no machine'} lands on {self.branch}")
+        if segments[-1]["commit"] != onto:
             return False
         kept = segments[:1] if len(segments) >= SEGMENTS_MAX else segments
         added = self._attach(client, role["folder"], commit, kept[-1]["commit"], pin=True)

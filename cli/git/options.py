@@ -107,7 +107,8 @@ class GitOptions:
         remote = open_remote(repository, via, branch)
         worktree = Worktree.named(repository, "landing")
         merger = Merger(worktree, branch, shell, self.check or None, self.setup_in(repository))
-        selection |= {"branch": branch, "via": via, "repository": repository.identity()}
+        # In a shallow clone, a lander could miss that a task has already landed.
+        selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
         return Lander(remote, merger, selection)
 
     def workspace(self, folder: Path, shell: Shell, under: str | None) -> Workspace:

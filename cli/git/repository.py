@@ -82,6 +82,16 @@ class Repository:
             return None
         return self.git("rev-list", "--first-parent", "--max-parents=0", head)
 
+    def full_identity(self) -> str:
+        """Return the first commit. Raises Precondition in a shallow clone."""
+        identity = self.identity()
+        if identity is None:
+            raise Precondition(
+                f"{self.top} is a shallow clone, and this needs its full history",
+                hint="git fetch --unshallow",
+            )
+        return identity
+
     def setting(self, name: str) -> list[str]:
         """Return all values of a `git config` key."""
         return self.git.run("config", "-z", "--get-all", name).output.split("\0")[:-1]

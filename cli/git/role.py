@@ -28,7 +28,9 @@ class RoleHolder:
             )
         local = remote.repository.resolve(f"refs/heads/{remote.branch}")
         if self._followed != (local, role["segments"][-1]["commit"]):
-            self._follow(client, local, remote.fetch(client))
+            tip = remote.fetch(client)
+            self._follow(client, local, tip)
+            self._followed = (local, tip)
         if self._audited != role["superseded_writes"]:
             self._audit(client)
             self._audited = role["superseded_writes"]
@@ -47,7 +49,6 @@ class RoleHolder:
     def _follow(self, client: Client, local: str | None, tip: str) -> None:
         """Fast-forward the local branch to the target, or the target to a person's own commits."""
         repository, branch = self.remote.repository, self.remote.branch
-        self._followed = (local, tip)
         if local == tip:
             return
         if local is not None and repository.contains(local, tip):

@@ -36,7 +36,7 @@ COPIES: Final = "_copies"
 ROLE_DEFAULT: Final = "file"
 ROLE_LOG: Final = "log"
 #: Files that the mesh attaches for its own use. Lists of work and of artifacts leave them out.
-INTERNAL_ROLES: Final = frozenset({ROLE_LOG, "bundle"})
+INTERNAL_ROLES: Final = frozenset({ROLE_LOG, "bundle", "check", "patch"})
 #: The size of one file. The hash is flat, so a corrupted download is repeated in full.
 FILE_BYTES_MAX: Final = 1024 * 1024 * 1024
 _ATTEMPT: Final = re.compile(r"[0-9]{1,18}")

@@ -7,7 +7,7 @@ from typing import Final
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict
-from mesh.core.writes import SetRegister, Write
+from mesh.core.writes import AddToSet, SetRegister, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
@@ -17,9 +17,11 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.landing import role
 from mesh.features.landing.records import (
+    COMMITS,
     Landing,
     Target,
     commit_in,
+    describe,
     is_same_repository,
     require_commit,
     target_of,
@@ -129,6 +131,8 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
         "term": None,
     }
     writes: list[Write] = []
+    if landing["merged"]:
+        writes.append(AddToSet(task_id, NS_PLAIN, COMMITS, describe(landing)))
     if target["branch"] != branch:
         writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json({**target, "branch": branch})))
     if target["via"] == role.VIA_MESH:

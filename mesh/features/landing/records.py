@@ -14,6 +14,7 @@ from mesh.worknode.reading import Readable, look
 from mesh.worknode.text import Json, to_json
 
 CHANGE: Final = "_change"
+COMMITS: Final = "commits"
 _COMMIT: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 
@@ -102,6 +103,11 @@ def change_of(replica: Readable, task_id: WorknodeId) -> Change | None:
         return None
     repository, by = commit_in(stored.get("repository")), text_in(stored.get("by")) or "its worker"
     return {"repository": repository, "base": base, "commit": commit, "by": by}
+
+
+def describe(landing: Landing) -> str:
+    """Return the entry for the task's `commits` field, where people see the landing."""
+    return f"{landing['commit'][:12]} landed on {landing['branch']}"
 
 
 def landing_of(replica: Readable, task_id: WorknodeId) -> Landing | None:

@@ -18,10 +18,12 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from mesh.core.errors import Conflict
-from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.features.agents.claim_views import WorkView, work_view
 from mesh.features.landing.records import (
+    COMMITS,
     commit_in,
+    describe,
     landing_of,
     mapping_at,
     require_commit,
@@ -244,6 +246,7 @@ async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
         [
             SetRegister(task_id, *STATUS, "in_progress"),
             SetRegister(task_id, NS_PLAIN, LANDED, None),
+            RemoveFromSet(task_id, NS_PLAIN, COMMITS, describe(landing)),
             SetRegister(task_id, NS_PLAIN, DELIVERED, delivery),
             AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, from_json(attempt)),
         ]

@@ -95,3 +95,13 @@ def test_a_worker_killed_during_the_check_leaves_no_process_and_costs_no_attempt
     wait_until(lambda: not lives(process))
     wait_until(lambda: running.ok("land", "main", "--check", "true", cwd=folder)["landed"])
     assert running.ok("show", task)["stage"] == "done"
+
+
+def test_a_link_to_another_mesh_is_explained_and_can_be_removed(
+    founded: Machine, origin: Path
+) -> None:
+    folder = clone(origin, "clone")
+    sh(folder, f"mkdir .git/mesh; echo {'b' * 25}a > .git/mesh/project")
+    assert "mesh link --remove" in founded.run("create", "Task", cwd=folder).stderr
+    founded.ok("link", "--remove", cwd=folder)
+    assert founded.ok("create", "Task", cwd=folder)["title"] == "Task"

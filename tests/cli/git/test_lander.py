@@ -45,6 +45,8 @@ def test_a_task_is_done_only_when_it_has_landed(worker: Workers, origin: Path) -
     assert "+++ b/second" in shown["patch"] and "b/first" not in shown["patch"]
     assert shown["check"] == {"command": "echo checked", "passed": True, "output": "checked\n"}
     assert shown["landed"]["commit"] == sh(origin, "git rev-parse main")
+    commits = one.client.show(second)["fields"]["commits"]
+    assert commits == [f"{shown['landed']['commit'][:12]} landed on main"]
 
 
 def test_a_conflict_goes_back_to_an_agent(worker: Workers, origin: Path, nodes: Nodes) -> None:
@@ -233,3 +235,11 @@ def test_the_attached_patch_is_bounded_and_optional(
     sh(one.clone, "git config mesh.shareDiffs false")
     one.do(private, "touch made")
     assert one.client.call("file_list", {"node": private}) == []
+
+
+def test_a_shallow_clone_can_work_but_not_land(worker: Workers, origin: Path) -> None:
+    sh(origin.parent, f"git clone -q --depth 1 file://{origin} one")
+    with pytest.raises(MeshError, match="shallow"):
+        worker(branch="main")
+    one = worker()
+    assert one.do(one.client.new("Task"), "touch made").outcome is Outcome.DONE
