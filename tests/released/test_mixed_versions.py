@@ -140,3 +140,16 @@ def test_confirmed_claims_and_gossiped_progress_converge_with_an_old_node(machin
         converge(machine, peer)
         assert peer.ok("show", tasks[-1])["fields"]["progress"] == 40
     assert len(set(tasks)) == 2
+
+
+@pytest.mark.parametrize("machines", [-1], indirect=True, ids=["new-founder"])
+def test_an_old_node_cannot_redirect_a_spawn_trigger(machines):
+    new, old = machines
+    new.ok("config", "set", "programs", "/bin/true")
+    trigger = new.ok("trigger", "add", "event", "title = go", "--spawn", "/bin/true")["id"]
+    old.ok("join", new.ok("invite")["tickets"][0], "--name", "member", *APART)
+    converge(old, new)
+    old.ok("update", trigger, "--set", "condition=title = other", "--set", "status=disabled")
+    converge(old, new)
+    [shown] = new.ok("trigger", "list")
+    assert (shown["when"], shown["status"]) == ("title = go", "enabled")

@@ -173,3 +173,14 @@ def test_subtree_declarations_name_real_arguments() -> None:
     for operation in OPERATIONS.values():
         names = {argument.name for argument in operation.arguments}
         assert set(operation.subtree or ()) <= names, operation.name
+
+
+async def test_it_is_not_offered_a_task_that_its_grant_does_not_cover(tmp_path: Path) -> None:
+    async with site(tmp_path, name="boss") as at:
+        mine, other, agent = await parts(at)
+        moved = await at.do("create", title="moved in", under=other, priority="0")
+        await at.do("move", node=moved["id"], under=mine)
+        await at.do("create", title="own", under=mine)
+        offered = (await agent.ask("POST", "/v1/op/ready", {})).data
+        assert [task["title"] for task in offered] == ["own"]
+        assert (await agent.ask("POST", "/v1/op/ready", {"claim": True})).data["title"] == "own"
