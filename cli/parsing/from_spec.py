@@ -98,5 +98,7 @@ def _type_of(argument: Argument) -> click.ParamType[Any] | None:
             None if low is None else int(low), None if high is None else int(high)
         )
     if argument.type == "number":
-        return SecondsType(argument.least or 0.0)
+        return SecondsType(
+            argument.least or 0.0, "dollars" if argument.value == "USD" else "seconds"
+        )
     return click.Choice(argument.choices) if argument.choices else None

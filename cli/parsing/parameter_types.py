@@ -16,12 +16,12 @@ _CHARACTER_BYTES_MAX: Final = 4
 
 
 class SecondsType(click.ParamType[float]):
-    """A finite number of seconds, *least* or more."""
+    """A finite number of seconds, or of another *unit*, that is *least* or more."""
 
     name = "S"
 
-    def __init__(self, least: float) -> None:
-        self._least = least
+    def __init__(self, least: float, unit: str = "seconds") -> None:
+        self._least, self._unit = least, unit
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
@@ -31,7 +31,7 @@ class SecondsType(click.ParamType[float]):
         except ValueError:
             seconds = math.nan
         if not (math.isfinite(seconds) and seconds >= self._least):
-            expected = f"a number of seconds, {self._least:g} or more"
+            expected = f"a number of {self._unit}, {self._least:g} or more"
             self.fail(f"{str(value)!r:.60} is not {expected}", param, ctx)
         return seconds
 

@@ -19,8 +19,9 @@ from crdt.hlc import milliseconds
 from mesh.core.writes import Append
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.gates import checked_task
 from mesh.worknode.reading import log, look
-from mesh.worknode.task_state import FREE, Course, Step, is_ok, is_word, place
+from mesh.worknode.task_state import FREE, LOST, Course, Step, is_ok, is_word, place
 from mesh.worknode.text import from_json, to_json
 
 #: Money is stored and added in millionths of a US dollar, so that sums are exact.
@@ -121,6 +122,19 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
     for step in sorted(record.steps, key=lambda step: place(step, replica.store.order)):
         replay.take(step)
     return list(replay.runs.values())
+
+
+def counted_runs(replica: Replica, task_id: WorknodeId) -> list[Run]:
+    """Return the runs for sums and budgets. Checks and lost races count only with usage."""
+    runs = runs_of(replica, task_id)
+    if not runs:
+        return runs
+    fates, is_check = replica.store.course(task_id).fates, checked_task(replica.store, task_id)
+    return [
+        run
+        for run in runs
+        if run.reported.at_ms or not (is_check or (fates[run.claim.at] == LOST and not run.result))
+    ]
 
 
 @define

@@ -18,7 +18,7 @@ from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAN
 from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field, frozen
-from mesh.features.agents.usage import is_unpriced, runs_of
+from mesh.features.agents.usage import counted_runs, is_unpriced
 from mesh.node.node import Node
 from mesh.operations.token_scope import is_within
 from mesh.replica.replica import Replica
@@ -148,7 +148,7 @@ class _Window:
                 self._count(replica, task, now_ms)
 
     def _count(self, replica: Replica, task: WorknodeId, now_ms: int) -> None:
-        runs = runs_of(replica, task)
+        runs = counted_runs(replica, task)
         if self.period_s is not None:
             period_ms = 1_000 * self.period_s
             runs = [run for run in runs if run.at_ms + period_ms > now_ms]

@@ -12,7 +12,7 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
 from mesh.features.agents.claim_views import claim_behind, who_holds
-from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
+from mesh.features.agents.usage import Run, Usage, counted_runs, total_usage
 from mesh.features.query.durations import took_s
 from mesh.features.query.listing import WorknodeRef, each_view, reference
 from mesh.operations.args import ReportArgs
@@ -158,7 +158,7 @@ def _add_task(context: Context, found: _Totals, view: Glance) -> None:
     replica = context.node.replica
     task_id = view.node
     found.count += 1
-    runs = runs_of(replica, task_id)
+    runs = counted_runs(replica, task_id)
     found.runs += [run for run in runs if found.since_ms <= run.at_ms <= found.until_ms]
     found.statuses[view["status"]] += 1
     found.stages[view["stage"]] += 1

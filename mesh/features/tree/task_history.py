@@ -5,14 +5,17 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
 from mesh.features.agents.attempts import Attempt, attempts_of
 from mesh.features.agents.claim_views import last_failure
 from mesh.features.agents.questions import Question, questions_of
-from mesh.features.agents.usage import Usage, runs_of, total_usage
+from mesh.features.agents.usage import Usage, counted_runs, total_usage
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.budgets import BudgetView, budgets_on
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.context import Context
+from mesh.worknode.reading import look
+from mesh.worknode.task import QUESTION
 
 #: `show` adds up the usage of a subtree of at most this many Worknodes; `report` has no limit.
 SUMMED_WORKNODES_MAX: Final = 2_000
@@ -43,7 +46,7 @@ def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
         if len(subtree) + len(children) > SUMMED_WORKNODES_MAX:
             return {"usage": None, "budgets": budgets_on(context, worknode_id)}
         subtree.extend(children)
-    usage = total_usage(run for member in subtree for run in runs_of(replica, member))
+    usage = total_usage(run for member in subtree for run in counted_runs(replica, member))
     return {"usage": usage, "budgets": budgets_on(context, worknode_id)}
 
 
@@ -55,5 +58,11 @@ async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:
         "attempts": attempts_of(context, task_id, questions),
         "failure": last_failure(replica, task_id),
         "questions": questions,
-        "escalations": [reference(replica, alert) for alert in alerts if context.can_see(alert)],
+        "escalations": [
+            reference(replica, alert)
+            for alert in alerts
+            if context.can_see(alert)
+            # The alert of a question only repeats it.
+            and not look(replica, alert).register(NS_PLAIN, QUESTION)
+        ],
     }

@@ -135,6 +135,16 @@ async def test_an_exhausted_budget_stops_claims_but_not_reviews(tmp_path: Path):
         assert (await anna.do("ready", "bot", claim=True))["id"] == later
 
 
+async def test_a_validators_check_is_not_a_run(tmp_path: Path):
+    async with mesh_of(tmp_path) as mesh:
+        task = await mesh.anna.new("Task")
+        await mesh.anna.do("gate_add", name="tests", run="true")
+        await mesh.anna.do("claim", "bot", node=task)
+        check = (await mesh.anna.do("done", "bot", node=task))["checked_by"]["id"]
+        await mesh.anna.do("claim", "validator", node=check)
+        assert (await mesh.anna.do("report"))["usage"]["runs"] == 1
+
+
 async def test_only_a_planner_changes_a_budget(tmp_path: Path):
     async with mesh_of(tmp_path) as mesh:
         project = await mesh.anna.new("Shop", kind="project")
