@@ -33,6 +33,16 @@ _AT_WORK: Final = evolve(
     _CALM, load=Load(0.03, 0.05, {"create": 1}, {"append": 1}, intruders=0, agents=3, work_s=10.0)
 )
 
+#: Hosts fetch files while links are reset.
+_FETCHING: Final = evolve(
+    _KILLS,
+    nodes=5,
+    minutes=1.0,
+    faults=("reset",),
+    overlay="tree",
+    load=Load(0, 0, intruders=0, files=3),
+)
+
 #: Four idle agents, and more to do for them in one region than they can do at once.
 _HELPING: Final = evolve(
     _CALM,
@@ -382,6 +392,30 @@ DRILLS: Final[dict[str, Drill]] = {
         plant("mesh.swarm.delegation:Delegation", "_is_needed", never(value=False)),
         _LENDING,
         ("lent rights",),
+    ),
+    "hash ignored": Drill(
+        "a download with the wrong hash is reported as complete (`mesh.transfer.client`)",
+        plant(
+            "mesh.transfer.client:Client",
+            "range_stored",
+            lambda former: (
+                lambda client, result, now: former(
+                    client, evolve(result, is_complete=result.is_complete or result.is_corrupt), now
+                )
+            ),
+        ),
+        _FETCHING,
+        ("files",),
+    ),
+    "no relay": Drill(
+        "a search for a file is not passed on (`mesh.transfer.server`)",
+        plant(
+            "mesh.transfer.server:Server",
+            "locate",
+            lambda former: lambda server, locate, now: former(server, evolve(locate, hops=1), now),
+        ),
+        _FETCHING,
+        ("files",),
     ),
     "taken from the living": Drill(
         "whoever holds a task is taken for dead (`mesh.swarm.heartbeats`)",

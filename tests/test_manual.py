@@ -103,3 +103,10 @@ def test_the_guide_to_questions_and_budgets_runs(reader: Reader) -> None:
     shown = reader.first.ok("show", "/Shop/Login")
     assert shown["questions"][0]["answer"]["text"] == "Yes, read-only"
     assert shown["budgets"][0]["used"] == {"runs": 1, "tokens": 52_900, "cost_usd": 0.31}
+
+
+def test_the_guide_to_files_runs(reader: Reader) -> None:
+    reader.type("mesh init --name acme; mesh up")
+    reader.follow("guides/files.md")
+    assert (reader.folder / "results" / "timings.txt").read_text() == "42 ms\n"
+    assert [file["state"] for file in reader.first.ok("file", "list", "Benchmark")] == ["deleted"]
