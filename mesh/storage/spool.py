@@ -8,13 +8,13 @@ ends in between, the node's claim reaper delivers the entry instead of releasing
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from mesh.core.sessions import Process, read_process
+from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 
 FOLDER: Final = "spool"
@@ -46,7 +46,7 @@ def save(home: Path, worker: Process, entry: SpoolEntry) -> Path:
         with partial.open("w") as file:
             json.dump(entry._asdict(), file)
             file.flush()
-            os.fsync(file.fileno())
+            full_fsync(file.fileno())
         partial.replace(path)
     finally:
         partial.unlink(missing_ok=True)

@@ -246,8 +246,10 @@ def test_no_work_is_lost_or_falsely_completed(network: Networks, tmp_path: Path)
         assert {worker.wait(10) for worker in night.workers.values()} == {0}
         assert [line for host in hosts for line in night.orphans(host)] == []
         wait_equal(hosts, within_s=60)
+        logs = [line for host in hosts for line in (host.path / "node.log").read_text().split("\n")]
         shown = {task: hosts[0].call("show", node=task) for task in night.tasks}
     unstored = check_ledger(night, shown)
+    assert [line for line in logs if '"beside.failed"' in line or '"api.failed"' in line] == []
     print(
         f"{len(shown)} tasks, {len(night.ledger('start'))} runs, {dict(night.faults)}; "
         f"{sum(bool(task['alternates']) for task in shown.values())} tasks done twice, "

@@ -8,7 +8,9 @@ results. A session that is not tied to a process keeps its claims until `mesh re
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -50,29 +52,46 @@ TIDY_MAX: Final = 200
 
 async def keep(node: Node) -> None:
     """Run the reaper, and the node's other periodic upkeep, until cancelled."""
-    tidy_at_s = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_repeat, node, _reap, LOOK_S)
+        # Separately, because indexing a large result must not delay a release.
+        nursery.start_soon(_repeat, node, _warm_indexes, LOOK_S)
+        nursery.start_soon(_repeat, node, _tidy_all, TIDY_S)
+
+
+async def _repeat(node: Node, step: Callable[[Node], Awaitable[None]], period_s: float) -> None:
     while True:
-        turns = Turns(node, is_patient=True)
+        pause_s = LOOK_S
         try:
             await node.settled()
-            await caught_up(node, turns)
-            await give_back(node)
-            await _forget_departed_peers(node)
-            if trio.current_time() >= tidy_at_s:
-                await tidy(node)
-                await trio.to_thread.run_sync(_tidy_files, node)
-                tidy_at_s = trio.current_time() + TIDY_S
-            await node.idle(node.waiting.count(node.now().mono_ms))
-            # Warm the indexes for the first query, unless the log is still being backfilled.
-            if not node.replica.held.is_behind:
-                await recollection(node, turns)
-                await refreshed(node, turns)
+            await caught_up(node, Turns(node, is_patient=True))
+            await step(node)
+            pause_s = period_s
         except DamagedRecord as error:
             node.distrust(error)
         except MeshError as error:
             # The disk is full, or the node may not write yet. The next pass tries again.
             _log_not_released(node, error)
-        await trio.sleep(LOOK_S)
+        await trio.sleep(pause_s)
+
+
+async def _reap(node: Node) -> None:
+    await give_back(node)
+    await _forget_departed_peers(node)
+    await node.idle(node.waiting.count(node.now().mono_ms))
+
+
+async def _warm_indexes(node: Node) -> None:
+    """Prepare for the first query, unless the log is still being backfilled."""
+    if not node.replica.held.is_behind:
+        turns = Turns(node, is_patient=True)
+        await recollection(node, turns)
+        await refreshed(node, turns)
+
+
+async def _tidy_all(node: Node) -> None:
+    await trio.to_thread.run_sync(_tidy_files, node.home.path, node.now().wall_ms / 1_000)
+    await tidy(node)
 
 
 def _log_not_released(node: Node, error: MeshError) -> None:
@@ -109,9 +128,9 @@ async def tidy(node: Node) -> None:
             await node.submit(gone)
 
 
-def _tidy_files(node: Node) -> None:
-    attempt_logs.prune(node.home.path, node.now().wall_ms / 1_000)
-    for registration in worker_registry.registrations(node.home.path):
+def _tidy_files(home: Path, now_s: float) -> None:
+    attempt_logs.prune(home, now_s)
+    for registration in worker_registry.registrations(home):
         if not lives(registration.process):
             registration.remove()
 

@@ -15,7 +15,8 @@ from mesh.features.tasks import claim_reaper
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import identity, look
 from mesh.storage import spool
-from tests.mesh.features.members import mesh_of
+from mesh.storage.worker_registry import Registration, registrations
+from tests.mesh.features.members import mesh_of, until
 from tests.mesh.features.tasks.test_lifecycle import desk
 
 DEAD = Process(1, "never")
@@ -101,3 +102,13 @@ async def test_overdue_claim_is_kept_if_its_result_is_spooled(tmp_path: Path) ->
         spool.save(anna.node.home.path, identity(os.getpid()), entry)
         await claim_reaper.give_back(anna.node)
         assert (await anna.do("show", node=task))["status"] == "claimed"
+
+
+async def test_running_reaper_tidies_files_and_keeps_releasing(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, home = mesh.anna, mesh.anna.node.home.path
+        Registration(home, DEAD).write()
+        mesh.nursery.start_soon(claim_reaper.keep, anna.node)
+        await until(lambda: not registrations(home))
+        await anna.do("claim", JOB, node=await anna.new("task"), process=DEAD.text())
+        await until(lambda: not anna.node.tasks.claimed())
