@@ -60,7 +60,7 @@ from mesh.worknode.store import STATUS
 from mesh.worknode.text import instant_value, parse_duration
 from mesh.worknode.view import WorknodeSummary, kind_of
 
-#: Tasks that one `ready --claim` tries to get; each was lost to somebody else. A guess.
+#: Claims that one `ready --claim` may lose to other agents before it gives up. A guess.
 _TRIES_MAX: Final = 16
 
 
@@ -128,7 +128,7 @@ async def claim_best(
         promised.add(task)
         if on_selected is not None:
             on_selected(task)
-        with suppress(Conflict, Precondition):  # Somebody was faster.
+        with suppress(Conflict, Precondition):  # Another agent claimed it first.
             try:
                 if pause:
                     await trio.sleep(pause)
@@ -178,7 +178,7 @@ async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
     if not context.node.beats.region:
         raise Precondition(
             "this node is in no region, so all tasks are its own",
-            hint="say where it is: mesh up --region us-east",
+            hint="set its region: mesh up --region us-east",
         )
     task_filter = TaskFilter.of(args)
     options = ClaimOptions(offline=args["offline"], branch=args["branch"])
@@ -192,7 +192,7 @@ async def claim(context: Context, args: ClaimArgs) -> WorkView:
 
 
 def lease_ms(context: Context, offline: str | None) -> int:
-    """How long the caller may be silent; people, who type at a terminal, for ever."""
+    """Return the lease of a new claim. A person's claim has none, and never expires."""
     if offline:
         return 1_000 * parse_duration(offline)
     return 0 if context.is_person else LEASE_BEATS * context.node.beats.beat_ms
@@ -214,11 +214,12 @@ async def _claim(context: Context, task_id: WorknodeId, options: ClaimOptions) -
 async def submit_claim(
     context: Context, claim: ClaimTask, *more: Write, branch: str | None = None
 ) -> None:
-    """Claim a task, with the permit of its voters if need be, and do *more* with it."""
+    """Claim a task and write *more* atomically, with a quorum certificate if it is exclusive."""
     taking = context.node.tasks.taking
     taking.append(claim.node)
     try:
-        # Who hangs up after his permit has the task, and others see it: it can be given back.
+        # Once a certificate is granted, write the claim even if the caller hangs up. An unused
+        # certificate would block the task, while a visible claim can be released.
         with trio.CancelScope(shield=deciders(context, claim.node) is not None):
             writes = await claim_writes(context, claim)
             await submit_as_agent(context, claim.node, [*writes, *more], branch=branch)
@@ -227,7 +228,7 @@ async def submit_claim(
 
 
 def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) -> ClaimTask:
-    """Claims *task_id* if it is free, or takes it over from somebody silent."""
+    """Return the write that claims a free task, or takes over one whose lease has expired."""
     replica, backlog = context.node.replica, context.node.tasks
     kind = kind_of(replica.store, task_id)
     if kind not in CLAIMABLE:
@@ -277,7 +278,7 @@ def _refuse_over_budget(context: Context, task_id: WorknodeId) -> None:
 
 
 def _refuse_marked(context: Context, task_id: WorknodeId) -> None:
-    """Leave a task to those who are at it, as its status and its assignees say by hand."""
+    """Refuse a task that was marked as started by hand and is assigned to someone else."""
     replica = context.node.replica
     waits = context.node.tasks.waits(task_id, context.node.now().wall_ms)
     names = assignees(replica, task_id)
@@ -296,7 +297,7 @@ def held_error(context: Context, task_id: WorknodeId, *, suggest_force: bool = F
         return Conflict(f"{short} is {course.status}", hint="take another: mesh ready --claim")
     hint = "take another: mesh ready --claim"
     if suggest_force:
-        # People know whether somebody is gone for good; an agent would help itself.
+        # A person can tell whether the holder is gone. An agent would simply force it.
         hint += f"; if nobody is at it any more: mesh release --force {short}"
     is_gone = is_away(context, replica.author_of(course.holder.at))
     away = ", whose machine is not heard" if is_gone else ""
@@ -306,19 +307,19 @@ def held_error(context: Context, task_id: WorknodeId, *, suggest_force: bool = F
 async def submit_as_agent(
     context: Context, task_id: WorknodeId, writes: list[Write], *, branch: str | None = None
 ) -> None:
-    """Do *writes*, and say beside them who works, and where."""
+    """Submit *writes* together with the caller's agent record and branch."""
     session, node = context.session, context.node
     process, region = context.process, node.beats.region
     who = agent_writes(node.replica, session, process, node_name=node.name, region=region)
-    beside = [*who, *branch_writes(context, task_id, branch)]
+    extra = [*who, *branch_writes(context, task_id, branch)]
     if _is_elsewhere(context, task_id) and any(isinstance(w, FinishTask) and w.ok for w in writes):
-        beside.append(helped_write(node.replica, session, node.tasks.region(task_id)))
+        extra.append(helped_write(node.replica, session, node.tasks.region(task_id)))
     try:
-        await context.submit([*beside, *writes])
+        await context.submit([*extra, *writes])
     except Denied:
-        if not beside:
+        if not extra:
             raise
-        # Whoever may work below one project only has no place among the agents.
+        # A member that is limited to one subtree cannot write to the agents folder.
         await context.submit(writes)
     except Conflict as error:
         raise held_error(context, task_id) from error
@@ -328,14 +329,14 @@ async def submit_as_agent(
 
 
 async def renew(context: Context, args: RenewArgs) -> WorkView:
-    """Whether the caller's claim holds; the node's own beats keep it."""
+    """Check that the caller's claim is still valid. The node's heartbeats renew it."""
     task_id = resolve(context.node.replica, args["node"])
     refuse_lost(context, task_id)
     return work_view(context, task_id)
 
 
 def refuse_lost(context: Context, task_id: WorknodeId) -> None:
-    """Tell a caller whose claim is over, and who may not have heard of it."""
+    """Raise Conflict if the caller had a claim on the task and has lost it."""
     replica = context.node.replica
     course = replica.store.course(task_id)
     own = Caller.of(context).last_claim(replica, course)
@@ -349,18 +350,18 @@ def refuse_lost(context: Context, task_id: WorknodeId) -> None:
 
 
 def note_writes(context: Context, task_id: WorknodeId, note: str | None) -> list[Write]:
-    """A comment, if one was given."""
+    """Return the write of a comment, if there is a note."""
     return [comment_on(context, task_id, note)] if note else []
 
 
 def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> list[Write]:
-    """Where the work is, for whoever goes on with it."""
+    """Return the write that records the branch, so that another agent can continue it."""
     known = look(context.node.replica, task_id).register(NS_PLAIN, "branch")
     return [SetRegister(task_id, NS_PLAIN, "branch", branch)] if branch not in (None, known) else []
 
 
 async def release(context: Context, args: ReleaseArgs) -> WorkView:
-    """Give a task back, so that others are offered it at once."""
+    """Release a claim, so that the task is offered again."""
     task_id = resolve(context.node.replica, args["node"])
     replica = context.node.replica
     holder = replica.store.course(task_id).holder

@@ -1,4 +1,4 @@
-"""What a task waits for, and what came of it."""
+"""Dependencies between tasks, and the artifacts that a task and its prerequisites produced."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text
 from mesh.worknode.view import WorknodeSummary, kind_of
 
-#: Kinds that work leaves behind.
+#: Kinds that count as artifacts.
 _DOCUMENTS: Final = frozenset({"artefact", "document", "report", "result"})
 #: Worknodes in one response. A person does not read more; the rest are omitted.
 TREE_MAX: Final = 1_000
@@ -59,8 +59,8 @@ class Artifact(_ArtifactSource):
 
 
 async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
-    """Also what was waived counts again."""
-    task_id, other = _both(context, args["node"], args["on"])
+    """Add a dependency, or restore one that was waived."""
+    task_id, other = _resolve_pair(context, args["node"], args["on"])
     row = context.node.tasks.rows.get(task_id)
     if row is not None and other in row.waived:
         await update_sets(context, task_id, remove=(("waived", id_text(other)),))
@@ -70,8 +70,8 @@ async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
 
 
 async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
-    task_id, other = _both(context, args["node"], args["on"])
-    _refuse_free(context, task_id, other)
+    task_id, other = _resolve_pair(context, args["node"], args["on"])
+    _require_dependency(context, task_id, other)
     if other in context.node.tasks.rows[task_id].needs:
         await update_sets(context, task_id, remove=(("depends_on", id_text(other)),))
     if task_id in context.node.tasks.rows[other].blocks:
@@ -80,19 +80,19 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
 
 
 async def waive(context: Context, args: DepWaiveArgs) -> WorknodeSummary:
-    task_id, other = _both(context, args["node"], args["on"])
-    _refuse_free(context, task_id, other)
+    task_id, other = _resolve_pair(context, args["node"], args["on"])
+    _require_dependency(context, task_id, other)
     await update_sets(context, task_id, add=(("waived", id_text(other)),))
     return await show(context, args)
 
 
-def _both(context: Context, task: str, dependency: str) -> tuple[WorknodeId, WorknodeId]:
+def _resolve_pair(context: Context, task: str, dependency: str) -> tuple[WorknodeId, WorknodeId]:
     context.node.tasks.refresh()
     replica = context.node.replica
     return resolve(replica, task), resolve(replica, dependency)
 
 
-def _refuse_free(context: Context, task_id: WorknodeId, other: WorknodeId) -> None:
+def _require_dependency(context: Context, task_id: WorknodeId, other: WorknodeId) -> None:
     if other not in context.node.tasks.needs(task_id):
         replica = context.node.replica
         raise Precondition(
@@ -102,7 +102,7 @@ def _refuse_free(context: Context, task_id: WorknodeId, other: WorknodeId) -> No
 
 
 async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
-    """In depth first; what is needed twice stands once with all below it."""
+    """List a task's dependencies depth first. One that appears twice is expanded only once."""
     replica, backlog = context.node.replica, context.node.tasks
     backlog.refresh()
     todo = [(0, resolve(replica, args["node"]), False)]
@@ -132,7 +132,7 @@ async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
     folder = None if args["save"] is None else local_path(context, args["save"])
     task_id = resolve(context.node.replica, args["node"])
     needs = sorted(context.node.tasks.needs(task_id), key=context.node.tasks.urgency)
-    every = chain.from_iterable(_left_by(context, task) for task in [*needs, task_id])
+    every = chain.from_iterable(_artifacts_of(context, task) for task in [*needs, task_id])
     found = list(islice(every, TREE_MAX))
     if folder is not None:
         files = (files_of(context.node.replica.store, task) for task in [*needs, task_id])
@@ -148,7 +148,7 @@ async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
     return found
 
 
-def _left_by(context: Context, task: WorknodeId) -> Iterator[Artifact]:
+def _artifacts_of(context: Context, task: WorknodeId) -> Iterator[Artifact]:
     replica = context.node.replica
     if not replica.store.exists(task):
         return
@@ -188,7 +188,7 @@ def _left_by(context: Context, task: WorknodeId) -> Iterator[Artifact]:
 
 
 def _text(fields: dict[str, Json]) -> str:
-    """The parts of its body, one after the other, as far as an answer takes them."""
+    """Join the parts of a document's body, up to `TEXT_CHARACTERS_MAX`."""
     names = [BODY, *(f"{BODY}_{number}" for number in range(2, 6))]
     parts = [fields[name] for name in names if isinstance(fields.get(name), str)]
     return "".join(parts)[:TEXT_CHARACTERS_MAX]

@@ -1,4 +1,4 @@
-"""Operations on the queue: whose a task is to be, what failed, and waiting for the rest."""
+"""Queue operations: assigning, handing off and requeueing tasks, and waiting for a status."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.text import instant_value, to_json
 from mesh.worknode.view import WorknodeSummary, kind_of
 
-#: Whom a task is handed to has it before others are offered it.
+#: How long a handed-off task is reserved for its recipient.
 HANDOFF_TIME: Final = "10m"
 _HANDOFF_MS: Final = 600_000
-#: What only time changes, such as a retry that is due, is looked at so often.
-_LOOK_S: Final = 2.0
+#: The polling interval for changes that raise no event, such as the end of a backoff.
+_POLL_S: Final = 2.0
 _READY: Final = "ready"
-#: Whoever says so means himself.
+#: Assignees that stand for the caller.
 _ME: Final = frozenset({"me", "myself"})
-#: From these nothing goes on by itself.
+#: Statuses that a task never leaves by itself.
 _ENDS: Final = frozenset({"completed", "failed", "cancelled", "expired"})
 
 
@@ -56,7 +56,7 @@ async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
         known = context.view(task_id)["fields"].get("assignees") or ()
         same = [each for each in known if searchable(each) == searchable(who)]
         if not same:
-            raise Precondition(f"it is not assigned to {who!r:.80}", hint="mesh show has the names")
+            raise Precondition(f"it is not assigned to {who!r:.80}", hint="`mesh show` lists its assignees")
         await update_sets(context, task_id, remove=tuple(("assignees", each) for each in same))
     else:
         await update_sets(context, task_id, add=(("assignees", who),))
@@ -64,12 +64,14 @@ async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
 
 
 async def handoff(context: Context, args: HandoffArgs) -> WorkView:
-    """It is told first: whoever cannot be told is given nothing."""
+    """
+    Hand a task to another agent. The message is sent first, so a bad recipient changes nothing.
+    """
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     holder = replica.store.course(task_id).holder
     if holder is not None and not Caller.of(context).has_made(replica, holder):
-        raise Conflict(f"{short_id(replica, task_id)} is held by somebody else", hint="mesh agents")
+        raise Conflict(f"{short_id(replica, task_id)} is held by another agent", hint="mesh agents")
     short, note = short_id(replica, task_id), args["note"] or ""
     text = f"{short} is yours to take: {context.view(task_id)['title']}\nmesh claim {short}\n{note}"
     await tell(context, {"to": args["to"], "text": text.strip()})
@@ -86,7 +88,7 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
 
 
 async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
-    """The task that is named, or all that have failed below what is."""
+    """Requeue the failed or expired tasks at and below a Worknode."""
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["node"]) if args["node"] else replica.store.root
     now_ms = context.node.now().wall_ms
@@ -112,22 +114,22 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
 
 
 async def wait(context: Context, args: WaitArgs) -> WaitResult:
-    """Look at once, and again whenever something happens, for as long as this call may last."""
+    """Wait until a Worknode has the status, or until this call's time limit."""
     worknode_id = resolve(context.node.replica, args["node"])
-    wanted = _meant(context, worknode_id, args["for"])
+    wanted = _parse_status(context, worknode_id, args["for"])
     reached = _has_reached(context, worknode_id, wanted)
     if not reached and not context.is_running:
-        raise Precondition("the node is not running, so nothing happens", hint="mesh up")
+        raise Precondition("the node is not running, so the status cannot change", hint="mesh up")
     with trio.move_on_after(args["seconds"]), closing(context.node.subscribe(None)) as events:
         while not reached:
-            with trio.move_on_after(_LOOK_S):
+            with trio.move_on_after(_POLL_S):
                 await anext(events)
             await context.node.settled()
             reached = _has_reached(context, worknode_id, wanted)
     return {**context.response(worknode_id), "reached": reached}
 
 
-def _meant(context: Context, worknode_id: WorknodeId, word: str) -> str:
+def _parse_status(context: Context, worknode_id: WorknodeId, word: str) -> str:
     store = context.node.replica.store
     known = KindRegistry.from_store(store).statuses(kind_of(store, worknode_id))
     found = choice_of(word, known) if known else word
@@ -137,7 +139,7 @@ def _meant(context: Context, worknode_id: WorknodeId, word: str) -> str:
 
 
 def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool:
-    """Raises Precondition if it never will by itself."""
+    """Return whether it has the status. Raises Precondition if it has ended with another."""
     replica, backlog = context.node.replica, context.node.tasks
     status = context.view(worknode_id)["status"]
     now_ms = context.node.now().wall_ms
@@ -154,6 +156,6 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
         status = in_words(replica, waits).removeprefix("is ")
     if status in _ENDS:
         raise Precondition(
-            f"{short_id(replica, worknode_id)} is {status}", hint="mesh show tells more"
+            f"{short_id(replica, worknode_id)} is {status}", hint="`mesh show` has the details"
         )
     return False

@@ -1,4 +1,4 @@
-"""What work came to: a line beside the result itself, or a document below the task."""
+"""Task results: a short one is stored inline, a long one as a document below the task."""
 
 from __future__ import annotations
 
@@ -15,30 +15,30 @@ from mesh.core.writes import Create, SetRegister, Write
 from mesh.operations.context import Context
 from mesh.worknode.text import node_value
 
-#: A longer text becomes a document. Results stay in memory, documents rest.
+#: A longer text becomes a document. Inline results stay in memory, while documents are packed.
 LINE_BYTES_MAX: Final = 1_024
-#: The longest result. What is larger belongs into a file, whose place the result names.
+#: The longest result. Anything larger belongs in an attached file.
 RESULT_BYTES_MAX: Final = 4 * 1024 * 1024
-#: Of one field, in characters, so that four bytes each stay below a field's bound.
+#: Characters per field, so that four bytes each stay below a field's limit.
 _PART_CHARACTERS: Final = 15_000
-#: The field that a document's text goes on in: `body`, `body_2`, `body_3` …
+#: The fields of a document's text: `body`, `body_2`, `body_3` …
 BODY: Final = "body"
-#: Lines that tell progress on the way name no result.
+#: A progress line, which makes a poor title for a result.
 _PROGRESS: Final = re.compile(r"\s*(?:progress:?\s+)?\d{1,3}\s?%", re.IGNORECASE)
 
 
 async def account_of(context: Context, task_id: WorknodeId, text: str | None) -> Value:
     """
-    The account that a result of *task_id* gives: *text*, or the document that has been made of it.
+    Return the value to store as a result: *text*, or a reference to a new document that holds it.
 
     Raises:
-        UsageError: It is longer than `RESULT_BYTES_MAX`; nothing was written.
+        UsageError: The text is longer than `RESULT_BYTES_MAX`; nothing was written.
     """
     size = len((text or "").encode())
     if size > RESULT_BYTES_MAX:
         raise UsageError(
             f"a result of {size} bytes is longer than {RESULT_BYTES_MAX}",
-            hint="keep it in a file, and give its place as the result",
+            hint="attach it as a file: mesh attach TASK FILE",
         )
     if not text or (size <= LINE_BYTES_MAX and "\n" not in text.strip()):
         return (text or "").strip() or None
