@@ -1,4 +1,4 @@
-"""Whose a task is: who holds it, and to whom it was assigned, by any name that they go by."""
+"""Assignment: whether a task is the caller's, under any of the caller's names."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from mesh.worknode.reading import look
 
 
 def mine(context: Context) -> Callable[[WorknodeId], bool]:
-    """Whether the caller holds a Worknode, or is assigned to it."""
+    """Return a test of whether the caller holds a Worknode or is assigned to it."""
     replica, caller = context.node.replica, Caller.of(context)
     names = names_of(context, caller)
 
@@ -33,21 +33,21 @@ def mine(context: Context) -> Callable[[WorknodeId], bool]:
 
 
 def assignees(replica: Replica, worknode_id: WorknodeId) -> list[str]:
-    """Who is to do it, as they were named."""
+    """Return a Worknode's assignees, as they were written."""
     found = look(replica, worknode_id).members(NS_PLAIN, "assignees", SET)
     return sorted(one for one in found if isinstance(one, str))
 
 
 def name_of(context: Context) -> str:
-    """What the caller is called where tasks are assigned."""
+    """Return the name under which the caller is assigned tasks."""
     return sessions.label(context.session) or context.node.name
 
 
 def names_of(context: Context, caller: Caller) -> frozenset[str]:
-    """All that the caller is called, as names are compared."""
+    """Return all names of the caller, normalized for comparison."""
     replica = context.node.replica
     agent = agent_name(replica, agent_of(replica, caller.author, caller.session))
     names = {context.node.name, sessions.label(context.session), agent}
-    with suppress(OSError, KeyError):  # Nobody here has the number of this process's user.
+    with suppress(OSError, KeyError):  # The process's user id may have no name.
         names.add(getpass.getuser())
     return frozenset(searchable(name) for name in names if name)

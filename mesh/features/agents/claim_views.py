@@ -1,4 +1,4 @@
-"""Claims as the doors show them: who holds a task, and what became of the caller's own claim."""
+"""Claim views: who holds a task, its results, and what became of the caller's own claim."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from mesh.worknode.task_state import HOLDS, Course, Step, is_ok, token_of
 from mesh.worknode.text import id_text, iso, node_of
 from mesh.worknode.view import Views, WorknodeSummary
 
-#: Beats of its node that an agent may miss before others are offered its task.
+#: Heartbeats that a holder's node may miss before its task is offered to others.
 LEASE_BEATS: Final = 3
-#: Worknodes that a reason names.
+#: Worknodes named in one reason; the rest are counted.
 _NAMED_MAX: Final = 3
 
 
@@ -76,7 +76,7 @@ class TaskRef(TypedDict):
 
 @frozen
 class Caller:
-    """Whoever asks: this node, and one of its sessions."""
+    """The caller: this node, and one of its sessions."""
 
     author: NodeKey
     session: bytes
@@ -87,18 +87,18 @@ class Caller:
         return cls(context.node.node_key, session_id(context.session))
 
     def has_made(self, replica: Replica, claim: Step) -> bool:
-        """Whether a claim is this caller's."""
+        """Return whether this caller made the claim."""
         author = replica.author_of(claim.at)
         return author == self.author and claim.session == self.session
 
     def last_claim(self, replica: Replica, course: Course) -> Step | None:
-        """The caller's claim on a task: the one that holds, else the last one."""
+        """Return the caller's latest claim on a task, valid or not."""
         own = [claim for claim in course.claims.values() if self.has_made(replica, claim)]
         return max(own, key=lambda claim: claim.attempt, default=None)
 
 
 def who_holds(context: Context, claim: Step) -> str:
-    """The agent that made a claim, as people call it."""
+    """Return the display name of the agent that made a claim."""
     replica = context.node.replica
     author = replica.author_of(claim.at)
     named = agent_name(replica, agent_of(replica, author, claim.session))
@@ -124,8 +124,8 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
     """
     Return the task's current claim, else the caller's last claim on it, else None.
 
-    `lease` is `held`, `silent` while others are offered the task, or `over`; `away` whether the
-    holder's machine is not heard; `told` is what became of a claim that is over.
+    `lease` is `held`, `silent` (expired, so that others are offered the task) or `over`. `away`
+    means that the holder's node is unresponsive. `told` is how a claim that is over has ended.
     """
     replica = context.node.replica
     course = replica.store.course(task_id)
@@ -151,24 +151,24 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
 
 
 def is_silent(context: Context, task_id: WorknodeId) -> bool:
-    """Whether others are offered what somebody holds, because he has not been heard for long."""
+    """Return whether the holder's lease has expired, so that others are offered the task."""
     return offers.is_silent(context.node.beats, context.node.replica.store, task_id)
 
 
 def is_away(context: Context, author: NodeKey) -> bool:
-    """Whether a machine is not heard: others are not offered what a person holds there."""
+    """Return whether a node is unresponsive. A person's claim there still does not expire."""
     beats = context.node.beats
     return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
 
 
 def told(course: Course, claim: Step) -> str | None:
-    """What the agent of a claim is told, None while it holds."""
+    """Return how a claim has ended; None while it is valid."""
     fate = course.fates.get(claim.at, HOLDS)
     return None if fate == HOLDS else fate
 
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
-    """A task with its claim and its results, as the caller sees them."""
+    """Return a task with its claim and results, as the caller sees them."""
     replica = context.node.replica
     course = replica.store.course(task_id)
 
@@ -198,7 +198,7 @@ def task_ref(task: WorknodeSummary) -> TaskRef:
 
 
 def account_in(replica: Replica, result: Step) -> str | None:
-    """What came of a task, in a line: the account itself, or the title of its document."""
+    """Return a result in one line: its text, or the title of its document."""
     account = result.value[1] if isinstance(result.value, tuple) else None
     if isinstance(account, str):
         return account
@@ -207,7 +207,7 @@ def account_in(replica: Replica, result: Step) -> str | None:
 
 
 def last_failure(replica: Replica, task: WorknodeId) -> str | None:
-    """What was said when work on *task* failed last."""
+    """Return the reason of the task's latest failed attempt."""
     record = replica.store.worknodes.get(task)
     steps = sorted(record.steps if record else (), key=lambda step: step.hlc)
     accounts = [
@@ -219,30 +219,30 @@ def last_failure(replica: Replica, task: WorknodeId) -> str | None:
 
 
 def way_on(status: str, short: str) -> str:
-    """What to type so that a task with this *status*, which is not offered, can be taken."""
+    """Return a hint on how to make a task with this *status* claimable."""
     match status:
         case "failed" | "expired":
-            return f"offer it again: mesh redrive {short}"
+            return f"requeue it: mesh redrive {short}"
         case "completed":
-            return f"open it again: mesh update {short} --set status=pending"
+            return f"reopen it: mesh reopen {short}"
         case "blocked" | "cancelled":
-            return f"set it free: mesh update {short} --set status=pending"
+            return f"reopen it: mesh reopen {short}"
         case _:
             return "mesh ready --explain"
 
 
 def in_words(replica: Replica, waits: Waits) -> str:
-    """A reason with the short ids of what it names."""
+    """Return an obstacle as a phrase, with the short ids that it names."""
     return f"{waits.why} {_named(replica, waits.on)}".rstrip()
 
 
 def _named(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:
-    shown = ", ".join(_with_end(replica, task_id) for task_id in task_ids[:_NAMED_MAX])
+    shown = ", ".join(_marked_id(replica, task_id) for task_id in task_ids[:_NAMED_MAX])
     more = len(task_ids) - _NAMED_MAX
     return f"{shown} and {more} more" if more > 0 else shown
 
 
-def _with_end(replica: Replica, task_id: WorknodeId) -> str:
-    """Its short id; what has failed for good, nobody need wait for."""
+def _marked_id(replica: Replica, task_id: WorknodeId) -> str:
+    """Return a short id, marked if the task has failed, since waiting for it is futile."""
     has_failed = look(replica, task_id).register(*STATUS) == "failed"
     return short_id(replica, task_id) + (" (failed)" if has_failed else "")

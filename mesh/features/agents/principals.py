@@ -1,4 +1,4 @@
-"""Whom people mean by a word: a node, an agent or a ticket; and what their rights rest on."""
+"""Principals: resolving a name to a node, an agent or a ticket, and to the grants that it holds."""
 
 from __future__ import annotations
 
@@ -21,24 +21,24 @@ from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id
 from mesh.worknode.text import id_text, iso
 
-#: Characters of a key or an id from which on it is taken for one.
+#: The shortest prefix that is taken for a key or an id.
 _PREFIX_CHARACTERS_MIN: Final = 4
 
 
 @frozen
 class Target:
-    """Whose rights: the grants that are to be taken back, and whom people know by them."""
+    """A principal: its display name, and the grants that revoking it would end."""
 
     what: str
     name: str
     grants: tuple[bytes, ...]
     node: NodeKey | None = None
-    #: Of an agent: `H16(session, name)`.
+    #: For an agent: `H16(session, name)`.
     session: bytes = b""
 
 
 def target_of(context: Context, words: str) -> Target:
-    """Whom *words* mean: a ticket, a node by its name or key, or an agent."""
+    """Resolve *words* to a ticket, to a node by its name or key, or to an agent."""
     if words.strip().lower().startswith(TICKET_PREFIX):
         return _ticket(context.node.replica, words)
     found = nodes_of(context, words) or agents_of(context, words)
@@ -49,22 +49,22 @@ def target_of(context: Context, words: str) -> Target:
         )
     if len(found) > 1:
         named = ", ".join(f"{each.name}" for each in found)
-        raise Conflict(f"{words!r:.80} means {len(found)}: {named}", hint="give the id instead")
+        raise Conflict(f"{words!r:.80} is ambiguous: {named}", hint="give the id instead")
     (target,) = found
     if not target.grants:
         leads = target.node is not None and context.node.replica.held.ledger.leads(target.node)
         raise Precondition(
-            _nothing_to_take(context, target),
+            _why_nothing_to_revoke(context, target),
             hint="if that key is lost or stolen, take the mesh over with its recovery code: "
             "mesh recover"
             if leads and target.what == "node"
-            else "`mesh status` names who was put out",
+            else "`mesh status` lists the revoked members",
         )
     return target
 
 
-def _nothing_to_take(context: Context, target: Target) -> str:
-    """Why there is no grant to take back."""
+def _why_nothing_to_revoke(context: Context, target: Target) -> str:
+    """Return why the target has no grant to revoke."""
     ledger = context.node.replica.held.ledger
     if target.what == "agent":
         return (
@@ -90,13 +90,13 @@ def _ticket(replica: Replica, words: str) -> Target:
 
 
 def node_of(context: Context, words: str) -> Target:
-    """The one node that *words* mean, whether or not it is a member still."""
+    """Resolve *words* to one node, whether or not it is still a member."""
     found = nodes_of(context, words)
     if not found:
-        raise NotFound(f"no member {words!r:.80}", hint="`mesh status` names who is out")
+        raise NotFound(f"no member {words!r:.80}", hint="`mesh status` lists the revoked members")
     if len(found) > 1:
         ids = ", ".join(one.node.hex()[:8] for one in found if one.node)
-        raise Conflict(f"{words!r:.80} means {len(found)} nodes", hint=f"name its id: {ids}")
+        raise Conflict(f"{words!r:.80} matches {len(found)} nodes", hint=f"name its id: {ids}")
     return found[0]
 
 
@@ -112,7 +112,7 @@ def nodes_of(context: Context, words: str) -> list[Target]:
     if not found and len(words) >= _PREFIX_CHARACTERS_MIN:
         found = [peer_key for peer_key in known if peer_key.hex().startswith(words.lower())]
     if len(found) > 1:
-        # An old key has the name of the new one, and has nothing more to lose.
+        # A replaced key has the same name as its successor, and no grants left.
         found = [
             peer_key for peer_key in found if membership_of(context.node.replica.held, peer_key)
         ] or found
@@ -133,7 +133,7 @@ def _is_node(replica: Replica, author: NodeKey) -> bool:
 
 
 def agents_of(context: Context, words: str) -> list[Target]:
-    """Agents by what they are called, by their session, or by their id."""
+    """Find agents by display name, session or id."""
     replica = context.node.replica
     found = []
     for agent in replica.store.siblings(folder(replica)):
@@ -145,7 +145,7 @@ def agents_of(context: Context, words: str) -> list[Target]:
             author, nonce = NodeKey(birth.key[:32]), birth.key[32:]
             grants = session_grants_of(replica.held, author, nonce)
             name = title or short_id(replica, agent)
-            # The node itself works without a session: a nonce of zeros.
+            # The node's default session has a nonce of zeros.
             session = nonce if any(nonce) else b""
             found.append(Target("agent", name, tuple(grants), author, session))
     return found
@@ -157,6 +157,6 @@ def named(context: Context, peer_key: NodeKey) -> str:
 
 
 def givers(context: Context, grants: Iterable[bytes]) -> str:
-    """Who gave these, to be asked."""
+    """Return the names of the members that issued these grants."""
     acts = context.node.replica.held.ledger.links.acts
     return ", ".join(sorted({named(context, acts[g].header.author) for g in grants}))

@@ -1,8 +1,8 @@
 """
-Agents as Worknodes: each session that works gets one at its first claim, below one folder.
+The agent registry: each session gets a Worknode in the agents folder at its first claim.
 
-Its id follows from the node's key and the session's, so that whoever sees a claim in the log knows
-whose it is, and no second one is ever made.
+The id is derived from the node's key and the session. Any replica can thus tell whose a claim is,
+and a session never gets a second Worknode.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of
 from mesh.worknode.reading import Readable, look
 from mesh.worknode.text import id_text
 
-#: The agent's fields that have its session's name, and the process with which that ends.
+#: The agent's fields for its session name, and for the process whose exit ends the session.
 _SESSION: Final = "session"
 _PROCESS: Final = "process"
 _REGION: Final = "region"
-#: Begins the names of its counters of tasks that it has done for other regions.
+#: The prefix of the counters of tasks that an agent has completed for other regions.
 _HELPED: Final = "helped "
 
 
 def folder(replica: Readable) -> WorknodeId:
-    """The folder of agents, whether it exists or not."""
+    """Return the id of the agents folder, whether or not it exists."""
     return folder_of(replica.store.root)
 
 
 def agent_of(replica: Readable, author: NodeKey, session: bytes) -> WorknodeId:
-    """The agent that a session of a node is; *session* is `H16(session, name)` or empty."""
+    """Return the id of a session's agent. *session* is `H16(session, name)` or empty."""
     return worknode_id(folder(replica), CLASS_OWN, own_key(author, session or NO_SESSION))
 
 
@@ -44,9 +44,9 @@ def agent_writes(
     replica: Replica, session: str, process: str, *, node_name: str, region: str
 ) -> list[Write]:
     """
-    What makes the agent of a session of this node, or says where and with which *process* it is.
+    Return the writes that create a session's agent, or update its region and *process*.
 
-    Nothing if all that is so already.
+    There are none if it is up to date.
     """
     held = session_id(session)
     agent, place = agent_of(replica, replica.author, held), folder(replica)
@@ -81,13 +81,13 @@ def _is_alive(process: str) -> bool:
 
 
 def helped_write(replica: Readable, session: str, region: str) -> Write:
-    """One more task that this session has done for another region."""
+    """Return the write that counts one more task completed for another region."""
     agent = agent_of(replica, replica.author, session_id(session))
     return Increment(agent, NS_SELF, _HELPED + region, 1)
 
 
 def helped(replica: Readable) -> dict[str, Counter[str]]:
-    """Region → for which others its agents have done how many tasks. Cost: O(agents)."""
+    """Count, per region, the tasks completed for each other region. Cost: O(agents)."""
     found: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for agent in replica.store.tree.family(folder(replica)):
         sight = look(replica, agent)
@@ -99,13 +99,13 @@ def helped(replica: Readable) -> dict[str, Counter[str]]:
 
 
 def session_name(replica: Readable, agent: WorknodeId) -> str:
-    """The name of the session that an agent is, empty if it is not known here."""
+    """Return an agent's session name; empty if it is unknown here."""
     found = look(replica, agent).register(NS_SELF, _SESSION)
     return found if isinstance(found, str) else ""
 
 
 def called(replica: Replica, author: NodeKey, session: bytes) -> str | None:
-    """The name of a session of any node, None if it has none, or it is not known here."""
+    """Return the name of a session on any node; None if it has none or is unknown here."""
     if not session:
         return None
     if name := session_name(replica, agent_of(replica, author, session)):
@@ -118,17 +118,17 @@ def called(replica: Replica, author: NodeKey, session: bytes) -> str | None:
 
 
 def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
-    """The process with which the session of an agent ends, None if it outlives processes."""
+    """Return the process whose exit ends an agent's session; None if there is none."""
     found = look(replica, agent).register(NS_SELF, _PROCESS)
     return sessions.read_process(found) if isinstance(found, str) else None
 
 
 def agent_name(replica: Readable, agent: WorknodeId) -> str:
-    """What people call an agent, empty if it is not known here."""
+    """Return an agent's display name; empty if it is unknown here."""
     found = look(replica, agent).register(NS_PLAIN, "title")
     return found if isinstance(found, str) else ""
 
 
 def agent_text(replica: Readable, agent: WorknodeId) -> str | None:
-    """Its id, None where no such Worknode is held: whoever may not create it works without."""
+    """Return an agent's id, or None if it has no Worknode because it may not create one."""
     return id_text(agent) if replica.store.exists(agent) else None

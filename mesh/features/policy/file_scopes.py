@@ -1,8 +1,8 @@
 """
-Files of a repository, and the patterns that say which of them are meant.
+File scopes: matching a repository's paths against patterns, and asking git what has changed.
 
-As git's own: `*` and `?` stay within one folder, `**` goes through any number of them, a name alone
-means that name anywhere, and a folder means all that is in it.
+Patterns work as in git: `*` and `?` stay within one folder, `**` spans any number of folders, a
+bare name matches at any depth, and a folder matches everything in it.
 """
 
 from __future__ import annotations
@@ -17,31 +17,31 @@ import trio
 
 from mesh.core.errors import UsageError
 
-#: Patterns of one scope, and characters of each. Guesses.
+#: Patterns per scope, and characters per pattern. Guesses.
 PATTERNS_MAX: Final = 64
 PATTERN_CHARACTERS_MAX: Final = 256
 #: Timeout for git, after which commits go unchecked. A log of several days takes under a second.
 GIT_S: Final = 10.0
 _ANY: Final = "**"
-#: Whoever asks names the folder, and the settings of a repository may name programs.
+#: The caller chooses the folder, and a repository's configuration can name programs to run.
 _QUIET: Final = ("-c", "log.showSignature=false", "-c", "core.fsmonitor=false")
 
 
 def checked(text: str) -> list[str]:
-    """The patterns of `src/**, *.md`. Raises UsageError."""
+    """Parse a list of patterns such as `src/**, *.md`. Raises UsageError."""
     found = [part.strip() for part in text.split(",") if part.strip()]
     if not found or len(found) > PATTERNS_MAX:
         raise UsageError(f"{text!r:.80} names no files", hint="write src/**, docs/*.md")
     for each in found:
         if len(each) > PATTERN_CHARACTERS_MAX or each.startswith("/") or ".." in each.split("/"):
             raise UsageError(
-                f"{each!r:.80} is no pattern of a repository's files", hint="begin at its top"
+                f"{each!r:.80} is not a valid file pattern", hint="start at the repository's root"
             )
     return found
 
 
 def is_within(path: str, patterns: Iterable[str]) -> bool:
-    """Whether one of *patterns* means the file at *path*, which begins at the repository's top."""
+    """Return whether any pattern matches *path*, relative to the repository's root."""
     parts = path.split("/")
     return any(_matches(parts, _parts(pattern)) for pattern in patterns)
 
@@ -52,8 +52,8 @@ def _parts(pattern: str) -> list[str]:
 
 
 def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
-    """Cost: O(parts of both), whatever the pattern: what members write is no trap."""
-    # After each part of the pattern: how much of the path may have been read.
+    """Match without backtracking, so that no pattern written by a member can be slow."""
+    # The numbers of path components that the pattern so far can have consumed.
     reached = {0}
     for part in pattern:
         if part == _ANY:
@@ -62,14 +62,14 @@ def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
             reached = {at + 1 for at in reached if at < len(path) and fnmatchcase(path[at], part)}
         if not reached:
             return False
-    # What is in a folder that is meant is meant, too.
+    # A matching folder matches its contents.
     return True
 
 
 def in_repository(folder: str, path: str) -> str | None:
-    """Where *path*, as it was named in *folder*, is in its repository; None outside of any."""
+    """Make *path*, as named in *folder*, relative to its repository; None outside of one."""
     whole = Path(folder) / path
-    # A link is another name of what it leads to.
+    # Judge a symbolic link by its target.
     real = Path(os.path.realpath(whole))
     top = next((up for up in real.parents if (up / ".git").exists()), None)
     return None if top is None else real.relative_to(top).as_posix()
@@ -77,9 +77,9 @@ def in_repository(folder: str, path: str) -> str | None:
 
 async def committed(folder: str, branch: str | None, since_s: int) -> list[str]:
     """
-    The files in the commits since then, on *branch* if there is one, else on what is checked out.
+    Return the files changed since *since_s* on *branch*, or on HEAD if there is none.
 
-    Empty where git has nothing to say: outside of a repository, or without git.
+    The list is empty outside of a repository, or without git.
     """
     since = (f"--since=@{since_s}", "--no-merges", "--no-renames", "--format=", "--name-only", "-z")
     for name in filter(None, (branch, "HEAD")):
@@ -91,7 +91,7 @@ async def committed(folder: str, branch: str | None, since_s: int) -> list[str]:
 
 
 async def revision(folder: str, branch: str | None) -> str | None:
-    """The last commit of *branch*, else the one that is checked out; None if there is none."""
+    """Return the commit of *branch*, else of HEAD; None if there is none."""
     for name in filter(None, (branch, "HEAD")):
         words = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}")
         printed = await _git(folder, *words)
@@ -101,7 +101,7 @@ async def revision(folder: str, branch: str | None) -> str | None:
 
 
 async def _git(folder: str, *words: str) -> str | None:
-    """What git prints; None if it fails, is not there, or takes too long."""
+    """Return git's output; None if it fails, is missing or times out."""
     with trio.move_on_after(GIT_S):
         try:
             done = await trio.run_process(

@@ -1,8 +1,8 @@
 """
-Plans: which files may be changed for the tasks below a place, in which phase and by whom.
+Plans: which files the tasks of a subtree may change, in which phase and by which agent.
 
-The rules stand in the namespace that asks for PLAN, in the one Worknode that a place can have for
-it: who may not plan can neither change, replace nor archive them away.
+A subtree has at most one plan Worknode, with a derived id. Its rules are in the PLAN namespace, so
+a member without that permission cannot change, replace or archive them away.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, id_text, to_json
 
 KEY: Final = b"plan"
-#: Begins what an alert says that it is about, where that is a plan.
+#: The prefix of an alert's `about` field when the alert is a plan violation.
 ABOUT: Final = "plan "
-#: What `mesh plan phase` takes for no phase at all.
+#: The argument of `mesh plan phase` that ends the plan.
 END: Final = "end"
-#: Phases, and agents with a scope of their own, of one plan. Guesses.
+#: Phases, and agents with their own scope, in one plan. Guesses.
 PHASES_MAX: Final = 64
 AGENTS_MAX: Final = 256
 #: Files named in one error, to keep it short for an agent; the rest are counted.
@@ -84,7 +84,7 @@ class CheckedPath(TypedDict):
 
 @frozen
 class Scope:
-    """Whose or when, and which files."""
+    """The file patterns of one phase or agent."""
 
     name: str
     files: tuple[str, ...]
@@ -92,7 +92,7 @@ class Scope:
 
 @frozen
 class Plan:
-    """What is in force at a place."""
+    """The rules of one subtree, and its current phase."""
 
     id: WorknodeId
     phase: str
@@ -102,9 +102,9 @@ class Plan:
 
     def refuses(self, path: str, names: frozenset[str], *, is_over: bool) -> str:
         """
-        Why whoever goes by *names* may not change the file at *path* now; empty if he may.
+        Return why an agent with these *names* may not change *path*; empty if it may.
 
-        *is_over*: it was changed before now, perhaps in an earlier phase.
+        With *is_over* the change was made earlier, so the earlier phases count, too.
         """
         at = next((at for at, one in enumerate(self.phases) if one.name == self.phase), None)
         now = None if at is None else self.phases[at]
@@ -121,7 +121,7 @@ class Plan:
 
 
 def plan_at(replica: Readable, place: WorknodeId, *, is_any: bool = False) -> Plan | None:
-    """The plan of a place itself; one that has ended only if *is_any*."""
+    """Return the plan defined on this Worknode. One that has ended needs *is_any*."""
     plan_id = worknode_id(place, CLASS_SHARED, KEY)
     if not replica.store.exists(plan_id):
         return None
@@ -140,7 +140,7 @@ def plan_at(replica: Readable, place: WorknodeId, *, is_any: bool = False) -> Pl
 
 
 def _scopes(said: Json) -> tuple[Scope, ...]:
-    """What can be read of it; other versions may write more."""
+    """Parse a list of scopes, skipping whatever a later version may have added."""
     found = []
     for one in said if isinstance(said, list) else ():
         match one:
@@ -150,7 +150,7 @@ def _scopes(said: Json) -> tuple[Scope, ...]:
 
 
 def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
-    """All plans that hold for *target_id*, the nearest first: each of them must be kept."""
+    """Yield every plan that applies to a Worknode, nearest first. All of them must be obeyed."""
     for place in (target_id, *above(replica.store, target_id)):
         if (plan := plan_at(replica, place)) is not None:
             yield plan
@@ -161,16 +161,16 @@ def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
 
 async def refuse(context: Context, paths: Sequence[str], task: WorknodeId | None = None) -> None:
     """
-    Refuse a change of files that no plan of the caller's tasks allows.
+    Refuse changes to files that the plans of the caller's tasks do not allow.
 
     Args:
-        context: Of the call.
-        paths: From the top of the repository.
-        task: For which they were changed; without one, they are to be for any that the caller
-            holds.
+        context: The current call.
+        paths: Relative to the repository's root.
+        task: The task for which the files were changed. Without one, they are about to be changed
+            for any task that the caller holds.
 
     Raises:
-        PlanViolation: With the first reasons. It is kept as an alert, once for each file.
+        PlanViolation: With the first reasons. Each file also raises one alert.
     """
     replica = context.node.replica
     caller = Caller.of(context)
@@ -181,7 +181,7 @@ async def refuse(context: Context, paths: Sequence[str], task: WorknodeId | None
     names, is_over = names_of(context, caller), task is not None
     found: dict[str, tuple[Plan, str]] = {}
     for path in paths:
-        # It is enough that one of the tasks allows it.
+        # A path is allowed if any of the tasks allows it.
         whys = [next(_refusals(plans, path, names, is_over=is_over), None) for plans in over]
         if all(whys) and whys[0] is not None:
             found[path] = whys[0]
@@ -191,12 +191,12 @@ async def refuse(context: Context, paths: Sequence[str], task: WorknodeId | None
     if not found:
         return
     for path, (plan, why) in list(found.items())[:NAMED_MAX]:
-        await _keep(context, plan, path, why)
+        await _raise_alert(context, plan, path, why)
     more = f"; and {len(found) - NAMED_MAX} more" if len(found) > NAMED_MAX else ""
     said = "; ".join(why for _, why in list(found.values())[:NAMED_MAX])
     raise PlanViolation(
         f"plan_violation: {said}{more}",
-        hint="`mesh plan show` has the plan; `mesh plan phase` goes on, for who may plan",
+        hint="see `mesh plan show`; a planner can move on with `mesh plan phase`",
     )
 
 
@@ -208,8 +208,8 @@ def _refusals(
             yield plan, why
 
 
-async def _keep(context: Context, plan: Plan, path: str, why: str) -> None:
-    """An alert for who plans: one for each agent, file and phase, however often it is tried."""
+async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> None:
+    """Raise an alert for planners, once per agent, file and phase."""
     replica, who = context.node.replica, who_says(context)
     place = folder_named(replica.store, ALERTS)
     cause = b"\0".join([plan.id, plan.phase.encode(), who.encode(), path.encode()])
@@ -227,12 +227,12 @@ async def _keep(context: Context, plan: Plan, path: str, why: str) -> None:
     try:
         await context.node.submit(writes)
     except MeshError as error:
-        # Whoever may write below one project only is refused all the same.
+        # A member limited to one subtree cannot raise the alert; the change is still refused.
         context.node.log(Log("warning", "plan.not_told", (("error", error.message),)))
 
 
 async def refuse_committed(context: Context, task: WorknodeId, folder: str | None) -> None:
-    """Look at what was committed for *task*, for whoever went around the hooks."""
+    """Check the commits made for *task* against its plans, in case the hooks were bypassed."""
     replica = context.node.replica
     if not folder or next(plans_over(replica, task), None) is None:
         return
@@ -247,7 +247,7 @@ async def refuse_committed(context: Context, task: WorknodeId, folder: str | Non
 
 
 def may_plan(context: Context) -> bool:
-    """Whether this node has the right to change plans somewhere."""
+    """Return whether this node has the permission PLAN on any subtree."""
     held, me = context.node.replica.held, context.node.node_key
     if held.ledger.leads(me):
         return True
@@ -256,7 +256,7 @@ def may_plan(context: Context) -> bool:
 
 
 def broken(context: Context, count: int) -> list[str]:
-    """What was done against plans last, for who may plan."""
+    """Return the titles of the latest unresolved plan violations."""
     replica = context.node.replica
     place, found = folder_named(replica.store, ALERTS), []
     for alert in reversed(replica.store.siblings(place)):
@@ -273,20 +273,22 @@ def broken(context: Context, count: int) -> list[str]:
 # -- operations -----------------------------------------------------------------------------------
 
 
-def _place(context: Context, on: str | None) -> WorknodeId:
+def _subtree(context: Context, on: str | None) -> WorknodeId:
     replica = context.node.replica
     return resolve(replica, on) if on else replica.store.root
 
 
 async def add(context: Context, args: PlanAddArgs) -> PlanView:
-    """The rules of a place; those that were there before are replaced."""
-    replica, place = context.node.replica, _place(context, args["on"])
+    """Define the plan of a subtree, replacing any earlier one."""
+    replica, place = context.node.replica, _subtree(context, args["on"])
     phases = [_read_scope(text) for text in args["phase"]]
     agents = [_read_scope(text) for text in args["agent"]]
     if not phases and not agents and args["files"] is None:
-        raise UsageError("what is allowed?", hint="--phase 'build: src/**, tests/**'")
+        raise UsageError("the plan has no rules", hint="add one: --phase 'build: src/**, tests/**'")
     if len(phases) > PHASES_MAX or len(agents) > AGENTS_MAX:
-        raise UsageError("that is too much for one plan", hint="give parts of the tree their own")
+        raise UsageError(
+            "the plan has too many phases or agents", hint="give subtrees their own plans"
+        )
     for one in agents:
         one["name"] = searchable(one["name"])
     plan_id = worknode_id(place, CLASS_SHARED, KEY)
@@ -305,7 +307,7 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
         SetRegister(plan_id, NS_PLAN, "phase", first),
     ]
     await context.submit(writes)
-    return _shown(context, place)
+    return _plan_view(context, place)
 
 
 def _read_scope(text: str) -> ScopeView:
@@ -316,13 +318,13 @@ def _read_scope(text: str) -> ScopeView:
 
 
 async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
-    """The plans that hold for a Worknode, the nearest first."""
-    replica, target_id = context.node.replica, _place(context, args["on"])
+    """List the plans that apply to a Worknode, nearest first."""
+    replica, target_id = context.node.replica, _subtree(context, args["on"])
     places = (target_id, *above(replica.store, target_id))
-    return [_shown(context, place) for place in places if plan_at(replica, place, is_any=True)]
+    return [_plan_view(context, place) for place in places if plan_at(replica, place, is_any=True)]
 
 
-def _shown(context: Context, place: WorknodeId) -> PlanView:
+def _plan_view(context: Context, place: WorknodeId) -> PlanView:
     replica = context.node.replica
     plan = plan_at(replica, place, is_any=True)
     assert plan is not None, "it was looked up"
@@ -339,11 +341,11 @@ def _shown(context: Context, place: WorknodeId) -> PlanView:
 
 
 async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
-    """Go to a phase of the plan, or end it."""
-    replica, place = context.node.replica, _place(context, args["on"])
+    """Switch a plan to another phase, or end it."""
+    replica, place = context.node.replica, _subtree(context, args["on"])
     plan = plan_at(replica, place, is_any=True)
     if plan is None:
-        raise NotFound("there is no plan", hint="mesh plan add, or name its place: --on NODE")
+        raise NotFound("there is no plan", hint="mesh plan add, or name its subtree: --on ITEM")
     names, wanted = [one.name for one in plan.phases], args["phase"]
     if wanted not in [*names, END]:
         known = ", ".join([*names, END])
@@ -354,11 +356,11 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
         SetRegister(plan.id, NS_WORK, "status", "completed" if is_end else "active"),
     ]
     await context.submit(writes)
-    return _shown(context, place)
+    return _plan_view(context, place)
 
 
 async def check(context: Context, args: PlanCheckArgs) -> list[CheckedPath]:
-    """Whether the caller may change these files now."""
+    """Check that the caller may change these files now."""
     task = resolve(context.node.replica, args["on"]) if args["on"] else None
     folder = args["folder"] or "/"
     known = {path: in_repository(folder, path) for path in args["paths"]}

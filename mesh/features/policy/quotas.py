@@ -1,8 +1,8 @@
 """
-How much a swarm takes: fields of the swarm that bound what is created and held below it.
+Swarm quotas: fields of a swarm that limit the number and depth of the tasks below it.
 
-They are looked at where people and agents write. Imports bring what there is, and what two sides
-created while apart is all kept, so a swarm may hold more than it takes.
+They are checked when a person or agent creates a task. Imports ignore them, and both sides of a
+partition keep what they created, so a swarm can exceed its quota.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from mesh.worknode.view import kind_of
 
 def refuse_full(context: Context, parent: WorknodeId, kind: str) -> None:
     """
-    Refuse one more Worknode below *parent* where a swarm above it takes no more.
+    Refuse a new Worknode below *parent* if a swarm above it is full.
 
     Raises:
-        BackPressure: As many tasks are open as there may be.
-        Precondition: It would stand too deep.
+        BackPressure: The swarm has its maximum of open tasks.
+        Precondition: The Worknode would be too deep.
     """
     store = context.node.replica.store
     for depth, swarm in enumerate([parent, *above(store, parent)], 1):

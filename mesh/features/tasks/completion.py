@@ -172,7 +172,7 @@ def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
 
 
 async def fail(context: Context, args: FailArgs) -> FailResult:
-    """Say that the work cannot be done this way; it is offered again after a while."""
+    """Record a failed attempt. The task is offered again after a backoff."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     refuse_lost(context, task_id)

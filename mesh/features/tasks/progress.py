@@ -67,7 +67,7 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
 
 
 async def agents(context: Context, _: AgentsArgs) -> list[AgentView]:
-    """Who holds what."""
+    """List the agents that hold tasks, one row per task."""
     backlog = context.node.tasks
     nobody = Caller(NodeKey(b""), session_id(""))
     found: list[AgentView] = []

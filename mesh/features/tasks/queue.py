@@ -56,7 +56,9 @@ async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
         known = context.view(task_id)["fields"].get("assignees") or ()
         same = [each for each in known if searchable(each) == searchable(who)]
         if not same:
-            raise Precondition(f"it is not assigned to {who!r:.80}", hint="`mesh show` lists its assignees")
+            raise Precondition(
+                f"it is not assigned to {who!r:.80}", hint="`mesh show` lists its assignees"
+            )
         await update_sets(context, task_id, remove=tuple(("assignees", each) for each in same))
     else:
         await update_sets(context, task_id, add=(("assignees", who),))
@@ -64,9 +66,7 @@ async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
 
 
 async def handoff(context: Context, args: HandoffArgs) -> WorkView:
-    """
-    Hand a task to another agent. The message is sent first, so a bad recipient changes nothing.
-    """
+    """Hand a task over. The message is sent first, so a bad recipient changes nothing."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     holder = replica.store.course(task_id).holder

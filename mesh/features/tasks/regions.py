@@ -1,4 +1,4 @@
-"""Operations on regions: who is where, and how much there is to do."""
+"""The `regions` operation: the nodes, agents and ready tasks of each region."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class RegionView(TypedDict):
 
 
 async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
-    """Each region with a node or a ready task."""
+    """List every region that has a node or a ready task."""
     done_for = helped(context.node.replica)
     node, backlog = context.node, context.node.tasks
     now = node.now()

@@ -69,7 +69,7 @@ class TaskDetails(WorkView, Levels, Costs, TaskHistory):
     expected_s: int | None
 
 
-async def _submit(context: Context, writes: Sequence[Write]) -> None:
+async def _submit_if_any(context: Context, writes: Sequence[Write]) -> None:
     if writes:
         await context.submit(writes)
 
@@ -96,15 +96,15 @@ async def create(context: Context, args: CreateArgs) -> Created:
         context, parent, kind=args["kind"], has_key=has_key, is_requested=args["exclusive"]
     ):
         writes = exclusive(composed, named(replica.store, parent)[1], why, has_key=has_key)
-    # The same parent and key name the same Worknode: it is found, and left as it is.
+    # The same parent and key give the same id, so an existing Worknode is returned unchanged.
     if existed := replica.store.exists(composed.node):
-        # Perhaps only since a moment ago, and not on disk yet.
+        # It may have been created a moment ago, and not be durable yet.
         await context.node.settled()
         existed = context.node.replica.store.exists(composed.node)
     if not existed:
         refuse_full(context, parent, args["kind"])
         refuse_circles(context, composed.writes, parent)
-        await _submit(context, writes)
+        await _submit_if_any(context, writes)
         _warn_if_hidden(context, composed.node)
     return {**context.response(composed.node), "existed": existed}
 
@@ -112,7 +112,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
 def refuse_circles(
     context: Context, writes: Sequence[Write], parent: WorknodeId | None = None
 ) -> None:
-    """What waits for itself would never be ready; *parent* is that of a Worknode to be made."""
+    """Refuse dependencies that would form a cycle. *parent* is that of a Worknode being created."""
     backlog, replica = context.node.tasks, context.node.replica
     for write in writes:
         if not isinstance(write, AddToSet) or write.name not in {"depends_on", "blocks"}:
@@ -121,7 +121,7 @@ def refuse_circles(
         if other is None:
             continue
         waits, needed = (write.node, other) if write.name == "depends_on" else (other, write.node)
-        # A task waits for those below it, also for one that is just being made.
+        # A task waits for its subtasks, including one that is being created.
         end = waits if parent is None else parent
         is_one = needed == end and kind_of(replica.store, end) in CLAIMABLE
         way = (needed,) if is_one else backlog.way(needed, end)
@@ -129,7 +129,7 @@ def refuse_circles(
             names = " → ".join(short_id(replica, worknode_id) for worknode_id in way)
             raise Precondition(
                 f"it would wait for itself: {names} waits for it",
-                hint="take one of these dependencies out first: mesh dep remove",
+                hint="remove one of these dependencies first: mesh dep remove",
             )
 
 
@@ -233,14 +233,14 @@ async def update_sets(
 async def comment(context: Context, args: CommentArgs) -> WorknodeSummary:
     worknode_id, text = resolve(context.node.replica, args["node"]), args["text"] or ""
     if not text.strip():
-        raise UsageError("no comment was given", hint="as an argument, or by --file PATH or -")
-    await _submit(context, [comment_on(context, worknode_id, text)])
+        raise UsageError("the comment is empty", hint="pass it as an argument, or with --file PATH")
+    await _submit_if_any(context, [comment_on(context, worknode_id, text)])
     return context.response(worknode_id)
 
 
 async def move(context: Context, args: MoveArgs) -> WorknodeSummary:
     worknode_id = resolve(context.node.replica, args["node"])
-    await _submit(context, _move_writes(context, worknode_id, args["under"]))
+    await _submit_if_any(context, _move_writes(context, worknode_id, args["under"]))
     return context.response(worknode_id)
 
 
@@ -262,7 +262,7 @@ async def archive(context: Context, args: ArchiveArgs | DeleteArgs) -> WorknodeS
     worknode_id = resolve(replica, args["node"])
     _refuse_root(replica, worknode_id, "archived")
     if replica.store.parent(worknode_id) != TRASH:
-        await _submit(context, [Move(worknode_id, TRASH)])
+        await _submit_if_any(context, [Move(worknode_id, TRASH)])
     return context.response(worknode_id)
 
 

@@ -1,4 +1,4 @@
-"""Operations on kinds: which there are, and registering one for the whole mesh."""
+"""Kind operations: listing the kinds, and defining one for the whole mesh."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
     kind = Kind(name, known.version if known else 1, own, help=about)
     if known is None or _shown(kind) != _shown(known):
         kind = Kind(name, known.version + 1 if known else 1, own, help=about)
-        # What cannot be read again would be set aside by every node.
+        # Check that the definition can be read back; every node would ignore it otherwise.
         Kind.from_value(name, kind.to_value())
         write = SetRegister(store.root, NS_CONFIG, KIND_PREFIX + name, kind.to_value())
         await context.submit([write])
@@ -76,7 +76,7 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
 
 
 def _field(text: str) -> Field:
-    """`name`, `name:type:value` or `name=choice,choice`; the type and value in any order."""
+    """Parse `name`, `name:type:value` or `name=choice,choice`. Type and value may be swapped."""
     head, _, choices = text.partition("=")
     name, *words = (part.strip() for part in head.split(":"))
     type_: FieldType = "register"
