@@ -42,10 +42,10 @@ from mesh.worknode.task import ORDER_BITS, Row, row_of
 from mesh.worknode.task_state import COMPLETED, ENDED, FREE, MARKS, EntryOrder, Step
 from mesh.worknode.urgency import rises_at
 
-#: Urgency is inherited over so many dependencies. A guess; in a circle it would go round for ever.
+#: Urgency is inherited across this many dependencies. A guess; a cycle would never end.
 _INHERITED_MAX: Final = 64
-#: Claims that are remembered in the order in which they came.
-#: They reveal that other nodes are selecting tasks; 64 exceeds one second of claims.
+#: Recent claims that are kept in order of arrival. They reveal that other nodes are selecting
+#: tasks; 64 exceeds one second of claims.
 LATELY_MAX: Final = 64
 
 _PARKED: Final = {
@@ -64,19 +64,19 @@ class GateEnforcement(Protocol):
 
 @define
 class Holders:
-    """Claims that hold, by the node that has made them."""
+    """An index of the valid claims, by the node that made them."""
 
     order: EntryOrder
-    #: The last claims that were heard of, in the order in which they came.
+    #: The most recent claims, in order of arrival.
     lately: deque[Step] = field(factory=lambda: deque(maxlen=LATELY_MAX), repr=False)
     _held: defaultdict[NodeKey, dict[WorknodeId, Step]] = field(
         factory=lambda: defaultdict(dict), repr=False
     )
-    #: What `sessions` has found, until a claim of that node comes or goes.
+    #: The cache of `sessions`, dropped for a node when one of its claims starts or ends.
     _sessions: dict[NodeKey, Mapping[bytes, int]] = field(factory=dict, repr=False)
 
     def change(self, task: WorknodeId, before: Step | None, after: Step | None) -> None:
-        """Another claim holds *task*, or none does any more."""
+        """Record that the task's holder has changed; either claim may be None."""
         if before == after:
             return
         if before is not None:
@@ -93,11 +93,11 @@ class Holders:
         return self.order(dot_entry(claim.at))[0]
 
     def authors(self) -> set[NodeKey]:
-        """The nodes that hold tasks."""
+        """Return the nodes that hold tasks."""
         return {author for author, tasks in self._held.items() if tasks}
 
     def tasks(self, authors: Collection[NodeKey] | None) -> Iterator[WorknodeId]:
-        """What these nodes hold, or all, in no order."""
+        """Yield the tasks held by these nodes, or by any, in no particular order."""
         if authors is None:
             authors = self._held
         for author in authors:
@@ -105,9 +105,9 @@ class Holders:
 
     def sessions(self, author: NodeKey) -> Mapping[bytes, int]:
         """
-        Session of this node → when it has last claimed one of the tasks that it holds, in wall ms.
+        Map each session of a node that holds tasks to its latest claim's time, in ms.
 
-        Cost: O(its tasks) once after each claim of the node, else O(1).
+        Cost: O(its tasks) after each claim by the node, otherwise O(1).
         """
         found = self._sessions.get(author)
         if found is None:
@@ -132,16 +132,17 @@ class Backlog:
     #: A heap of the times at which a task's priority may rise.
     _rises: list[tuple[int, WorknodeId]] = field(factory=list, repr=False)
     _rows: dict[WorknodeId, Row] = field(factory=dict, repr=False)
-    #: Tasks that were over when the node started, and bear on no other: most of an old mesh.
+    #: Finished tasks that affect no other and have not been read since the start. They are most of
+    #: an old mesh.
     _over: set[WorknodeId] = field(init=False, repr=False)
-    #: Tasks for which a claim is on its way: nobody else on this node is offered them.
+    #: Tasks that a caller on this node is about to claim; no other is offered them.
     promised: set[WorknodeId] = field(factory=set)
-    #: Tasks that sessions of this node are claiming, each as often as there are such.
+    #: Tasks whose claim is being written, once for each session that is claiming.
     taking: list[WorknodeId] = field(factory=list)
-    #: Who holds what, as of the last `refresh`.
+    #: The valid claims, as of the last `refresh`.
     held: Holders = field(init=False, repr=False)
     _changed: set[WorknodeId] = field(init=False, repr=False)
-    #: prerequisite → what names it in `depends_on`; task → what names it in `blocks`.
+    #: Reverse edges: from a task to those that name it in `depends_on`, and in `blocks`.
     _waiting: defaultdict[WorknodeId, set[WorknodeId]] = field(
         factory=lambda: defaultdict(set), repr=False
     )
@@ -151,17 +152,17 @@ class Backlog:
     _tasks_below: defaultdict[WorknodeId, set[WorknodeId]] = field(
         factory=lambda: defaultdict(set), repr=False
     )
-    #: Swarms that say how many tasks may be held in them.
+    #: Swarms that limit their concurrent claims.
     _limited: set[WorknodeId] = field(factory=set, repr=False)
     #: Swarms that set `expires_after` for their tasks.
     _expiring: set[WorknodeId] = field(factory=set, repr=False)
     _urgency: dict[WorknodeId, int] = field(factory=dict, repr=False)
-    #: Region → what is ready there.
+    #: The ready tasks of each region, sorted by urgency.
     _order: defaultdict[str, list[tuple[int, WorknodeId]]] = field(
         factory=lambda: defaultdict(list), repr=False
     )
-    #: Whether everything has been looked at once.
-    _is_whole: bool = False
+    #: Whether the initial read of the store has finished.
+    _is_loaded: bool = False
     _placed: dict[WorknodeId, tuple[str, int]] = field(factory=dict, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -172,25 +173,25 @@ class Backlog:
 
     @property
     def rows(self) -> dict[WorknodeId, Row]:
-        """What is known of each Worknode. Cost: that of all that was over, once."""
+        """The rows of all Worknodes. The first use reads every finished task."""
         self._changed |= self._over
         self._over.clear()
         self.refresh()
         return self._rows
 
     def look_back(self, most: int) -> bool:
-        """Read at most so many of those that were over; whether `rows` costs nothing any more."""
+        """Read up to *most* finished tasks; return whether all have been read."""
         some = list(islice(self._over, most))
         self._changed.update(some)
         self._over.difference_update(some)
         return self.refresh(most) and not self._over
 
     def row(self, node: WorknodeId) -> Row | None:
-        """What is known of one; None while it does not exist."""
+        """Return the row of a Worknode; None if it does not exist."""
         return self._read(node) if node in self._over else self._rows.get(node)
 
     def priority(self, node: WorknodeId) -> int:
-        """That of a task which is offered or held."""
+        """Return the priority of a task that is ready or claimed."""
         return self._rows[node].priority
 
     # -- asking ---------------------------------------------------------------------------------
@@ -199,9 +200,9 @@ class Backlog:
         self, now_ms: int, regions: Collection[str] | None = None, *, from_last: bool = False
     ) -> Iterator[WorknodeId]:
         """
-        Tasks that can be started, the most urgent first; of all regions, or of those named.
+        Yield the ready tasks of all regions, or of those named, the most urgent first.
 
-        To be read to the end, or dropped, before anything else is asked.
+        Exhaust or drop the iterator before the next query.
         """
         self._advance(now_ms)
         full = self.full()
@@ -227,7 +228,7 @@ class Backlog:
     def _blocks_children(self, child: WorknodeId, full: frozenset[WorknodeId], now_ms: int) -> bool:
         """Return whether the ancestors of *child* hold back a task that nothing depends on."""
         return (
-            not self._stands(child)
+            not self._is_in_tree(child)
             or not full.isdisjoint(above(self.store, child))
             or self._inherited(child, now_ms, ignore_dependants=True) is not None
         )
@@ -259,45 +260,46 @@ class Backlog:
         return None if lifetime_s is None else row.since_ms + 1_000 * lifetime_s
 
     def full(self) -> frozenset[WorknodeId]:
-        """Swarms in which as many tasks are held as may be at once. Cost: O(held tasks)."""
+        """Return the swarms that are at their limit of claims. Cost: O(claimed tasks)."""
         if not self._limited:
             return frozenset()
         held = Counter(place for task in self.claimed() for place in above(self.store, task))
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
-        """Tasks in the tree that somebody holds, or one of these nodes, the most urgent first."""
+        """Return the unarchived tasks held by these nodes, or by any, the most urgent first."""
         self.refresh()
-        return sorted(filter(self._stands, self.held.tasks(authors)), key=self._rank)
+        return sorted(filter(self._is_in_tree, self.held.tasks(authors)), key=self._rank)
 
     def holders(self) -> set[NodeKey]:
-        """The nodes that hold tasks."""
+        """Return the nodes that hold tasks."""
         self.refresh()
         return self.held.authors()
 
     def open(self) -> list[WorknodeId]:
-        """All tasks in the tree that wait for something, the most urgent first."""
+        """Return all unfinished, unarchived tasks, the most urgent first."""
         self.refresh()
         found = (node for node, row in self._rows.items() if row.is_task and row.is_open)
-        return sorted(filter(self._stands, found), key=self.urgency)
+        return sorted(filter(self._is_in_tree, found), key=self.urgency)
 
     def regions(self) -> list[str]:
-        """Where something may be ready; an empty name is anywhere."""
+        """Return the regions that may have ready tasks; the empty name means no region."""
         self.refresh()
         return sorted(name for name, order in self._order.items() if order)
 
     def region(self, node: WorknodeId) -> str:
-        """Where *node* is to be done, empty if nobody has said so. Cost: O(depth)."""
+        """Return the task's own or inherited region; empty if it has none. Cost: O(depth)."""
         above: WorknodeId | None = node
         while above is not None and (row := self.row(above)) is not None:
             if row.region:
                 return row.region
-            # Not as its row has it: of two that have changed places one may have been read alone.
+            # Ask the store, not the row: when two Worknodes swap places, rows can briefly form a
+            # cycle.
             above = self.store.parent(above)
         return ""
 
     def _rank(self, node: WorknodeId) -> tuple[int, WorknodeId]:
-        # The order of a set is another one in each process.
+        # Break ties by id, because the order of a set differs between processes.
         return self.urgency(node), node
 
     def urgency(self, node: WorknodeId) -> int:
@@ -312,7 +314,7 @@ class Backlog:
             return None
         if row.parked is None and row.status in END_STAGES:
             return END_STAGES[row.status]
-        if not self._stands(node):
+        if not self._is_in_tree(node):
             return Stage.CANCELLED
         if row.parked is not None:
             return row.parked
@@ -324,7 +326,7 @@ class Backlog:
         """Return the tasks in review, landing or needs_answer, the most urgent first."""
         self.refresh()
         found = (node for node in self._parked if self._rows[node].parked in stages)
-        return sorted(filter(self._stands, found), key=self._rank)
+        return sorted(filter(self._is_in_tree, found), key=self._rank)
 
     def waits(self, node: WorknodeId, now_ms: int) -> Waits | None:
         """Return why nobody is offered *node* now; None if it is ready."""
@@ -341,11 +343,11 @@ class Backlog:
         )
         if row.status in ENDED and row.parked is None:
             return own
-        if not self._stands(node):
+        if not self._is_in_tree(node):
             return Waits(WaitReason.ARCHIVED, "is archived")
         if row.parked is not None:
             return Waits(*_PARKED[row.parked], self._open_below(node))
-        if obstacle := self._others(node) or own:
+        if obstacle := self._blockers_of(node) or own:
             return obstacle
         if full := self.full().intersection(above(self.store, node)):
             return Waits(WaitReason.SWARM_FULL, "waits for a free slot in", tuple(full))
@@ -382,7 +384,7 @@ class Backlog:
     def parent(self, node: WorknodeId) -> WorknodeId | None:
         return self.store.parent(node)
 
-    def _others(self, node: WorknodeId) -> Waits | None:
+    def _blockers_of(self, node: WorknodeId) -> Waits | None:
         if needs := self._open_needs(node):
             if circle := self.way(node, node):
                 return Waits(WaitReason.CYCLE, "waits for itself:", circle)
@@ -391,17 +393,16 @@ class Backlog:
         return Waits(WaitReason.SUBTASKS, "has open tasks below it", below) if below else None
 
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
-        """What names *node* as something that it waits for, or is named by it."""
+        """Return the direct dependants of *node*."""
         self.refresh()
         row = self._rows.get(node)
         return sorted({*self._waiting.get(node, ()), *(row.blocks if row else ())})
 
     def way(self, node: WorknodeId, end: WorknodeId) -> tuple[WorknodeId, ...]:
         """
-        From *node* to *end* over what each waits for; empty if there is no such way.
+        Return a path of dependencies from *node* to *end*; empty if there is none.
 
-        From a Worknode to itself it is a circle, in which all wait for ever. At most `SEARCH_MAX`
-        are looked at.
+        A path from a Worknode to itself is a cycle. At most `SEARCH_MAX` Worknodes are visited.
         """
         self.refresh()
         before: dict[WorknodeId, WorknodeId] = {}
@@ -419,8 +420,8 @@ class Backlog:
                     todo.append(other)
         return ()
 
-    def _stands(self, node: WorknodeId) -> bool:
-        """Whether it stands in the tree, and not in the trash."""
+    def _is_in_tree(self, node: WorknodeId) -> bool:
+        """Return whether the Worknode is below the root, and so not archived."""
         parent = self.store.parent(node)
         while parent is not None and parent != TRASH:
             node, parent = parent, self.store.parent(parent)
@@ -430,9 +431,9 @@ class Backlog:
 
     def refresh(self, most: int = sys.maxsize) -> bool:
         """
-        Look at what has changed, at most at so many Worknodes; whether that was all.
+        Re-read up to *most* changed Worknodes; return whether none remain.
 
-        Cost: O(changed, and what waits for it), some 0.1 ms each.
+        Cost: O(changed Worknodes and their dependants), about 0.1 ms each.
         """
         self.store.tree  # noqa: B018 - looking at it says what has moved
         if self.enforcement is not None:
@@ -451,7 +452,7 @@ class Backlog:
                 self._relate(node, old, new)
                 again.update(self._affected(node, old, new))
         self._place_all(again)
-        self._is_whole = self._is_whole or not self._changed
+        self._is_loaded = self._is_loaded or not self._changed
         return not self._changed
 
     def _read(self, node: WorknodeId) -> Row | None:
@@ -466,8 +467,8 @@ class Backlog:
         affected = {node, *self._waiting.get(node, ()), *self._tasks_below.get(node, ())}
         for row in filter(None, (old, new)):
             affected.update(row.needs, row.blocks, (row.parent,) if row.parent else ())
-        has_moved = self._is_whole and (old and old.parent) != (new and new.parent)
-        gates_changed = (old is not None or self._is_whole) and _gates(old) != _gates(new)
+        has_moved = self._is_loaded and (old and old.parent) != (new and new.parent)
+        gates_changed = (old is not None or self._is_loaded) and _gates(old) != _gates(new)
         if has_moved or gates_changed or _region(old) != _region(new):
             # The subtree has moved along, perhaps into the trash, and others waited for it.
             for below in self.subtree(node):
@@ -534,7 +535,7 @@ class Backlog:
                     heappush(self._rises, (at_ms, node))
 
     def _place_all(self, again: set[WorknodeId]) -> None:
-        """Sort these in anew; what they wait for inherits their urgency."""
+        """Recompute the urgency of these tasks, and pass it on to their prerequisites."""
         todo = [node for node in again if node in self._urgency or self._is_task(node)]
         for turn in range(_INHERITED_MAX):
             nodes, todo = todo, []
@@ -601,7 +602,7 @@ class Backlog:
 
     def _open_needs(self, node: WorknodeId) -> tuple[WorknodeId, ...]:
         row = self._rows.get(node)
-        # Most wait for nothing.
+        # Most tasks have no dependencies.
         if row is None or (not row.needs and node not in self._blockers):
             return ()
         blockers = self._blockers.get(node)
@@ -611,7 +612,7 @@ class Backlog:
         return tuple(sorted(other for other in needs if self._is_open(other)))
 
     def needs(self, node: WorknodeId) -> frozenset[WorknodeId]:
-        """All that *node* was said to wait for, open or not, waived or not."""
+        """Return all direct dependencies of *node*, including finished and waived ones."""
         self.refresh()
         row = self._rows.get(node)
         return (row.needs if row else frozenset()) | self._blockers.get(node, frozenset())
@@ -622,7 +623,7 @@ class Backlog:
 
     def _is_open(self, node: WorknodeId) -> bool:
         row = self._rows.get(node)
-        return row is not None and row.is_open and self._stands(node)
+        return row is not None and row.is_open and self._is_in_tree(node)
 
 
 def _gates(row: Row | None) -> tuple[int, ...]:

@@ -1,7 +1,7 @@
 """
-Reading cells as the doors show them: sealed state, overlaid with LOCAL rows that wait.
+Reading fields: the signed state, overlaid with the LOCAL writes that are not signed yet.
 
-`Readable` is what a view needs of a replica; the replica itself stands a floor above.
+`Readable` is the part of a replica that a reader needs; the replica itself is in a higher layer.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from mesh.worknode.task import status_of
 
 
 class WaitingRow(Protocol):
-    """One LOCAL write that is not sealed yet."""
+    """One LOCAL write that is not signed yet."""
 
     @property
     def hlc(self) -> int: ...
@@ -44,7 +44,7 @@ class WaitingRow(Protocol):
 
 
 class Waiting(Protocol):
-    """The LOCAL rows by Worknode."""
+    """The pending LOCAL writes, by Worknode."""
 
     def of_node(self, node: WorknodeId) -> Sequence[WaitingRow]: ...
     def touches(self, node: WorknodeId) -> bool: ...
@@ -52,19 +52,19 @@ class Waiting(Protocol):
 
 
 class Authors(Protocol):
-    """Who has written which entry."""
+    """The author of each entry, by local number."""
 
     def __getitem__(self, n: int, /) -> NodeKey: ...
 
 
 class Stamps(Protocol):
-    """When which entry was written."""
+    """The timestamp of each entry, by local number."""
 
     def __getitem__(self, n: int, /) -> int: ...
 
 
 class Entries(Protocol):
-    """Columns of the held entries by local number, and the numbers by id."""
+    """The entry index: columns by local number, and the numbers by entry id."""
 
     @property
     def authors(self) -> Authors: ...
@@ -75,7 +75,7 @@ class Entries(Protocol):
 
 
 class Readable(Protocol):
-    """A replica, as far as views read it."""
+    """The read-only interface of a replica."""
 
     @property
     def mesh_id(self) -> bytes: ...
@@ -94,22 +94,22 @@ class Readable(Protocol):
 
 @frozen
 class Sight:
-    """One Worknode at one instant: what is folded of it, and the LOCAL rows that wait on top."""
+    """A reader of one Worknode at one instant: its cells, overlaid with pending LOCAL writes."""
 
     cells: Mapping[CellKey, Cell]
     rows: Sequence[WaitingRow]
-    #: Of a task that somebody has claimed: its course tells the status then, not the register.
+    #: For a task that has been claimed, the replayed status, which overrides the register.
     status: str | None = None
-    #: What voters have let stand, by namespace and name, whatever else was written there.
+    #: The values that voters have decided, by namespace and name. They override the registers.
     decided: Mapping[tuple[int, str], Value] | None = None
 
     def cell_keys(self) -> list[CellKey]:
-        """The cells that have something to show, with those that only LOCAL rows fill; sorted."""
+        """Return the keys of all non-empty cells, sorted, including those of pending writes."""
         found = [key for key, cell in self.cells.items() if not cell.empty()]
         return sorted({*found, *(row.cell[1] for row in self.rows)} if self.rows else found)
 
     def register(self, ns: int, name: str) -> Value:
-        """What a register shows; None when it is unset."""
+        """Return a register's value; None if it is unset."""
         if self.status is not None and (ns, name) == STATUS:
             return self.status
         if self.decided and (ns, name) in self.decided:
@@ -129,19 +129,19 @@ class Sight:
         return value
 
     def stamp(self, ns: int, name: str) -> int:
-        """When what a register shows was written; -1 if nothing ever was."""
+        """Return the timestamp of a register's value; -1 if it was never written."""
         cell = self.cells.get((ns, name, REGISTER))
         stamps = [cell.hlc] if isinstance(cell, RegisterCell) else []
         stamps += [row.hlc for row in self.rows if row.cell[1] == (ns, name, REGISTER)]
         return max(stamps, default=-1)
 
     def members(self, ns: int, name: str, type_code: int) -> list[Value]:
-        """The live values of a set or multi-value register, each once, by their encodings."""
+        """Return the distinct values of a set or multi-value register, sorted by encoding."""
         cell = self.cells.get((ns, name, type_code))
         return distinct(cell) if isinstance(cell, DotCell) else []
 
     def total(self, ns: int, name: str) -> int:
-        """What a counter shows."""
+        """Return a counter's value."""
         cell = self.cells.get((ns, name, COUNTER))
         waiting = (row.write for row in self.rows)
         return (cell.total if isinstance(cell, CounterCell) else 0) + sum(
@@ -156,7 +156,7 @@ _NOTHING: Final[Mapping[CellKey, Cell]] = {}
 
 @frozen
 class Gossiped:
-    """A row that waits on the node which holds the task."""
+    """A progress value that is still pending on the node that holds the task."""
 
     author: NodeKey
     hlc: int
@@ -168,7 +168,7 @@ class Gossiped:
 
 
 def look(replica: Readable, node: WorknodeId) -> Sight:
-    """What is to be seen of *node* now; what is folded later shows in it or not."""
+    """Return a reader of *node*. It may or may not reflect later changes."""
     record = replica.store.worknodes.get(node)
     rows = replica.pending.of_node(node)
     if record is None:
@@ -185,18 +185,18 @@ def look(replica: Readable, node: WorknodeId) -> Sight:
 
 
 def register(replica: Readable, node: WorknodeId, ns: int, name: str) -> Value:
-    """What a register shows; None when it is unset."""
+    """Return a register's value; None if it is unset."""
     return look(replica, node).register(ns, name)
 
 
 def members(replica: Readable, node: WorknodeId, ns: int, name: str, type_code: int) -> list[Value]:
-    """The live values of a set or multi-value register, each once, by their encodings."""
+    """Return the distinct values of a set or multi-value register, sorted by encoding."""
     return look(replica, node).members(ns, name, type_code)
 
 
 def distinct(cell: DotCell) -> list[Value]:
-    """The values of a cell's live dots, each once, by their encodings."""
-    # Equal bytes are equal values; in Python True == 1.
+    """Return the distinct live values of a cell, sorted by encoding."""
+    # Compare encodings, because in Python True == 1.
     found = {encode(value): value for _, value in cell.dots.values()}
     return [found[key] for key in sorted(found)]
 
@@ -204,7 +204,7 @@ def distinct(cell: DotCell) -> list[Value]:
 def log(
     replica: Readable, node: WorknodeId, ns: int, name: str
 ) -> list[tuple[int, NodeKey, Value]]:
-    """(stamp, author, value) of a log's items, in the total order of their stamps."""
+    """Return the (timestamp, author, value) of each item of a log field, in total order."""
     store, authors = replica.store, replica.table.authors
     cell = store.cell(node, (ns, name, LOG))
     dots = cell.dots if isinstance(cell, DotCell) else {}

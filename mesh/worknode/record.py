@@ -1,4 +1,4 @@
-"""What has been folded of one Worknode, as objects while it is worked on and as bytes at rest."""
+"""The record of one Worknode: objects while it is in use, and packed bytes otherwise."""
 
 from __future__ import annotations
 
@@ -25,36 +25,36 @@ from crdt.codec import INT_MAX, Value, encode, first, own, unpack
 from crdt.tree import Move
 from mesh.worknode.task_state import COMPLETED, Course, EntryOrder, Step
 
-#: A field's value nests 13 deep and stands 4 deep in a record.
+#: A field's value nests up to 13 deep, and is itself 4 deep in a record.
 _DEPTH_MAX: Final = 24
-#: A record of so many bytes claims 33 MB at worst.
+#: A record of this size cannot allocate more than 33 MB when decoded unchecked.
 _UNCHECKED_BYTES_MAX: Final = 4_096
-#: First byte of a record at rest: what is asked of it without unpacking.
+#: Flags in the first byte of a packed record, which can be read without unpacking it.
 _CREATED: Final = 1
 _CLAIMED: Final = 4
-#: Nothing waits for it any more, and nobody is offered it. Many a record at rest does not say so.
+#: The task is finished and affects no other. A finished record does not always have this flag.
 _OVER: Final = 8
 
 
-#: Where an exclusive task has its voters, which its creator alone can write, and their permits.
+#: An exclusive task's voters, which only its creator can write, and their quorum certificates.
 VOTERS: Final[CellKey] = (NS_SELF, "_voters", REGISTER)
 PERMITS: Final[CellKey] = (NS_WORK, "_permits", SET)
-#: What they have signed about who decides after them.
+#: The voters' signed handovers to later groups.
 SUCCESSIONS: Final[CellKey] = (NS_WORK, "_successions", SET)
-#: Kinds of Worknodes that agents take.
+#: Kinds that agents can claim.
 CLAIMABLE: Final = frozenset({"task", "subtask"})
-#: Statuses with which nothing waits for a task any more.
+#: Statuses in which a task no longer blocks its dependants.
 CLOSED: Final = frozenset({COMPLETED, "cancelled"})
 _STATUS: Final[CellKey] = (NS_WORK, "status", REGISTER)
-#: What bears on other tasks: how many below it may be held at once, and what waits for what.
-_OF_OTHERS: Final[frozenset[CellKey]] = frozenset(
+#: Fields that affect other tasks: the limit of concurrent claims, and dependencies.
+_AFFECTS_OTHERS: Final[frozenset[CellKey]] = frozenset(
     {(NS_PLAIN, "agents_max", REGISTER), (NS_PLAIN, "depends_on", SET), (NS_PLAIN, "blocks", SET)}
 )
 
 
 @frozen
 class Creation:
-    """One counted create."""
+    """One valid create operation."""
 
     kind: str
     schema: int
@@ -65,21 +65,21 @@ class Creation:
 
 @define
 class Worknode:
-    """What has been folded of one Worknode; existence is a non-empty `creates`."""
+    """The materialized state of one Worknode. It exists if `creates` is not empty."""
 
     creates: dict[Dot, Creation] = field(factory=dict)
     cells: dict[CellKey, Cell] = field(factory=dict)
     moves: dict[tuple[object, ...], Move[WorknodeId]] = field(factory=dict)
-    #: (hlc, n) of the latest counted operation.
+    #: The (hlc, entry number) of the latest valid operation.
     updated: tuple[int, int] = (0, 0)
-    #: What was said of its course as a task; most have one status, set by hand, or none.
+    #: Its task operations. Most Worknodes have one manual status change, or none.
     steps: list[Step] = field(factory=list)
     _course: Course | None = field(default=None, eq=False, repr=False)
-    #: Steps, permits and voters that the course of an exclusive task was made of.
+    #: What the cached state of an exclusive task was computed from: steps, certificates and voters.
     _made_of: tuple[object, ...] = field(default=(), eq=False, repr=False)
 
     def step(self, step: Step) -> None:
-        """Join one step; replayed only if it comes before others."""
+        """Add a step. The state is replayed only if the step sorts before others."""
         self.steps.append(step)
         if self._course is not None and not self._made_of and self._course.follows(step):
             self._course.take(step)
@@ -87,9 +87,9 @@ class Worknode:
             self._course = None
 
     def course(self, order: EntryOrder) -> Course:
-        """What the steps amount to. Cost: O(1) unless an earlier step has come since."""
+        """Return the task state. Cost: O(1), unless a step has arrived out of order."""
         if self.is_exclusive:
-            # A permit may come or go without a step.
+            # A certificate can appear or disappear without a new step.
             made_of = len(self.steps), tuple(self._permits), self.seats
             if self._course is None or self._made_of != made_of:
                 steps = [step for step in self.steps if self._is_allowed(step, order)]
@@ -97,7 +97,7 @@ class Worknode:
                 self._made_of = made_of
             return self._course
         if not self.steps:
-            # Most have none: an empty course for each would be a third of what they take.
+            # Do not cache it: most Worknodes have no steps, and it would add half to their size.
             return Course(order)
         if self._course is None or self._made_of:
             self._course, self._made_of = Course.replay(self.steps, order), ()
@@ -105,8 +105,8 @@ class Worknode:
 
     @property
     def is_exclusive(self) -> bool:
-        """Whether voters decide who may hold it."""
-        # Asked at each look at a task, and a generator would take five times as long.
+        """Whether voters decide who may claim it."""
+        # This runs on every read of a task, and a generator would take five times as long.
         for one in self.creates.values():  # noqa: SIM110
             if one.mode == MODE_CONSENSUS:
                 return True
@@ -114,7 +114,7 @@ class Worknode:
 
     @property
     def seats(self) -> tuple[Seat, ...]:
-        """Who they are and were: first those whom its creator has named, last who decides now."""
+        """Its voter groups, from the one that its creator named to the current one."""
         cell, later = self.cells.get(VOTERS), self.cells.get(SUCCESSIONS)
         value = cell.value if isinstance(cell, RegisterCell) else None
         named = value if isinstance(value, bytes) else b""
@@ -141,9 +141,9 @@ class Worknode:
 
 def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
     """
-    The record as bytes of this program's own; see `FOLD_VERSION`.
+    Encode a record in this program's private format; see `FOLD_VERSION`.
 
-    With the *order* of entries they also tell whether the task `is_over`.
+    With the *order* of entries, the flags also tell whether the task `is_over`.
     """
     creates = tuple(
         (at, c.kind, c.schema, c.mode, c.position, c.hlc) for at, c in record.creates.items()
@@ -162,9 +162,9 @@ def _marks(record: Worknode, order: EntryOrder | None) -> int:
 
 
 def _has_ended(record: Worknode, order: EntryOrder) -> bool:
-    """Whether it is done or given up for good, by its steps alone, and bears on no other task."""
-    # Most that is not over has no steps. A permit may come without one.
-    if not record.steps or record.is_exclusive or not _OF_OTHERS.isdisjoint(record.cells):
+    """Return whether a task is completed or cancelled, and affects no other task."""
+    # Most open tasks have no steps. An exclusive task's state can change without one.
+    if not record.steps or record.is_exclusive or not _AFFECTS_OTHERS.isdisjoint(record.cells):
         return False
     if any(one.kind not in CLAIMABLE for one in record.creates.values()):
         return False
@@ -174,7 +174,7 @@ def _has_ended(record: Worknode, order: EntryOrder) -> bool:
 
 
 def marked(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
-    """The bytes of a record at rest, which say whether it is over."""
+    """Return a packed record, with its flag set if the task is finished."""
     return packed if packed[0] & _OVER or not _has_ended(record, order) else _as_over(packed)
 
 
@@ -183,7 +183,7 @@ def _as_over(packed: bytes) -> bytes:
 
 
 def is_marked_rightly(packed: bytes, record: Worknode, order: EntryOrder) -> bool:
-    """Whether what *packed* tells without unpacking is true of the record."""
+    """Return whether the flags of *packed* are true of the record."""
     marks = _marks(record, order)
     return packed[0] in {marks, marks & ~_OVER}
 
@@ -200,9 +200,9 @@ def _cell(cell: Cell) -> tuple[Value, ...]:
 
 
 def unpack_record(packed: bytes) -> Worknode:
-    """What `pack_record` has packed. Raises CodecError, TypeError or ValueError if it has not."""
+    """Decode a packed record. Raises CodecError, TypeError or ValueError if it is invalid."""
     data = packed[1:]
-    # So few bytes cannot fill the memory, even if somebody has lent them.
+    # This few bytes cannot exhaust memory, even if they come from a peer's state transfer.
     is_short = len(data) <= _UNCHECKED_BYTES_MAX
     fields: Any = own(data) if is_short else unpack(data, size_max=len(data), depth_max=_DEPTH_MAX)
     creates, cells, moves, updated, steps = fields
@@ -223,8 +223,8 @@ def unpack_record(packed: bytes) -> Worknode:
 
 
 def unpack_creates(packed: bytes) -> dict[Dot, Creation]:
-    """The `creates` of a record at rest, for a tenth of what the whole record costs."""
-    # They stand first.
+    """Decode only the `creates` of a packed record, for a tenth of the cost."""
+    # They are the first item.
     creates: Any = first(packed[1:])
     return {at: Creation(*creation) for at, *creation in creates}
 
@@ -236,19 +236,19 @@ def _read_cell(kind: int, content: Any) -> Cell:
     return DotCell({at: (hlc, value) for at, hlc, value in rows}, set(dead) or None)
 
 
-# The first byte of a record, its *mark*, says what a look at one that rests needs.
+# These read the flags in the first byte of a packed record, its *mark*.
 
 
 def is_created(mark: int) -> bool:
-    """Whether a record at rest has a counted create."""
+    """Return whether a packed record has a valid create operation."""
     return bool(mark & _CREATED)
 
 
 def is_over(mark: int) -> bool:
-    """Whether a record at rest is known to be of a task that nothing waits for."""
+    """Return whether a packed record is flagged as a finished task."""
     return bool(mark & _OVER)
 
 
 def is_claimed(mark: int) -> bool:
-    """Whether a record at rest has claims."""
+    """Return whether a packed record has claims."""
     return bool(mark & _CLAIMED)

@@ -1,4 +1,4 @@
-"""What the backlog knows of one Worknode, read from its cells and its course."""
+"""Backlog rows: the facts about one Worknode that decide whether and when it is offered."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ ORDER_BITS: Final = URGENCY_BITS + _CREATION_BITS
 #: Hidden plain registers: the record of `mesh pause`, and an agent's open question.
 PAUSE: Final = "_pause"
 QUESTION: Final = "_question"
-#: Failures after which a task is given up, unless its `max_retries` says otherwise.
+#: Retries after a failure, unless the task sets `max_retries`.
 RETRIES_DEFAULT: Final = 3
 RETRY_MS_MAX: Final = 3_600_000
-#: Who gives a claim back may know more than is here yet: a result, or another's claim. So long, in
-#: ms, nobody is offered the task. A guess: one comparison of logs.
+#: A status can arrive before the result or claim that caused it. The task is not offered for this
+#: long, in ms, while that entry is on its way. A guess: one round of anti-entropy.
 UNDER_WAY_MS: Final = 5_000
-#: What settles a dependency on something that is no task.
+#: Statuses that satisfy a dependency on something other than a task.
 SETTLED: Final = frozenset(
     [
         "completed",
@@ -65,23 +65,23 @@ SETTLED: Final = frozenset(
         "disabled",
     ]
 )
-#: What nearly all rows have, once for all of them.
+#: Shared empty sets, since nearly all rows have them.
 _NO_NODES: Final[frozenset[WorknodeId]] = frozenset()
 _NO_TEXTS: Final[frozenset[str]] = frozenset()
 
 
-def _nobody(_n: int) -> tuple[NodeKey, int, bytes]:
-    """Without a step nobody has said anything."""
+def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
+    """Stand in for the entry order of a task without operations, which never asks for it."""
     raise AssertionError("a course without steps names no entry")
 
 
-#: The course of whatever nobody has said anything of; never changed.
-_UNSAID: Final = Course(_nobody)
+#: The state of every Worknode without task operations. Never modified.
+_INITIAL_STATE: Final = Course(_no_order)
 
 
 @frozen
 class Row:
-    """What the backlog knows of one Worknode."""
+    """The backlog's snapshot of one Worknode."""
 
     is_task: bool
     status: str
@@ -91,18 +91,18 @@ class Row:
     due_ms: int | None
     needs: frozenset[WorknodeId]
     blocks: frozenset[WorknodeId]
-    #: What it need not wait for, whoever says that it does.
+    #: Dependencies to ignore, whichever side declares them.
     waived: frozenset[WorknodeId]
     skills: frozenset[str]
-    #: Its own; without one it is where the next above it is that has one.
+    #: Its own region; if empty, that of the nearest ancestor with one applies.
     region: str
     holder: Step | None
     lapses: int
-    #: Nobody is offered it before, and after; 0 and None: no such bound.
+    #: It is not offered before the first time or after the second; 0 and None mean no limit.
     retry_ms: int
     expires_ms: int | None
     ended_ms: int
-    #: Of a swarm: how many tasks below it may be held at once.
+    #: For a swarm: how many tasks below it may be claimed at once.
     held_max: int | None
     #: Of a swarm: a second limit of that kind, and the default `expires_after` of its tasks.
     capacity: int | None
@@ -121,7 +121,7 @@ class Row:
 
     @property
     def is_open(self) -> bool:
-        """Whether what waits for it has to go on waiting."""
+        """Whether its dependants must keep waiting."""
         if self.is_task:
             return self.status not in CLOSED or self.parked is not None
         return bool(self.status) and self.status not in SETTLED
@@ -140,13 +140,13 @@ class Row:
 
 
 def row_of(store: Store, node: WorknodeId) -> Row | None:
-    """Return what the backlog knows of *node*; None while it does not exist."""
+    """Return the row of *node*; None if it does not exist."""
     record, creation = store.worknodes.get(node), store.creation(node)
     if record is None or (creation is None and node != store.root):
         return None
     dot, hlc, kind = (creation[0], creation[1].hlc, creation[1].kind) if creation else (0, 0, "")
     cells = record.cells
-    course = record.course(store.order) if record.steps else _UNSAID
+    course = record.course(store.order) if record.steps else _INITIAL_STATE
     created_ms = _instant(cells, "created_at") or milliseconds(hlc)
     status = cells.get((*STATUS, REGISTER))
     ended_ms = milliseconds(status.hlc) if isinstance(status, RegisterCell) else 0
@@ -215,14 +215,14 @@ def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:
 
 
 def retry_ms(course: Course) -> int:
-    """When a task that has failed may be tried again; 0 if it has not."""
+    """Return when the backoff after the last failure ends; 0 if there was none."""
     if not course.failures:
         return 0
     return milliseconds(course.failed_hlc) + min(1000 * course.failures**4, RETRY_MS_MAX)
 
 
 def _under_way_ms(status: Cell | None, course: Course) -> int:
-    """Until when something is awaited that the writer of the *status* knew; 0 if nothing is."""
+    """Return until when to wait for the entry that explains *status*; 0 if none is missing."""
     is_free = course.top > 0 and course.holder is None and course.status in FREE
     if not is_free or not isinstance(status, RegisterCell) or not isinstance(status.value, str):
         return 0
@@ -230,7 +230,7 @@ def _under_way_ms(status: Cell | None, course: Course) -> int:
 
 
 def status_of(record: Worknode, course: Course) -> str:
-    """The status of a task, also of one that was given up; empty while none is written."""
+    """Return a task's status, which is `failed` once it is out of retries; empty if unset."""
     if not course.top:
         status = record.cells.get((*STATUS, REGISTER))
         value = status.value if isinstance(status, RegisterCell) else None
@@ -262,9 +262,9 @@ def _duration(cells: dict[CellKey, Cell], name: str) -> int | None:
 
 
 def _region(cells: dict[CellKey, Cell]) -> str:
-    # As `mesh.core.regions` has it, but what others have written is taken as it comes.
+    # Normalize as `mesh.core.regions` does, but accept whatever a peer has written.
     value = _register(cells, "region")
-    # One object for all equal names: there are few, and a hundred thousand tasks that have one.
+    # Intern it: a hundred thousand tasks share a few names.
     return sys.intern(value.strip().casefold()) if isinstance(value, str) else ""
 
 
@@ -296,5 +296,5 @@ def _nodes(cells: dict[CellKey, Cell], name: str) -> frozenset[WorknodeId]:
 
 
 def _others(nodes: frozenset[WorknodeId], node: WorknodeId) -> frozenset[WorknodeId]:
-    # Without the question each of a hundred thousand tasks would have two empty sets of its own.
+    # The test avoids allocating two empty sets for every task.
     return nodes - {node} if node in nodes else nodes

@@ -1,9 +1,10 @@
 """
-The course of a task: who holds it, what became of it, by replay of what was said of it.
+Task state: who holds a task and what its result is, derived by replaying its operations.
 
-Claims, releases, results and statuses that were set by hand are steps. Replayed in the total order
-(hlc, author, seq, entry id, index) through `Course.take`, they give the same course on every
-replica, whatever order they came in. No clock, creation or other field plays a part.
+Claims, releases, results and manual status changes are *steps*. `Course.take` applies them in the
+total order (hlc, author, seq, entry id, index), so every replica reaches the same state whatever
+the order of arrival. This is where concurrent claims are decided. No clock or other field has any
+effect.
 
 Source: docs/internals/formats/log.md §Task state.
 """
@@ -19,15 +20,16 @@ from crdt.cells import Dot, dot_entry, dot_index
 from crdt.classes import define, field
 from crdt.codec import Value
 
-#: A task is free again with these, also when the status is unset.
+#: Statuses in which a task can be claimed; the empty one means unset.
 FREE: Final = frozenset({"", "pending", "ready"})
 ENDED: Final = frozenset({"completed", "failed", "cancelled", "expired"})
-#: Somebody is at it; set by hand, nobody holds the task by that.
+#: Statuses that mean work has started. Setting one by hand does not claim the task.
 MARKS: Final = frozenset({"claimed", "in_progress"})
-#: A claim may skip so many numbers: claims can be voided, but nobody may use up all numbers.
+#: How many attempt numbers a claim may skip. Gaps arise when claims are revoked, but nobody may
+#: exhaust the numbers.
 ATTEMPTS_SKIPPED_MAX: Final = 1_000
 
-#: What becomes of a step; of a claim it is what its agent is told.
+#: The outcomes of a step. For a claim, this is what its agent is told.
 HOLDS: Final = "holds"
 COUNTS: Final = "counts"
 LOST: Final = "lost"
@@ -48,12 +50,12 @@ EntryOrder = Callable[[int], tuple[NodeKey, int, bytes]]
 
 class Step(NamedTuple):
     """
-    One operation on the course of a task.
+    One operation on a task's state.
 
-    `code` is the operation's; a status set by hand is a register write. `attempt` is that of claims
-    and results. `cites` are the steps that it takes back, by dot or, where their entry is not held,
-    by their name everywhere. `value` is a claim's lease in ms, whether a release may take back what
-    others hold, a result's (ok, account), the status of a word.
+    `code` is the operation code; a manual status change is a register write. `attempt` is set for
+    claims and results. `cites` are the steps that it undoes, by local dot or, if their entry has
+    not arrived, by global id. `value` is a claim's lease in ms, whether a release may end another
+    node's claim, a result's (ok, value), or the new status.
     """
 
     hlc: int
@@ -67,27 +69,27 @@ class Step(NamedTuple):
 
 @define
 class Course:
-    """What a task has come to; `take` is the table of transitions."""
+    """The state of a task; `take` is its transition function."""
 
     order: EntryOrder
     skipped_max: int = ATTEMPTS_SKIPPED_MAX
     status: str = "pending"
     holder: Step | None = None
-    #: The result that stands, and those that do not.
+    #: The winning result, and the duplicate or superseded ones.
     result: Step | None = None
     alternates: list[Step] = field(factory=list)
-    #: The greatest attempt claimed.
+    #: The highest attempt number claimed.
     top: int = 0
-    #: Where the word stands that last took a result back: work claimed before it completes nothing.
-    #: Not a number of attempts, which a claim that comes late could raise.
+    #: The position of the status change that last reopened the task. Work claimed before it cannot
+    #: complete the task. An attempt number would not do, since a late claim can raise it.
     reopened: tuple[object, ...] = ()
     failures: int = 0
     failed_hlc: int = 0
-    #: Takeovers since somebody last set the task free; each doubles the silence before the next.
+    #: Takeovers since the task was last requeued by hand. Each doubles the next lease.
     lapses: int = 0
     claims: dict[tuple[NodeKey, int], Step] = field(factory=dict)
     fates: dict[Dot, str] = field(factory=dict)
-    #: Claims that came when the task had ended, and held it at no time.
+    #: Claims that arrived after the task had ended, and so never held it.
     late: list[Dot] = field(factory=list)
     last: tuple[object, ...] = ()
 
@@ -95,7 +97,7 @@ class Course:
     def replay(
         cls, steps: Iterable[Step], order: EntryOrder, *, skipped_max: int = ATTEMPTS_SKIPPED_MAX
     ) -> Course:
-        """The course that *steps* amount to, in whatever order they are given."""
+        """Return the state that *steps* lead to, whatever their order."""
         course, steps = cls(order, skipped_max), list(steps)
         if len(steps) > 1:
             steps.sort(key=lambda step: place(step, order))
@@ -108,11 +110,11 @@ class Course:
         return self.status in ENDED
 
     def follows(self, step: Step) -> bool:
-        """Whether *step* comes after all that was taken, so that nothing need be replayed."""
+        """Return whether *step* sorts after all applied steps, so that no replay is needed."""
         return place(step, self.order) > self.last
 
     def take(self, step: Step) -> None:
-        """The next step in order."""
+        """Apply the next step in the total order."""
         self.last = place(step, self.order)
         self.fates[step.at] = COUNTS
         if step.code == OP_CLAIM:
@@ -122,19 +124,19 @@ class Course:
         elif step.code == OP_RESULT:
             self._result(step)
         else:
-            self._word(step, step.value if isinstance(step.value, str) else "")
+            self._set_status(step, step.value if isinstance(step.value, str) else "")
 
     def _author(self, step: Step) -> NodeKey:
         return self.order(dot_entry(step.at))[0]
 
-    def _let_go(self, why: str) -> None:
-        """Nobody holds the task now; who did is told *why*."""
+    def _end_claim(self, why: str) -> None:
+        """End the current claim, if any, with the outcome *why*."""
         if self.holder is not None:
             self.fates[self.holder.at] = why
             self.holder = None
 
     def _free(self, why: str) -> None:
-        self._let_go(why)
+        self._end_claim(why)
         if self.status != "blocked":
             self.status = "pending"
 
@@ -150,7 +152,7 @@ class Course:
             return LOST
         if self.holder is not None:
             self.lapses += 1
-            self._let_go(TAKEN_OVER)
+            self._end_claim(TAKEN_OVER)
         self.holder, self.status = step, "claimed"
         return HOLDS
 
@@ -173,10 +175,10 @@ class Course:
             self.alternates.append(step)
             self.fates[step.at] = ALTERNATE
         else:
-            self._let_go(COMPLETED)
+            self._end_claim(COMPLETED)
             self.result, self.status = step, "completed"
 
-    def _word(self, step: Step, status: str) -> None:
+    def _set_status(self, step: Step, status: str) -> None:
         if self.result is not None:
             known = [self.result, *filter(self._is_new, self.alternates)]
             if status == "completed" or not self._cites(step, known):
@@ -189,19 +191,19 @@ class Course:
             if self.holder is not None and not self._cites(step, (self.holder,)):
                 self.fates[step.at] = CLAIMED_MEANWHILE
                 return
-            self._let_go(FREED)
+            self._end_claim(FREED)
             self.failures = self.lapses = 0
         elif status in ENDED:
-            self._let_go(status)
+            self._end_claim(status)
         self.status = status or "pending"
 
     def _is_new(self, result: Step) -> bool:
-        """Whether its work was claimed after the task was last reopened."""
+        """Return whether a result's work was claimed after the task was last reopened."""
         claim = self.claims[self._author(result), result.attempt]
         return place(claim, self.order) > self.reopened
 
     def _cites(self, step: Step, targets: Sequence[Step]) -> bool:
-        """Whether *step* names one of *targets*."""
+        """Return whether *step* cites one of *targets*."""
         return any(
             target.at in step.cites or ((name := self._name(target)) in step.cites and name != b"")
             for target in targets
@@ -213,26 +215,26 @@ class Course:
 
 
 def place(step: Step, order: EntryOrder) -> tuple[object, ...]:
-    """Where a step stands in the total order."""
+    """Return a step's position in the total order."""
     return step.hlc, *order(dot_entry(step.at)), dot_index(step.at)
 
 
 def is_ok(step: Step) -> bool:
-    """Whether a result says that the work was done."""
+    """Return whether a result reports success."""
     return isinstance(step.value, tuple) and step.value[0] is True
 
 
 def is_word(step: Step) -> bool:
-    """Whether it is a status that was set by hand."""
+    """Return whether a step is a manual status change."""
     return step.code == OP_REGISTER
 
 
 def token_of(claim: Step, order: EntryOrder) -> str:
     """
-    The fencing token: 40 digits that sort as text, for resources outside the mesh.
+    Return a claim's fencing token: 40 hex digits that sort as text, for external systems.
 
-    Of all claims on a task the holder's is the greatest: the attempt, then the earlier stamp, then
-    the lesser author.
+    The holder's token is the greatest of all claims on the task. Tokens compare by attempt, then by
+    the earlier timestamp, then by the lesser author.
     """
     author = int.from_bytes(order(dot_entry(claim.at))[0][:4], "big")
     return f"{claim.attempt:016x}{2**64 - 1 - claim.hlc:016x}{2**32 - 1 - author:08x}"

@@ -1,9 +1,9 @@
 """
-Views: a Worknode as people and programs see it, and the walk through what stands below one.
+Views: a Worknode as the JSON document that people and programs see.
 
-A view shows all that is there: fields that no schema names under their own names, and two cells of
-one name (another namespace or type) beside each other. Names that begin with `_` are the doors' own
-and stay out. Nothing here writes; every view is a fresh JSON document.
+A view omits nothing that users wrote. Fields without a schema appear under their own names, and two
+cells of one name but different namespace or type appear side by side. Names that start with `_` are
+internal and hidden. Every view is a fresh document.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_text, iso, to_json
 
-#: The name that a member goes by; empty if none is known.
+#: Returns a member's name; empty if it is unknown.
 Label = Callable[[NodeKey], str]
 
-#: Fields of the doors themselves begin so.
+#: The prefix of internal fields.
 HIDDEN: Final = "_"
 
 
@@ -67,7 +67,7 @@ class WorknodeView(WorknodeSummary):
 
 
 def kind_of(store: Store, node: WorknodeId) -> str:
-    """The kind that its create says; empty while no create counts."""
+    """Return a Worknode's kind; empty if it has no valid create operation."""
     creation = store.creation(node)
     if creation is not None:
         return creation[1].kind
@@ -75,7 +75,7 @@ def kind_of(store: Store, node: WorknodeId) -> str:
 
 
 def status_of(sight: Sight, kind: Kind) -> Json:
-    """What its status register says, else what the kind says of one that has none."""
+    """Return a Worknode's status, or its kind's default if none is set."""
     known = kind.field("status")
     if known is None:
         return None
@@ -85,7 +85,7 @@ def status_of(sight: Sight, kind: Kind) -> Json:
 
 
 def _is_hidden(key: CellKey) -> bool:
-    # Definitions of kinds are long and have a door of their own.
+    # Kind definitions are long, and `mesh kind list` shows them.
     return key[1].startswith(HIDDEN) or (key[0] == NS_CONFIG and key[1].startswith("kind:"))
 
 
@@ -97,13 +97,13 @@ def worknode_view(
     label: Label | None = None,
 ) -> WorknodeView:
     """
-    One Worknode as a JSON document with the keys that the command line documents.
+    Return one Worknode as a JSON document.
 
     Args:
-        replica: Read, never changed.
-        node: Any Worknode; of one that is not known here the view is empty but for its id.
-        registry: The kinds by which fields are named; the replica's own if None.
-        label: Gives authors their names; the replica's own if None.
+        replica: Is only read.
+        node: Any Worknode. For an unknown one, the view has only the id.
+        registry: The kinds that name the fields; by default the replica's.
+        label: Names the authors; by default as the replica does.
     """
     return Views(replica, registry=registry, label=label).view(node)
 
@@ -111,9 +111,9 @@ def worknode_view(
 @define
 class Views:
     """
-    Makes many views of one replica; what they share is looked up once.
+    Builds many views of one replica, and caches what they share.
 
-    Short-lived: paths are remembered, so it is good for as long as nothing is folded.
+    It caches paths, so it is valid only until the next operation is applied.
     """
 
     replica: Readable
@@ -124,18 +124,18 @@ class Views:
     kinds: KindRegistry = field(init=False)
     _who: dict[NodeKey, str] = field(factory=dict, init=False)
     _named: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
-    #: Of what has been seen, or above it.
+    #: The paths of the Worknodes viewed so far, and of their ancestors.
     _places: dict[WorknodeId, Place] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.kinds = self.registry or KindRegistry.from_store(self.replica.store)
 
     def view(self, node: WorknodeId) -> WorknodeView:
-        """The whole document of one Worknode."""
+        """Return the whole document of one Worknode."""
         return Glance(self, node).whole()
 
     def brief(self, node: WorknodeId) -> WorknodeSummary:
-        """What tells whoever has just written which Worknode it was. Cost: a fifth of a view's."""
+        """Return the keys that identify a Worknode, for a fifth of the cost of a view."""
         sight = look(self.replica, node)
         name = kind_of(self.replica.store, node)
         return {
@@ -147,10 +147,10 @@ class Views:
         }
 
     def place(self, node: WorknodeId, name: str) -> Place:
-        """Where *node* stands; what is above it is looked up once."""
+        """Return the path of *node*. Each ancestor is looked up only once."""
         parent = self.replica.store.parent(node)
         if parent is None:
-            # The trash does not stand in itself.
+            # The trash itself is not archived.
             return evolve(place_of(self.replica, node), archived=False)
         above = self._places.get(parent)
         if above is None:
@@ -161,7 +161,7 @@ class Views:
     # -- fields ---------------------------------------------------------------------------------
 
     def fields(self, node: WorknodeId, sight: Sight, kind: Kind) -> dict[str, Json]:
-        """All fields that have something to show, by name."""
+        """Return all non-empty fields, by name."""
         found: dict[str, Json] = {}
         for key in self._in_order(sight, kind):
             shown = self._cell(node, sight, key)
@@ -181,12 +181,12 @@ class Views:
                 field.cell for field in kind.fields if not _is_hidden(field.cell)
             )
         keys = sight.cell_keys()
-        # The cell that the schema means has the plain name.
+        # The cell that the schema declares comes first, so that it gets the plain name.
         others = [key for key in keys if key not in named and not _is_hidden(key)]
         return [key for key in keys if key in named] + others
 
     def _cell(self, node: WorknodeId, sight: Sight, key: CellKey) -> Json:
-        """One cell: a register's value, a counter's total, all of a set, multi-value or log."""
+        """Return one cell's value: a register, a counter's total, or all items of the others."""
         ns, name, type_code = key
         if type_code == REGISTER:
             return to_json(sight.register(ns, name))
@@ -198,13 +198,14 @@ class Views:
         return sorted(shown, key=str)
 
     def _log(self, items: list[tuple[int, NodeKey, Value]]) -> list[Json]:
-        """Records say who appended them and when, unless they say so themselves."""
+        """Return a log's records, each with its author and time unless it states its own."""
         found: list[Json] = []
         seen: dict[bytes, tuple[NodeKey, Value]] = {}
         for hlc, author, value in items:
             shown = to_json(value)
             if isinstance(value, tuple) and value[0] == TAG_PAIRS:
-                # What two members have imported, maybe with other times, is one record.
+                # A comment that two members have imported, perhaps with different times, is shown
+                # once.
                 if "at" in shown:
                     key = comment_key(value)
                     member, first = seen.get(key, (author, None))
@@ -218,7 +219,7 @@ class Views:
     # -- who and when ---------------------------------------------------------------------------
 
     def who(self, author: NodeKey) -> str:
-        """A member's name with the beginning of its key; the beginning alone if it has no name."""
+        """Return a member's name and key prefix, or only the prefix if it has no name."""
         known = self._who.get(author)
         if known is None:
             name = (self.label or self.replica.label)(author)
@@ -236,7 +237,7 @@ class Views:
         creation = self.replica.store.creation(node)
         if creation is not None:
             return self._stamp(creation[1].hlc, table.authors[dot_entry(creation[0])])
-        # The root is as old as the mesh.
+        # The root was created with the mesh.
         n = table.number.get(self.replica.mesh_id, 0) if node == self.replica.store.root else 0
         return self._stamp(table.hlcs[n], table.authors[n])
 
@@ -253,9 +254,9 @@ class Views:
 
 class Glance(Mapping[str, Json]):
     """
-    The view of one Worknode, of which each part is made when it is asked for.
+    A lazy view of one Worknode: each key is computed on first use.
 
-    Good for as long as its `Views`. Cost: a quarter of a view's for a part or two.
+    It is valid as long as its `Views`. Reading one or two keys costs a quarter of a whole view.
     """
 
     __slots__ = ("_made", "_place", "kind", "node", "sight", "views")
@@ -279,12 +280,12 @@ class Glance(Mapping[str, Json]):
         return sum(1 for _ in self)
 
     def whole(self) -> WorknodeView:
-        """All parts, in a document of its own."""
+        """Return all keys, as a plain document."""
         return cast("WorknodeView", {name: self[name] for name in self})
 
     @property
     def place(self) -> Place:
-        """Where it stands."""
+        """The Worknode's path."""
         if self._place is None:
             name = name_of(self.views.replica, self.node, self.sight)
             self._place = self.views.place(self.node, name)
@@ -321,7 +322,7 @@ _STORED_PARTS: Final = tuple(name for name in _PARTS if name != "stage")
 
 
 def comment_key(comment: Value) -> bytes:
-    """What makes a comment that one: who said it, and the words. Its time is not part of it."""
+    """Return a comment's identity: its author and text, without its time."""
     if not isinstance(comment, tuple) or comment[0] != TAG_PAIRS:
         return encode(comment)
     said = (pair for pair in comment[1:] if isinstance(pair, tuple) and pair[0] != "at")
@@ -334,7 +335,7 @@ def comment_key(comment: Value) -> bytes:
 def walk(
     store: Store, under: WorknodeId, *, depth_max: int | None = None
 ) -> Iterator[tuple[int, WorknodeId]]:
-    """(depth, Worknode) of all that exists below *under*, parents first, siblings in order."""
+    """Yield (depth, id) of each descendant of *under*, parents first, siblings in order."""
     waiting = [(0, under)]
     while waiting:
         depth, node = waiting.pop()
