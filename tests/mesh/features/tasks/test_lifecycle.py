@@ -137,7 +137,7 @@ async def test_people_comment_on_what_others_do(tmp_path: Path) -> None:
         said = await mesh.do("comment", "@ana", node=task, text="Or the cake")
         comments = [(one["author"], one["text"]) for one in said["fields"]["comments"]]
         assert comments == [("a at alpha", "It was\nthe cookie"), ("ana at alpha", "Or the cake")]
-        with pytest.raises(UsageError, match="no comment"):
+        with pytest.raises(UsageError, match="comment is empty"):
             await mesh.do("comment", node=task, text=" ")
 
 
