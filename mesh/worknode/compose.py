@@ -1,8 +1,8 @@
 """
-The door's side of writing: from fields as people and programs give them to writes.
+Composing writes: from fields as people and programs give them to validated writes.
 
-Here, and only here, schemas are enforced. Every error names the field and the value and says what
-would be taken instead. Nothing is read from a replica but what the caller's *find* looks up.
+Schemas are enforced here and nowhere else. Every error names the field and the value, and says what
+would be accepted. The replica is read only through the caller's *find*.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ from mesh.worknode.schema import Field, FieldType, Kind
 from mesh.worknode.text import Json, node_value, to_json
 from mesh.worknode.view import HIDDEN
 
-#: A title is a line, not a text; the description has room. A guess.
+#: A title is one line; longer text belongs in the description. A guess.
 TITLE_BYTES_MAX: Final = 1_024
 
-#: Stands before the name of a field that is meant to be new.
+#: The prefix that marks a field name as deliberately new.
 NEW: Final = "new:"
 #: Fields that change behaviour, and the kinds on which they do.
 _SETTINGS: Final = {
@@ -58,7 +58,7 @@ _NOTHING: Final = Sight({}, ())
 
 @frozen
 class Composed:
-    """A create with its fields, and the id that the new Worknode has."""
+    """The writes that create a Worknode with its fields, and its id."""
 
     node: WorknodeId
     writes: tuple[Write, ...]
@@ -66,14 +66,14 @@ class Composed:
 
 def shared_key(text: str) -> bytes:
     """
-    The key of class shared that a text stands for: its bytes, or their hash if too long.
+    Return the shared origin key for a text: its bytes, or their hash if it is too long.
 
     Raises:
-        UsageError: It is empty, as of a variable that was never set: all such would be one.
+        UsageError: It is empty, as from an unset variable; all such Worknodes would be one.
     """
     data = text.encode()
     if not data:
-        raise UsageError("the key is empty", hint="give one that names this Worknode alone")
+        raise UsageError("the key is empty", hint="give a key that is unique below the parent")
     if len(data) <= KEY_BYTES_MAX:
         return data
     return hashlib.blake2b(data, digest_size=32).digest()
@@ -154,22 +154,22 @@ def create_writes(
     after: Iterable[WorknodeId] = (),
 ) -> Composed:
     """
-    The writes of one create.
+    Return the writes that create a Worknode.
 
     Args:
-        door: Kinds, time and look-up of the request.
-        author: Who creates; with *nonce* part of the id.
-        parent: Where it is born, for ever part of its id.
+        door: The request's kinds, time and name resolution.
+        author: The creating node; with *nonce* it is part of the id.
+        parent: The parent at creation, which is permanently part of the id.
         kind: Must be known here.
-        title: One line that is not empty.
-        fields: First values. Of a set a list, or one text with commas between the members.
+        title: One non-empty line.
+        fields: Initial values. A set is a list, or a text with commas between the members.
         key: A shared key: the same parent and key always give the same Worknode.
-        nonce: 16 random bytes, where there is no key.
-        position: Among its siblings.
-        after: Worknodes that it depends on.
+        nonce: 16 random bytes, if there is no key.
+        position: Its position among its siblings.
+        after: Its dependencies.
 
     Raises:
-        LocalError: A value does not fit, or nobody has defined the kind.
+        LocalError: A value is invalid, or the kind is not defined.
     """
     known = door.registry.known(kind)
     if key is not None:
@@ -197,10 +197,10 @@ def create_writes(
 
 def checked_title(title: Json) -> str:
     """
-    A title as it is stored: one line, not empty, bounded.
+    Return a title as it is stored, on one line.
 
     Raises:
-        UsageError: It is empty, too long, or no text.
+        UsageError: It is empty, too long, or not text.
     """
     line = " ".join(text_of(title).split())
     if not line:
@@ -225,20 +225,20 @@ def update_writes(
     sight: Sight = _NOTHING,
 ) -> tuple[Write, ...]:
     """
-    The writes of one update of a Worknode of *kind*.
+    Return the writes that update a Worknode of *kind*.
 
     Args:
-        door: Kinds, time and look-up of the request.
-        kind: Its kind, known here or not.
+        door: The request's kinds, time and name resolution.
+        kind: Its kind, which need not be known here.
         node: The Worknode.
-        set: Registers and multi-values; None, or an empty text where text has no meaning, unsets.
-            Of a set all its members: those that *sight* shows besides are taken out.
-        add: Members of sets, amounts of counters, items of logs.
-        remove: Members of sets, amounts of counters.
-        sight: What it holds now.
+        set: New values. None unsets a field, as does an empty text unless the field holds text. For
+            a set, these become its only members.
+        add: Members of sets, amounts for counters, and items for logs.
+        remove: Members of sets, and amounts for counters.
+        sight: Its current fields.
 
     Raises:
-        LocalError: A value does not fit its field, or the act does not fit the field's type.
+        LocalError: A value is invalid, or the field's type does not support the change.
     """
     known = door.registry.get(kind)
     held = [name for _, name, _ in sight.cell_keys()]
@@ -250,7 +250,7 @@ def update_writes(
             continue
         if field.type not in {"register", "multi"}:
             raise UsageError(
-                f"field {name!r} is a {field.type}: it is not set as a whole",
+                f"field {name!r} is a {field.type}: it cannot be set as a whole",
                 hint=f"use --add {name}=… or --remove {name}=…",
             )
         value = checked_title(given) if name == "title" else given
@@ -261,7 +261,7 @@ def update_writes(
     for name, given in remove:
         field = field_of(known, name, unknown="set", held=held, warn=door.warn)
         parts = _members(field, given, door)
-        # A member may have a comma in it: what is not there is taken out at no cost.
+        # A member may itself contain a comma. Removing what is absent is harmless.
         items = parts if parts == [given] or field.value == "node" else [given, *parts]
         writes += [_take_out(field, node, item, door) for item in items]
     return tuple(writes)
@@ -277,10 +277,10 @@ def _set(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
 
 def refuse_other(kind: Kind, name: str, expected: Json, stands: Json, door: Door) -> None:
     """
-    Refuse a change of a field that is to hold *expected*, as it was given, and shows *stands*.
+    Check the condition of `--if`: the field must have the value *expected*.
 
     Raises:
-        Conflict: It shows something else. A text that is empty is none.
+        Conflict: Its current value, *stands*, differs. An empty text counts as unset.
     """
     field = field_of(kind, name)
     wanted = None if expected in (None, "") else to_json(parse(field, expected, door))
@@ -289,12 +289,12 @@ def refuse_other(kind: Kind, name: str, expected: Json, stands: Json, door: Door
 
 
 def in_words(value: Json) -> str:
-    """What a field holds, for a sentence."""
+    """Return a field's value for use in a message."""
     return "empty" if value in (None, "") else f"{value!r:.80}"
 
 
 def _set_all(field: Field, node: WorknodeId, given: Json, door: Door, sight: Sight) -> list[Write]:
-    """Make these the members of a set, and no others."""
+    """Return the writes that make these the only members of a set."""
     adds = [_put_in(field, node, item, door) for item in _items(field, given or [], door)]
     wanted = {encode(add.value) for add in adds if isinstance(add, AddToSet)}
     held = {encode(value): value for value in sight.members(field.ns, field.name, SET)}
@@ -306,7 +306,7 @@ def _set_all(field: Field, node: WorknodeId, given: Json, door: Door, sight: Sig
 
 
 def _items(field: Field, given: Json, door: Door) -> list[Json]:
-    """First values of a field: also those of a set whose members may be anything."""
+    """Split a field's initial value into items, also for a set of arbitrary values."""
     if isinstance(given, list | tuple):
         return list(given)
     is_any = field.type == "set" and field.value == "any"
@@ -314,7 +314,7 @@ def _items(field: Field, given: Json, door: Door) -> list[Json]:
 
 
 def _members(field: Field, given: Json, door: Door) -> list[Json]:
-    """The members that one text names, with commas between them; an address is one, too."""
+    """Split a text into set members at its commas. A URL is one member."""
     if field.type != "set" or not isinstance(given, str) or "," not in given or "://" in given:
         return [given]
     if field.value == "node":
@@ -346,7 +346,7 @@ def _put_in(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
             return SetMulti(node, field.ns, field.name, parse(field, given, door))
         case "register":
             raise UsageError(
-                f"field {field.name!r} holds one value: nothing is added to it",
+                f"field {field.name!r} holds a single value, so nothing can be added",
                 hint=f"use --set {field.name}=…",
             )
     assert_never(field.type)
@@ -359,7 +359,7 @@ def _take_out(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
         case "counter":
             return Increment(node, field.ns, field.name, -integer(field, given))
         case "log":
-            raise UsageError(f"field {field.name!r} is a log: nothing is taken out of it")
+            raise UsageError(f"field {field.name!r} is a log, so nothing can be removed")
         case "register" | "multi":
             raise UsageError(
                 f"field {field.name!r} holds one value", hint=f"use --set {field.name}= to unset it"

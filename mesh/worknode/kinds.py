@@ -1,10 +1,10 @@
 """
-The kinds that ship, and the registry that joins them with those that users register.
+Kinds: the built-in schemas, and the registry that adds those that users define.
 
-A registered kind is a register `kind:NAME` in the namespace `config` of the root Worknode. It takes
-the place of a shipped one of that name if its version is greater. A definition that cannot be read
-is set aside with its reason: a peer's mistake must not stop this node's doors. A kind that nobody
-has defined is kept and shown all the same, with the common fields.
+A user's kind is a register `kind:NAME` in the root's `config` namespace. It replaces a built-in
+kind of that name if its version is higher. An unreadable definition is skipped and reported, so
+that a peer's mistake cannot break this node. Worknodes of an undefined kind are still stored and
+shown, with the common fields.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mesh.worknode.fuzzy_match import alternatives, as_choice
 from mesh.worknode.schema import Field, FieldType, Kind, SchemaError, ValueType
 from mesh.worknode.store import Store
 
-#: Names of the registers, in the namespace `config` of the root, that define kinds.
+#: The prefix of the root's `config` registers that define kinds.
 KIND_PREFIX: Final = "kind:"
 ROOT_KIND: Final = "container"
 
@@ -57,7 +57,7 @@ def _status(*choices: str, default: str | None = None) -> Field:
     return Field("status", "register", "choice", NS_WORK, choices, default=default)
 
 
-#: What every kind has; a kind may define a field of the same name otherwise.
+#: The fields of every kind, unless it defines its own field of the same name.
 COMMON: Final[tuple[Field, ...]] = (
     *_registers("text", "title", "description", "notes", "type", "external_ref"),
     *_registers("text", "source_id", "source_status", "close_reason"),
@@ -219,14 +219,14 @@ SHIPPED: Final[Mapping[str, Kind]] = {
 
 @frozen
 class KindRegistry:
-    """The kinds that this node's doors know. `damaged` names definitions that cannot be read."""
+    """The kinds that this node knows. `damaged` names the unreadable definitions."""
 
     kinds: Mapping[str, Kind] = attribute(default=SHIPPED)
     damaged: Mapping[str, str] = attribute(factory=dict)
 
     @classmethod
     def from_config(cls, config: Mapping[str, Value]) -> KindRegistry:
-        """Shipped kinds joined with definitions by name of kind. Never raises."""
+        """Combine the built-in kinds with stored definitions, given by name. Never raises."""
         kinds, damaged = dict(SHIPPED), {}
         for name in sorted(config):
             try:
@@ -242,7 +242,7 @@ class KindRegistry:
 
     @classmethod
     def from_store(cls, store: Store) -> KindRegistry:
-        """The registry as the root Worknode's configuration says. Cost: O(cells of the root)."""
+        """Read the registry from the root's configuration. Cost: O(cells of the root)."""
         record = store.worknodes.get(store.root)
         config: dict[str, Value] = {}
         for (ns, name, type_code), cell in (record.cells if record else {}).items():
@@ -253,11 +253,11 @@ class KindRegistry:
         return cls.from_config(config) if config else _SHIPPED_ONLY
 
     def get(self, name: str) -> Kind:
-        """The kind of that name; one that nobody defined has the common fields and is open."""
+        """Return a kind by name. An undefined one is open, and has the common fields."""
         return self.kinds.get(name) or Kind(name, 1, COMMON)
 
     def meant(self, name: str) -> str:
-        """The known name that differs from *name* in the case of letters at most, else *name*."""
+        """Return the known kind that matches *name* ignoring case, else *name*."""
         if name in self.kinds:
             return name
         word = as_choice(name)
@@ -265,10 +265,10 @@ class KindRegistry:
 
     def known(self, name: str) -> Kind:
         """
-        The kind of that name, in whatever case of letters, for a create.
+        Return a defined kind by name, ignoring case.
 
         Raises:
-            UsageError: Nobody has defined it.
+            UsageError: It is not defined.
         """
         kind = self.kinds.get(self.meant(name))
         if kind is None:
@@ -277,7 +277,7 @@ class KindRegistry:
         return kind
 
     def statuses(self, name: str | None = None) -> tuple[str, ...]:
-        """What the status of this kind may be, or of any; empty where it may be any text."""
+        """Return the statuses of this kind, or of all kinds; empty if any text is allowed."""
         kinds = self.kinds.values() if name is None else (self.get(name),)
         fields = [field for kind in kinds for field in kind.fields if field.name == "status"]
         if not all(field.choices for field in fields):

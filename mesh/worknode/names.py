@@ -1,8 +1,8 @@
 """
-What a Worknode is called: its title as a name in paths, its path, and its short id.
+Names of a Worknode: its short id, its name within a path, and its path.
 
-A path is made of titles, so it changes with them; an id never does. Names are titles made safe:
-one line, no slash, bounded.
+A path is made of titles, so it changes with them; an id never changes. A name is a title reduced to
+one line of limited length, without slashes.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from mesh.worknode.reading import Readable, Sight, look
 from mesh.worknode.store import Store
 from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, TRASH_NAME, id_text
 
-#: A longer title is cut in paths.
+#: A longer title is truncated in paths.
 NAME_CHARACTERS_MAX: Final = 80
-#: Names of one path. Source: as deep as a node creates anything, `TREE_DEPTH_MAX`.
+#: Names in one path: the depth to which a node creates Worknodes.
 PATH_NAMES_MAX: Final = TREE_DEPTH_MAX
-#: Stands for the beginning of a longer one.
+#: Replaces the start of a longer path.
 _CUT: Final = "…"
 _BITS: Final = 8 * WORKNODE_BYTES
 _CHARACTER_BITS: Final = 5
@@ -35,10 +35,10 @@ _CHARACTER_BITS: Final = 5
 @define
 class IdIndex:
     """
-    All born Worknodes of one store by id, sorted.
+    A sorted index of all Worknode ids that one store knows.
 
-    Until births are forgotten the index only grows: what is new is what stands at the end of the
-    store's births. It covers births without a counted create too; readers leave those out.
+    It grows by appending the store's new origins, and is rebuilt when origins are forgotten. It
+    includes ids without a valid create operation, which readers must skip.
     """
 
     ids: list[WorknodeId] = field(factory=list)
@@ -46,22 +46,22 @@ class IdIndex:
     forgotten: int = 0
 
     def catch_up(self, store: Store) -> None:
-        """Take in the births since the last call. Cost: O(1) if there are none."""
+        """Add the origins learned since the last call. Cost: O(1) if there are none."""
         born = len(store.births)
         if self.forgotten != store.forgotten or not self.ids:
             self.ids, self.seen, self.forgotten = [store.root], 0, store.forgotten
         if born > self.seen:
             self.ids.extend(islice(store.births, self.seen, None))
-            # Two runs: the sort is a merge.
+            # The list consists of two sorted runs, so this is a merge.
             self.ids.sort()
             self.seen = born
 
     def between(self, low: bytes, high: bytes) -> list[WorknodeId]:
-        """Ids from *low* to *high*, both included."""
+        """Return the ids from *low* to *high*, inclusive."""
         return self.ids[bisect_left(self.ids, low) : bisect_right(self.ids, high)]
 
     def shared_characters(self, node: WorknodeId) -> int:
-        """How many characters the nearest other id has in common with *node*."""
+        """Return the length of the longest prefix that *node* shares with another id."""
         at = bisect_left(self.ids, node)
         around = self.ids[max(0, at - 1) : at + 2]
         mine, most = int.from_bytes(node, "big"), 0
@@ -72,12 +72,12 @@ class IdIndex:
         return most
 
 
-# One index per store, for as long as the store lives. It is a cache of a pure function.
+# A cache with one index per store, kept for as long as the store lives.
 _INDEXES: Final[dict[int, tuple[weakref.ref[Store], IdIndex]]] = {}
 
 
 def index_of(store: Store) -> IdIndex:
-    """The index of this store's ids, brought up to date."""
+    """Return the up-to-date index of a store's ids."""
     key = id(store)
     known = _INDEXES.get(key)
     if known is None or known[0]() is not store:
@@ -88,13 +88,13 @@ def index_of(store: Store) -> IdIndex:
 
 
 def short_id(replica: Readable, node: WorknodeId) -> str:
-    """The shortest prefix of at least 8 characters that no other id of this replica has."""
+    """Return the shortest prefix, of at least 8 characters, that is unique on this replica."""
     length = max(SHORT_CHARACTERS, index_of(replica.store).shared_characters(node) + 1)
     return id_text(node)[:length]
 
 
 def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
-    """The born Worknodes whose ids begin with *prefix*, in base32. Cost: O(log n + found)."""
+    """Return the ids that start with a base32 *prefix*. Cost: O(log n + matches)."""
     padded = prefix.upper() + "A" * (ID_CHARACTERS - len(prefix)) + "======"
     low = int.from_bytes(base64.b32decode(padded), "big")
     free = max(0, _BITS - _CHARACTER_BITS * len(prefix))
@@ -105,7 +105,7 @@ def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
 
 
 def title_of(replica: Readable, node: WorknodeId, sight: Sight | None = None) -> str:
-    """The title, of the root the mesh's name while it has none; empty if there is no text."""
+    """Return a Worknode's title, or empty. An untitled root has the mesh's name."""
     title = (sight or look(replica, node)).register(NS_PLAIN, "title")
     if isinstance(title, str) and title:
         return title
@@ -113,7 +113,7 @@ def title_of(replica: Readable, node: WorknodeId, sight: Sight | None = None) ->
 
 
 def safe_name(title: str) -> str:
-    """A title as one name of a path; empty if nothing of it can stand there."""
+    """Return a title as a path component; empty if nothing usable remains."""
     words = title
     if not title.isprintable() or "/" in title:
         kept = (c if c.isprintable() and c != "/" else "-" if c == "/" else " " for c in title)
@@ -123,12 +123,12 @@ def safe_name(title: str) -> str:
 
 
 def name_of(replica: Readable, node: WorknodeId, sight: Sight | None = None) -> str:
-    """What a Worknode is called in paths: its title made safe, else its short id."""
+    """Return a Worknode's path component: its sanitized title, else its short id."""
     return safe_name(title_of(replica, node, sight)) or short_id(replica, node)
 
 
 def above(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
-    """Its ancestors from the parent on, up to the root, the trash or what is not known here."""
+    """Yield the ancestors, from the parent up to the root, the trash or an unknown Worknode."""
     parent = store.parent(node)
     while parent is not None:
         yield parent
@@ -136,17 +136,17 @@ def above(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
 
 
 def is_archived(store: Store, node: WorknodeId) -> bool:
-    """Whether it stands in the trash, or below something that does."""
+    """Return whether the Worknode is in the trash, directly or through an ancestor."""
     return any(parent == TRASH for parent in above(store, node))
 
 
 @frozen
 class Place:
     """
-    Where a Worknode stands: its path, whether that begins at the trash, and how many names it has.
+    A Worknode's path, whether it starts at the trash, and its number of components.
 
-    A path begins anew after each `PATH_NAMES_MAX` names, with `/…`: members may put things as deep
-    as they like, and all paths of a chain would be as long as its length squared.
+    A path restarts with `/…` after every `PATH_NAMES_MAX` components. Members can nest Worknodes to
+    any depth, and the total length of a chain's paths would otherwise be quadratic.
     """
 
     path: str
@@ -154,14 +154,14 @@ class Place:
     names: int
 
     def below(self, name: str) -> Place:
-        """The place of what is called *name* and stands here. Cost: O(path)."""
+        """Return the path of the child called *name*. Cost: O(path)."""
         begun = self.names % PATH_NAMES_MAX == 0 and self.names > 0
         path = f"/{_CUT}/{name}" if begun else f"{self.path}/{name}"
         return Place(path, self.archived, self.names + 1)
 
 
 def place_of(replica: Readable, node: WorknodeId) -> Place:
-    """Found by going up to its top. Cost: O(depth), and the names of its path."""
+    """Compute a Worknode's path. Cost: O(depth)."""
     lineage = [node, *above(replica.store, node)]
     top, depth = lineage[-1], len(lineage) - 1
     before = max(0, depth - 1) // PATH_NAMES_MAX * PATH_NAMES_MAX
@@ -178,5 +178,5 @@ def place_of(replica: Readable, node: WorknodeId) -> Place:
 
 
 def path_of(replica: Readable, node: WorknodeId) -> str:
-    """The names from the root down; `/.trash/…` when archived, `/?/…` while a place is unknown."""
+    """Return the path as text: `/.trash/…` if archived, `/?/…` if an ancestor is unknown."""
     return place_of(replica, node).path

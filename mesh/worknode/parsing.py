@@ -1,7 +1,7 @@
 """
-One value of a field, from what people and programs give: the forms that each kind of value takes.
+Parsing one field value from text or JSON, according to the field's type.
 
-Every error names the field and the value and says what would be taken instead.
+Every error names the field and the value, and says what would be accepted.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def _find_nothing(text: str) -> WorknodeId:
 
 @frozen
 class Door:
-    """What one request is read with: kinds, its time and zone, and how it names Worknodes."""
+    """The context for parsing one request: kinds, time, time zone and name resolution."""
 
     registry: KindRegistry = attribute(factory=KindRegistry)
     now_ms: int = 0
@@ -51,10 +51,10 @@ class Door:
 
 def parse(field: Field, given: Json, door: Door) -> Value:
     """
-    One value of *field*, given as text or as JSON.
+    Parse one value of *field* from text or JSON.
 
     Raises:
-        LocalError: It does not fit; a Worknode that it names is not found.
+        LocalError: It is invalid, or names a Worknode that does not exist.
     """
     try:
         return _PARSERS[field.value](field, given, door)

@@ -1,9 +1,9 @@
 """
-From what people type to a Worknode: a whole id, a unique prefix of one, or a path of names.
+Name resolution: from an id, a unique id prefix or a path to a Worknode.
 
-An id comes before a name: what reads as the prefix of an existing id is that Worknode. A path goes
-down from the root (`/acme/engineering/x`, with or without the mesh's name); names are titles as
-`mesh.worknode.names.safe_name` writes them.
+Ids take precedence: a text that is the prefix of an existing id means that Worknode. A path starts
+at the root (`/acme/engineering/x`, with or without the mesh's name), and its components are titles
+as `mesh.worknode.names.safe_name` writes them.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from mesh.worknode.text import TRASH_NAME
 
 Same: TypeAlias = Callable[[str], str]
 
-#: A shorter text is never taken for the beginning of an id.
+#: A shorter text is never taken for an id prefix.
 PREFIX_CHARACTERS_MIN: Final = 4
-#: Candidates that an error names.
+#: Candidates listed in one error.
 CANDIDATES_MAX: Final = 5
 
 _PREFIX: Final = re.compile(rf"[a-z2-7]{{{PREFIX_CHARACTERS_MIN},26}}", re.IGNORECASE | re.ASCII)
@@ -44,13 +44,13 @@ _HINT: Final = (
 
 def resolve(replica: Readable, text: str) -> WorknodeId:
     """
-    The existing Worknode that *text* means; `.` and `/` are the root.
+    Return the existing Worknode that *text* names; `.` and `/` are the root.
 
-    Cost: O(log n) for ids, O(siblings at each step) for paths.
+    Cost: O(log n) for ids, and O(siblings) per component for paths.
 
     Raises:
-        NotFound: Nothing here answers to it.
-        UsageError: More than one does; the message names them.
+        NotFound: Nothing matches.
+        UsageError: Several Worknodes match; the message lists them.
     """
     text = text.strip()
     store = replica.store
@@ -61,7 +61,7 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
     found = [] if "/" in text else by_prefix(store, text)
     if not found:
         parts = [part for part in text.split("/") if part]
-        # As it is written first: two may differ only in the case of their letters.
+        # Try the exact spelling first, since two names may differ only in case.
         found = _by_path(replica, parts, composed) or _by_path(replica, parts, searchable)
     if not found:
         raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
@@ -69,14 +69,14 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
 
 
 def by_prefix(store: Store, text: str) -> list[WorknodeId]:
-    """The existing Worknodes whose ids begin with *text*; none if it is no prefix of an id."""
+    """Return the existing Worknodes whose ids start with *text*."""
     if not _PREFIX.fullmatch(text):
         return []
     return [node for node in prefixed(store, text) if store.exists(node)]
 
 
 def _by_path(replica: Readable, parts: list[str], same: Same) -> list[WorknodeId]:
-    """The Worknodes whose path it is, where two names that *same* makes equal are one."""
+    """Return the Worknodes with this path, comparing names after applying *same*."""
     store = replica.store
     if not parts:
         return []
@@ -85,12 +85,12 @@ def _by_path(replica: Readable, parts: list[str], same: Same) -> list[WorknodeId
     found: list[WorknodeId] = []
     if _is_called(replica, store.root, parts[0], same):
         found = _descend(replica, store.root, parts[1:], same) if parts[1:] else [store.root]
-    # A mesh and a Worknode directly under its root may share a name.
+    # The mesh and a child of its root may have the same name.
     return found or _descend(replica, store.root, parts, same)
 
 
 def _descend(replica: Readable, top: WorknodeId, parts: list[str], same: Same) -> list[WorknodeId]:
-    """All Worknodes at the end of that path: names need not be unique."""
+    """Return all Worknodes at the end of a path, since names need not be unique."""
     level = [top] if parts else []
     for part in parts:
         level = [
@@ -103,7 +103,7 @@ def _descend(replica: Readable, top: WorknodeId, parts: list[str], same: Same) -
 
 
 def _is_called(replica: Readable, node: WorknodeId, name: str, same: Same) -> bool:
-    """Whether *name* is its title, its title as a name, or its short id where it has none."""
+    """Return whether *name* is the Worknode's title, sanitized title or short id."""
     title = composed(title_of(replica, node))
     return same(name) in {same(title), same(safe_name(title) or name_of(replica, node))}
 

@@ -1,9 +1,9 @@
 """
-Schemas: what a kind says of its fields. They are checked at the door and never by the fold.
+Schemas: the fields of a kind. They are checked on input, and never when applying operations.
 
-A field names its cell (namespace, name, type of the lattice) and the form of its values. Since the
-type travels with every operation, two nodes with different schemas fold the same state; a schema
-only decides what this node's doors write and under which name they show it.
+A field names its cell (namespace, name and CRDT type) and the type of its values. Every operation
+carries the CRDT type, so nodes with different schemas still reach the same state. A schema only
+decides what this node writes, and under which name it shows a cell.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, CellKey
 from crdt.classes import frozen
 
 FieldType: TypeAlias = Literal["register", "multi", "set", "counter", "log"]
-#: `duration` is whole seconds, given as `2h` or `30m`; `comment` is a record with `text`.
+#: `duration` is whole seconds, written as `2h` or `30m`; `comment` is a record with `text`.
 ValueType: TypeAlias = Literal[
     "text", "int", "bool", "instant", "duration", "decimal", "node", "choice", "comment", "any"
 ]
@@ -49,13 +49,13 @@ NAMESPACES: Final[Mapping[str, int]] = {
 }
 NAMESPACE_NAMES: Final[Mapping[int, str]] = {code: name for name, code in NAMESPACES.items()}
 
-#: Fields that one kind may define, and the statuses or other choices of one field. Guesses.
+#: Fields per kind, and choices per field. Guesses.
 FIELDS_MAX: Final = 256
 CHOICES_MAX: Final = 64
 
 
 class SchemaError(ValueError):
-    """A kind's definition does not hold together; the message says what of it."""
+    """A kind's definition is invalid."""
 
 
 @frozen
@@ -63,8 +63,8 @@ class Field:
     """
     One field of a kind.
 
-    `least` and `most` bound integers; `help` explains the values where they are not obvious;
-    `default` is what a door shows while nothing is written, and is never stored.
+    `least` and `most` limit integers. `help` explains values that are not obvious. `default` is
+    shown while the field is unset, and is never stored.
     """
 
     name: str
@@ -79,11 +79,11 @@ class Field:
 
     @property
     def cell(self) -> CellKey:
-        """The cell that holds it: (namespace, name, type code)."""
+        """The key of its cell: (namespace, name, type code)."""
         return self.ns, self.name, CELL_TYPES[self.type]
 
     def to_value(self) -> Value:
-        """Its definition in the value grammar; what equals the default is left out."""
+        """Encode the definition as a value, omitting defaults."""
         found: dict[str, Value] = {
             "choices": (TAG_LIST, *self.choices) if self.choices else None,
             "default": self.default,
@@ -100,10 +100,10 @@ class Field:
     @classmethod
     def from_value(cls, value: Value) -> Field:
         """
-        Read a definition; keys that are not known are left to later versions.
+        Decode a definition, ignoring keys that a later version may have added.
 
         Raises:
-            SchemaError: It is no definition.
+            SchemaError: It is invalid.
         """
         found = _mapping(value, "a field")
         name = _text(found.get("name"), "a field's name")
@@ -133,9 +133,9 @@ class Field:
 @frozen
 class Kind:
     """
-    A name with fields. Every kind has the common ones besides (`mesh.worknode.kinds.COMMON`).
+    A named set of fields, in addition to `mesh.worknode.kinds.COMMON`.
 
-    Of an *open* kind fields that it does not name may be set too, as plain registers.
+    An *open* kind also accepts undeclared fields, as plain registers.
     """
 
     name: str
@@ -145,11 +145,11 @@ class Kind:
     help: str = ""
 
     def field(self, name: str) -> Field | None:
-        """The field of that name, None when the kind does not name it. Cost: O(fields)."""
+        """Return the declared field of that name, or None. Cost: O(fields)."""
         return next((field for field in self.fields if field.name == name), None)
 
     def to_value(self) -> Value:
-        """What a `kind:NAME` register holds."""
+        """Encode the definition as the value of a `kind:NAME` register."""
         return _pairs(
             {
                 "fields": (TAG_LIST, *(field.to_value() for field in self.fields)),
@@ -162,10 +162,10 @@ class Kind:
     @classmethod
     def from_value(cls, name: str, value: Value) -> Kind:
         """
-        Read the definition of the kind *name*.
+        Decode the definition of the kind *name*.
 
         Raises:
-            SchemaError: It is no definition.
+            SchemaError: It is invalid.
         """
         found = _mapping(value, f"kind {name!r}")
         version = found.get("version", 1)

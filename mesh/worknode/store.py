@@ -1,12 +1,13 @@
 """
-The fold: births, creates, cells and places of all Worknodes, from operations that count.
+The store: the materialized state of all Worknodes, built from the valid operations.
 
-The store knows local dots, no entries and no authority: the replica decides what counts and calls
-these joins, each operation once. Every join commutes with every other, so the state is a function
-of the set of folded operations. Births are facts of the hash; which are known is the caller's.
+The store knows local dots, but neither entries nor authority. The replica decides which operations
+are valid, and applies each exactly once. All these updates commute, so the state is a function of
+the set of applied operations. An origin (`birth`) is committed to by the Worknode's id, so it
+cannot conflict.
 
 Source: Almeida, Shoker, Baquero, "Delta state replicated data types", JPDC 2018; Kleppmann et al.,
-"A highly-available move operation for replicated trees", TPDS 2021 (`crdt.tree`).
+    "A highly-available move operation for replicated trees", TPDS 2021 (`crdt.tree`).
 """
 
 from __future__ import annotations
@@ -53,11 +54,11 @@ from mesh.worknode.task_state import Course, EntryOrder, Step
 
 __all__ = ["Birth", "Births", "Creation", "Store", "Worknode"]
 
-#: Keys of cells that are shared; names come from peers, so there is a bound. A guess.
+#: Cell keys that are interned. Names come from peers, so there must be a limit. A guess.
 _KEYS_MAX: Final = 4_096
-#: Births and moves that wait for the tree, so that one undo and redo serves them all. A guess.
+#: Origins and moves that may be queued, so that one undo and redo serves them all. A guess.
 _TREE_WAITING_MAX: Final = 4_096
-#: The field whose writes are steps on the course of a task, too.
+#: The field whose writes are also task operations.
 STATUS: Final = (NS_WORK, "status")
 #: The field whose current value is also gossiped outside the log; see `mesh.swarm.progress`.
 PROGRESS: Final = (NS_WORK, "progress")
@@ -79,14 +80,14 @@ class Store:
     dirty: set[WorknodeId] = field(factory=set)
     #: What other nodes have gossiped. It is neither stored nor hashed.
     reported: dict[NodeKey, Reported] = field(factory=dict, repr=False, eq=False)
-    #: How often births were forgotten: what is indexed by their order begins anew then.
+    #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
     _births_due: list[tuple[WorknodeId, WorknodeId]] = field(factory=list, repr=False)
     _moves_due: list[Move[WorknodeId]] = field(factory=list, repr=False)
     _siblings: Siblings = field(factory=Siblings, repr=False, eq=False)
-    #: Moves joined since the last call of `displaced`.
+    #: The moves applied since the last call of `displaced`.
     _joined: list[Move[WorknodeId]] = field(factory=list, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
@@ -95,10 +96,10 @@ class Store:
     @property
     def tree(self) -> MovableTree[WorknodeId]:
         """
-        The tree, with all that was joined; what that moved is `dirty` from then on.
+        The tree, with all queued moves applied. Worknodes that this moves become `dirty`.
 
-        A move stamped long ago undoes and redoes all later ones, and anybody may write such: they
-        wait until somebody looks, and cost one redo for all.
+        A move with an old timestamp undoes and redoes all later ones, and any member can write one.
+        Moves are therefore queued until the tree is read, and cost one redo together.
         """
         if self._births_due or self._moves_due:
             births, self._births_due = self._births_due, []
@@ -107,7 +108,7 @@ class Store:
         return self._tree
 
     def _moved(self, nodes: Iterable[WorknodeId]) -> None:
-        """The tree has put *nodes* where they are now."""
+        """Record that the tree has changed the parents of *nodes*."""
         for node in nodes:
             self.touch(node)
             self._siblings.touch(self._tree.parent(node), node)
@@ -119,7 +120,7 @@ class Store:
     # -- births ---------------------------------------------------------------------------------
 
     def birth(self, node: WorknodeId, birth: Birth) -> bool:
-        """Learn a birth; whether it was news. The caller has checked that the id commits to it."""
+        """Learn an origin and return whether it was new. The caller has verified the id."""
         if node in self.births:
             return False
         self.births[node] = birth
@@ -129,10 +130,10 @@ class Store:
 
     def forget_births(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
-        Unlearn births; the Worknodes of which operations may have rested on them.
+        Forget origins, and return the Worknodes whose operations may have relied on them.
 
-        Those born below, and those that were ever moved below. Cost: O(these + moves), but for
-        the index of ids, which whoever reads next builds anew.
+        These are the ones created below them or ever moved below them. Cost: O(these + moves), and
+        the next reader rebuilds the index of ids.
         """
         below = self.tree.born_below(gone)
         for node in gone:
@@ -142,13 +143,13 @@ class Store:
         return below | {move.child for move in self._tree.moves() if move.parent in below}
 
     def judging_births(self, ahead: Mapping[WorknodeId, Birth] | None = None) -> Births:
-        """The births to judge by; *ahead* are those of creates that are only planned."""
+        """Return the origins for authorization, including those of planned creates (*ahead*)."""
         return Births(self.root, self.births, ahead or {})
 
     # -- joins ----------------------------------------------------------------------------------
 
     def touch(self, node: WorknodeId) -> Worknode:
-        """The Worknode's record, made if absent, marked to be hashed again."""
+        """Return a Worknode's record, created if absent, and mark it as changed."""
         record = self.worknodes.warm(node)
         if record is None:
             record = self.worknodes[node] = Worknode()
@@ -158,7 +159,7 @@ class Store:
         return record
 
     def follow(self) -> set[WorknodeId]:
-        """A set to which each Worknode is added that changes from now on; its reader empties it."""
+        """Return a set that collects every Worknode changed from now on. Its reader empties it."""
         self._followers.append(set())
         return self._followers[-1]
 
@@ -168,13 +169,13 @@ class Store:
         return record
 
     def create(self, node: WorknodeId, at: Dot, creation: Creation) -> None:
-        """Join a counted create."""
+        """Apply a valid create operation."""
         self._stamp(node, creation.hlc, at).creates[at] = creation
-        # Siblings stand in the order of their creation, too.
+        # The order of siblings also depends on their creation.
         self._siblings.touch(self._tree.parent(node), node)
 
     def cell(self, node: WorknodeId, key: CellKey) -> Cell | None:
-        """A cell for reading, None when nothing was folded into it."""
+        """Return a cell for reading; None if nothing was written to it."""
         record = self.worknodes.get(node)
         return None if record is None else record.cells.get(key)
 
@@ -185,7 +186,7 @@ class Store:
         return cell
 
     def put(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
-        """Join a register write."""
+        """Apply a register write."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, RegisterCell)
         cell.put(hlc, at, value, self.order)
@@ -199,13 +200,13 @@ class Store:
         columns: Registers,
     ) -> None:
         """
-        Join the register writes of entry *n*: `put` for each of *columns*, without the calls.
+        Apply the register writes of one entry, like `put` for each but faster.
 
         Args:
             n: The entry's local number.
-            hlc: Its stamp; the writes are older by their ages.
-            nodes: What the column of Worknodes indexes.
-            names: What the column of names indexes.
+            hlc: Its timestamp; each write is older by its age.
+            nodes: The table that the Worknode column indexes.
+            names: The table that the name column indexes.
             columns: The writes.
         """
         records = {at: self.touch(nodes[at]) for at in dict.fromkeys(columns.nodes)}
@@ -237,22 +238,22 @@ class Store:
                 record.step(Step(stamp, dot, OP_REGISTER, b"", 0, value, ()))
 
     def step(self, node: WorknodeId, step: Step) -> None:
-        """Join a step on the course of a task."""
+        """Apply a task operation."""
         self._stamp(node, step.hlc, step.at).step(step)
 
     def course(self, node: WorknodeId) -> Course:
-        """The course of a task, for reading; while its `top` is 0 its status field says all."""
+        """Return a task's state for reading. While `top` is 0, the status register alone counts."""
         record = self.worknodes.get(node)
         return Course(self.order) if record is None else record.course(self.order)
 
     def key(self, key: CellKey) -> CellKey:
-        """One object for all equal keys of cells: a million fields share a hundred of them."""
+        """Intern a cell key: a million fields share about a hundred keys."""
         if len(self._keys) >= _KEYS_MAX:
             self._keys.clear()
         return self._keys.setdefault(key, key)
 
     def add(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
-        """Join an add to a multi-value register, a set or an append log."""
+        """Apply an addition to a multi-value register, a set or a log."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, DotCell)
         cell.add(hlc, at, value, self.dot_id)
@@ -265,20 +266,20 @@ class Store:
         at: Dot,
         killed: Iterable[tuple[Dot | None, bytes]],
     ) -> None:
-        """Join kills made by the operation *at*: (local dot if known, dot's id everywhere)."""
+        """Apply the removals made by operation *at*, each a (local dot if known, global id)."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, DotCell)
         for target, target_id in killed:
             cell.kill(target, target_id)
 
     def increment(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, amount: int) -> None:
-        """Join a signed increment."""
+        """Apply an increment, which may be negative."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, CounterCell)
         cell.put(amount)
 
     def move(self, moves: Iterable[tuple[Move[WorknodeId], int, Dot]]) -> None:
-        """Join moves, given with their stamps and dots."""
+        """Apply moves, each with its timestamp and dot."""
         for item, hlc, at in moves:
             self._stamp(item.child, hlc, at).moves[item.key] = item
             self._moves_due.append(item)
@@ -288,11 +289,11 @@ class Store:
     # -- folding again --------------------------------------------------------------------------
 
     def clear(self, node: WorknodeId) -> None:
-        """Forget what was folded of *node*, so that its operations can be folded again."""
+        """Discard a Worknode's state, so that its operations can be applied again."""
         self.clear_all((node,))
 
     def clear_all(self, nodes: Iterable[WorknodeId]) -> None:
-        """`clear` for several, with one undo and redo of moves."""
+        """Clear several Worknodes, with a single undo and redo of moves."""
         moves: list[tuple[object, ...]] = []
         for node in nodes:
             record = self.worknodes.get(node)
@@ -307,7 +308,7 @@ class Store:
     def replace_moves(
         self, renamed: Iterable[tuple[tuple[object, ...], Move[WorknodeId], int, Dot]]
     ) -> None:
-        """Give provisional moves their final keys, once their entry has its id."""
+        """Give provisional moves their final keys, once their entry has an id."""
         items = list(renamed)
         if not items:
             return
@@ -321,7 +322,7 @@ class Store:
     # -- reading --------------------------------------------------------------------------------
 
     def exists(self, node: WorknodeId) -> bool:
-        """Whether a counted create is folded, or it is the root."""
+        """Return whether the Worknode has a valid create operation, or is the root."""
         mark = self.worknodes.mark(node)
         if mark is not None:
             return node == self.root or is_created(mark)
@@ -329,7 +330,7 @@ class Store:
         return node == self.root or (record is not None and bool(record.creates))
 
     def creation(self, node: WorknodeId) -> tuple[Dot, Creation] | None:
-        """The create that decides the kind: of several, the one with the least id."""
+        """Return the create that decides the kind: of several, the one with the least id."""
         creates = self._creates(node)
         if len(creates) < 2:
             return next(iter(creates.items()), None)
@@ -342,25 +343,25 @@ class Store:
         return self.worknodes.glance(node, unpack_creates) or {}
 
     def parent(self, node: WorknodeId) -> WorknodeId | None:
-        """The place where it stands now; None for the root and for what was never born here."""
+        """Return the current parent; None for the root and for an unknown Worknode."""
         return self.tree.parent(node)
 
     @property
     def may_displace(self) -> bool:
-        """Whether `displaced` has anything to look at. That does not depend on who has looked."""
+        """Whether `displaced` has work to do, regardless of who has read the tree."""
         return bool(self._joined)
 
     @property
     def move_count(self) -> int:
-        """How many moves a look at the tree may have to redo."""
+        """How many moves the next read of the tree may have to redo."""
         return self._tree.move_count + len(self._moves_due)
 
     def displaced(self) -> list[WorknodeId]:
         """
-        Worknodes that do not stand where the moves say that were joined since the last call.
+        Return the Worknodes that are not where the moves since the last call put them.
 
-        Of moves that would close a circle only the older ones are done. So one that comes late may
-        undo another, which nobody wrote, or be skipped itself. Cost: that of `tree`.
+        Of moves that would form a cycle, only the older ones take effect. A late arrival can thus
+        undo another move, or be skipped itself. Cost: that of `tree`.
         """
         standing = self.tree.effective_move_key
         joined, self._joined = self._joined, []
@@ -370,7 +371,7 @@ class Store:
         return sorted(found)
 
     def position(self, node: WorknodeId) -> bytes:
-        """Its fractional position among its siblings."""
+        """Return a Worknode's fractional position among its siblings."""
         moved = self.tree.position(node)
         if moved is not None:
             return moved

@@ -1,7 +1,7 @@
 """
-Between values and text: how ids, instants, durations and decimals are written for people and JSON.
+Conversions between stored values and text or JSON: ids, instants, durations and decimals.
 
-Only forms are known here. What a field allows is in `mesh.worknode.compose`.
+Only syntax is handled here. `mesh.worknode.compose` decides what a field accepts.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from capability.values import (
 )
 from mesh.core.errors import UsageError
 
-#: What `json.dumps` takes. A precise type would make every reader of a view cast.
+#: Whatever `json.dumps` accepts. A precise type would force every reader of a view to cast.
 Json: TypeAlias = Any
 
-#: Characters of a whole Worknode id, and of the short form where that is enough.
+#: Characters in a whole Worknode id, and in a short one unless that is ambiguous.
 ID_CHARACTERS: Final = 26
 SHORT_CHARACTERS: Final = 8
 TRASH_NAME: Final = ".trash"
 
 _DIGITS: Final = "abcdefghijklmnopqrstuvwxyz234567"
-#: Two characters for each ten bits, and where each ten of an id's 128 bits and two zeros begin.
+#: Lookup tables for encoding an id (128 bits and two zeros) ten bits at a time.
 _PAIRS: Final = tuple(a + b for a in _DIGITS for b in _DIGITS)
 _SHIFTS: Final = tuple(range(120, -1, -10))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -45,22 +45,22 @@ _DURATION: Final = re.compile(
     re.IGNORECASE,
 )
 _SECONDS: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
-#: A hundred years: what a duration may be at most.
+#: The longest duration: a hundred years.
 _SECONDS_MAX: Final = 100 * 366 * 86_400
 _JSON_DEPTH_MAX: Final = 12
 
 
 def id_text(node: WorknodeId) -> str:
-    """The whole id of a Worknode: 26 characters of lower-case base32."""
+    """Return a Worknode's whole id: 26 characters of lower-case base32."""
     if len(node) != WORKNODE_BYTES:
         return base64.b32encode(node).decode().rstrip("=").lower()
-    # A view has half a dozen ids; the library's own loop takes three times as long.
+    # A view has half a dozen ids, and the standard library takes three times as long.
     bits = int.from_bytes(node, "big") << 2
     return "".join([_PAIRS[bits >> shift & 1023] for shift in _SHIFTS])
 
 
 def id_bytes(text: str) -> WorknodeId | None:
-    """The Worknode of a whole id, None when *text* is not one."""
+    """Parse a whole id; None if *text* is not one."""
     if len(text) != ID_CHARACTERS:
         return None
     try:
@@ -74,7 +74,7 @@ def id_bytes(text: str) -> WorknodeId | None:
 
 
 def iso(ms: int) -> str:
-    """An instant as ISO-8601 in UTC; what is beyond the year 9999 is shown as its milliseconds."""
+    """Format an instant as ISO-8601 in UTC, or as milliseconds beyond the year 9999."""
     try:
         return (_EPOCH + timedelta(milliseconds=ms)).isoformat(timespec="milliseconds")[:-6] + "Z"
     except OverflowError:
@@ -83,10 +83,10 @@ def iso(ms: int) -> str:
 
 def parse_nanoseconds(text: str) -> int:
     """
-    The nanoseconds since 1970 of an ISO-8601 instant with its zone.
+    Parse an ISO-8601 instant into nanoseconds since 1970.
 
     Raises:
-        ValueError: It is not one, or names no zone.
+        ValueError: It is invalid, or has no time zone.
     """
     fraction = _FRACTION.search(text)
     moment = datetime.fromisoformat(_FRACTION.sub("", text, count=1))
@@ -99,10 +99,10 @@ def parse_nanoseconds(text: str) -> int:
 
 def parse_duration(text: str) -> int:
     """
-    The seconds of `2h`, `1h 30m`, `1.5 hours`, `45s`, `3 days`, `1w`.
+    Parse a duration such as `2h`, `1h 30m`, `1.5 hours` or `3 days` into seconds.
 
     Raises:
-        UsageError: It is not such a span, or longer than a century.
+        UsageError: It is invalid, or longer than a century.
     """
     spans, rest = _DURATION.findall(text), _DURATION.sub("", text).strip()
     seconds = sum(int(Decimal(count) * _SECONDS[unit.lower()]) for count, unit in spans)
@@ -116,7 +116,7 @@ def parse_duration(text: str) -> int:
 
 def parse_decimal(text: str) -> Value:
     """
-    The decimal value of a number as people write it, in its one spelling.
+    Parse a number into a decimal value with a canonical spelling.
 
     Raises:
         UsageError: It is not a finite number of at most 64 characters.
@@ -141,10 +141,10 @@ def parse_decimal(text: str) -> Value:
 
 def to_json(value: Value) -> Json:
     """
-    A value for a JSON document.
+    Convert a stored value to JSON.
 
-    A node becomes its id, an instant ISO-8601 text, a decimal its digits as text, a list an array,
-    pairs an object; bytes and attachments become objects that say what they are.
+    A reference becomes an id, an instant ISO-8601 text, and a decimal its digits as text. Bytes and
+    attachments become objects that name their type.
     """
     if isinstance(value, bytes):
         return {"bytes": base64.b64encode(value).decode()}
@@ -163,16 +163,16 @@ def to_json(value: Value) -> Json:
             return iso(ms)
         case (5, bytes() as digest, size, media):
             return {"attachment": digest.hex(), "media": media, "size": size}
-    # A tag of a later version: shown as it stands.
+    # A tag from a later version is shown as it is.
     return [to_json(item) for item in value]
 
 
 def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
     """
-    A JSON document as a value: arrays become lists, objects pairs, fractions decimals.
+    Convert JSON to a stored value: arrays to lists, objects to pairs, floats to decimals.
 
     Raises:
-        UsageError: It nests too deep, or a key of it is not text.
+        UsageError: It is nested too deeply, or has a key that is not text.
     """
     if isinstance(document, list | tuple | Mapping) and depth == 0:
         raise UsageError(f"a value nests deeper than {_JSON_DEPTH_MAX}")
@@ -195,12 +195,12 @@ def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
 
 
 def node_value(node: WorknodeId) -> Value:
-    """The value that names a Worknode."""
+    """Return the value that refers to a Worknode."""
     return (TAG_NODE, node)
 
 
 def node_of(value: object) -> WorknodeId | None:
-    """The Worknode that a value names, None if it names none."""
+    """Return the Worknode that a value refers to; None if it is not a reference."""
     match value:
         case (tag, bytes(node)) if tag == TAG_NODE:
             return WorknodeId(node)
@@ -209,7 +209,7 @@ def node_of(value: object) -> WorknodeId | None:
 
 
 def instant_value(ms: int) -> Value:
-    """The value of an instant."""
+    """Return the value for an instant."""
     return (TAG_INSTANT, ms)
 
 
