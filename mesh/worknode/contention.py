@@ -1,9 +1,9 @@
 """
-How often a field was changed by two who did not know of each other.
+Contention: how often a field was written concurrently.
 
-Whoever changes a field of level `auto` writes a tally beside it, in place of those that he has
-seen. When there are several, their writers had not seen each other's: they met. So it is known from
-the Worknode alone, and nobody looks through the log.
+A writer of a field with the consistency level `auto` also writes a tally, which replaces the
+tallies that it has seen. Several live tallies therefore mean concurrent writes. This can be read
+from the Worknode alone, without the log.
 """
 
 from __future__ import annotations
@@ -18,32 +18,32 @@ from crdt.classes import frozen
 from mesh.core.writes import SetMulti
 from mesh.worknode.store import Store
 
-#: Names of the cells that hold the tallies.
+#: The prefix of the cells that hold the tallies.
 TALLY_PREFIX: Final = "_met:"
-#: Changes that a tally remembers; then each of them counts half, so that what is long ago fades.
+#: Changes that a tally remembers. Then its counts are halved, so that old history fades.
 CHANGES_MAX: Final = 64
-#: Worknodes of the same kind and place that are looked at besides. A guess.
+#: Siblings of the same kind that are also considered. A guess.
 BESIDE_MAX: Final = 64
 
 
 @frozen
 class Tally:
-    """Of so many *changes* so many *met* another one."""
+    """A number of *changes*, of which *met* were concurrent with another."""
 
     changes: int = 0
     met: int = 0
 
     def plus(self, other: Tally) -> Tally:
-        """Both together."""
+        """Return the sum of two tallies."""
         return Tally(self.changes + other.changes, self.met + other.met)
 
     def to_value(self) -> Value:
-        """As the cell holds it."""
+        """Encode the tally as a cell value."""
         return (TAG_LIST, self.changes, self.met)
 
     @classmethod
     def from_value(cls, value: Value) -> Tally:
-        """Read what `to_value` made; nothing of anything else."""
+        """Decode a tally; anything invalid gives an empty one."""
         match value:
             case (0, int(changes), int(met)) if 0 <= met <= changes <= CHANGES_MAX:
                 return cls(changes, met)
@@ -51,14 +51,14 @@ class Tally:
 
 
 def tally_of(store: Store, node: WorknodeId, name: str) -> Tally:
-    """That of one field of one Worknode."""
+    """Return the tally of one field of one Worknode."""
     cell = store.cell(node, (NS_PLAIN, TALLY_PREFIX + name, MULTI))
     values = [value for _, value in cell.dots.values()] if isinstance(cell, DotCell) else []
     if not values:
         return Tally()
     tallies = list(map(Tally.from_value, values))
     others = len(tallies) - 1
-    # They have most of their past in common.
+    # Concurrent tallies share most of their history.
     changes = max(one.changes for one in tallies) + others
     return _faded(Tally(changes, min(changes, max(one.met for one in tallies) + others)))
 
@@ -70,13 +70,13 @@ def _faded(tally: Tally) -> Tally:
 
 
 def counted(store: Store, node: WorknodeId, name: str, *, has_met: bool = False) -> SetMulti:
-    """One more change of the field; *has_met*: voters have said that another came first."""
+    """Return the write that counts a change; *has_met* if voters found it contended."""
     tally = _faded(tally_of(store, node, name).plus(Tally(1, int(has_met))))
     return SetMulti(node, NS_PLAIN, TALLY_PREFIX + name, tally.to_value())
 
 
 def tally_beside(store: Store, node: WorknodeId, name: str) -> Tally:
-    """That of *node*, and of the last ones of its kind that stand beside it."""
+    """Return the combined tally of *node* and its latest siblings of the same kind."""
     found, creation = tally_of(store, node, name), store.creation(node)
     parent = store.parent(node)
     if creation is None or parent is None:

@@ -1,11 +1,11 @@
 """
 Dates as people type them: `2026-12-24`, `tomorrow`, `fri 17:00`, `24 Dec`, `in 3 days`.
 
-A day without a time is its end, which is what people mean by a date on which something is due. What
-may mean two days is refused with both spelled out. The present and the zone are the caller's.
+A day without a time means its end, as in a due date. A text that could mean two days is refused,
+with both spelled out. The caller supplies the current time and the time zone.
 
-It is a small grammar of whole texts: date libraries guess where a date is ambiguous, or find one in
-any text.
+This is a small grammar that must match the whole text. Date libraries guess at ambiguous dates, or
+find a date in any text.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Final
 from mesh.core.errors import UsageError
 from mesh.worknode.text import parse_duration, parse_nanoseconds
 
-#: No date that anybody types is longer. A guess.
+#: No typed date is longer. A guess.
 _CHARACTERS_MAX: Final = 64
 _EXAMPLES: Final = (
     "write 2026-12-24, 2026-12-24 18:00, tomorrow, fri 17:00, in 3 days, 2h or 2026-12-24T18:00:00Z"
@@ -38,7 +38,7 @@ _CLOCK: Final = re.compile(
     r"|(?P<full>\d{1,2})\s*(?P<late>[ap]m)|(?P<noon>noon))(?=$|[\s,])"
 )
 _NUMBERS: Final = re.compile(r"(\d{1,4})([-/.])(\d{1,2})\2(\d{1,4})")
-#: `24.12.`, as Germans write a day of the year that is meant by itself.
+#: `24.12.`: the German form of a day without a year.
 _DOTTED: Final = re.compile(r"(\d{1,2})\.(\d{1,2})\.")
 _DAY_MONTH: Final = re.compile(r"(\d{1,2})(?:st|nd|rd|th|\.)? (?:of )?([a-z]+)\.?(?: (\d{4}))?")
 _MONTH_DAY: Final = re.compile(r"([a-z]+)\.? (\d{1,2})(?:st|nd|rd|th)?(?: (\d{4}))?")
@@ -46,16 +46,16 @@ _MONTH_DAY: Final = re.compile(r"([a-z]+)\.? (\d{1,2})(?:st|nd|rd|th)?(?: (\d{4}
 
 def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool = False) -> int:
     """
-    Milliseconds since 1970 of an instant as people or programs write it.
+    Parse an instant into milliseconds since 1970.
 
     Args:
-        text: ISO-8601 with its zone, a span from now on, or a day with or without a time.
-        now_ms: The present.
-        zone: Where the person is; what names no zone is in this one.
+        text: ISO-8601 with a time zone, a duration from now, or a day with or without a time.
+        now_ms: The current time.
+        zone: The time zone of texts that name none.
         is_start: Whether a day without a time means its start. By default it means its end.
 
     Raises:
-        UsageError: It is none of these, or may mean two days.
+        UsageError: It is invalid or ambiguous.
     """
     words = " ".join(text.lower().split())
     if not words or len(words) > _CHARACTERS_MAX:
@@ -79,7 +79,7 @@ def _refuse(text: str) -> UsageError:
 
 
 def _span(words: str, now: datetime) -> datetime | None:
-    """`in 3 days`, `2h`, `in a month`: so much later than now."""
+    """Parse a duration from now: `in 3 days`, `2h`, `in a month`."""
     span = _SPAN.fullmatch(words)
     if span is None:
         return None
@@ -91,14 +91,14 @@ def _span(words: str, now: datetime) -> datetime | None:
         day = min(now.day, monthrange(year, month + 1)[1])
         return now.replace(year=year, month=month + 1, day=day)
     try:
-        # In UTC, so that an hour is one on the night when clocks change, too.
+        # Add in UTC, so that an hour is an hour on the night when the clocks change.
         return now.astimezone(UTC) + timedelta(seconds=parse_duration(text))
     except UsageError:
         return None
 
 
 def _moment(words: str, now: datetime, default: time) -> datetime | None:
-    """A day, a time, or both."""
+    """Parse a day, a time, or both."""
     clock = _CLOCK.search(words)
     at = None if clock is None else _time(clock)
     if clock is not None:
@@ -128,7 +128,7 @@ def _time(clock: re.Match[str]) -> time:
 
 
 def _index(word: str, names: tuple[str, ...], least: int) -> int | None:
-    """Which of *names* a word of so many letters or more begins."""
+    """Return the index of the name that starts with *word*, of at least *least* letters."""
     found = [at for at, name in enumerate(names) if len(word) >= least and name.startswith(word)]
     return found[0] if len(found) == 1 else None
 
@@ -147,7 +147,7 @@ def _day(words: str, today: date) -> date | None:
 
 
 def _named(words: str, today: date) -> date | None:
-    """`24 Dec`, `December 24th, 2026`; without a year the next one."""
+    """Parse `24 Dec` or `December 24th, 2026`. Without a year, it is the next such day."""
     if found := _DAY_MONTH.fullmatch(words):
         day, name, year = found.groups()
     elif found := _MONTH_DAY.fullmatch(words):
@@ -163,7 +163,7 @@ def _named(words: str, today: date) -> date | None:
 
 
 def _next(today: date, month: int, day: int) -> date | None:
-    """The next day of that name, today included; the 29th of February may be years away."""
+    """Return the next such day, today included. February 29 can be years away."""
     for ahead in range(9):
         if day <= monthrange(today.year + ahead, month)[1]:
             found = date(today.year + ahead, month, day)
@@ -173,7 +173,7 @@ def _next(today: date, month: int, day: int) -> date | None:
 
 
 def _refuse_next(word: str, today: date) -> None:
-    """People do not agree on what `next friday` is."""
+    """Refuse `next friday`, since people disagree on what it means."""
     weekday = _index(word, WEEKDAYS, 2)
     if weekday is not None:
         first = today + timedelta((weekday - today.weekday() - 1) % 7 + 1)
@@ -188,7 +188,7 @@ def _ambiguous(text: str, one: date, other: date) -> UsageError:
 
 
 def _numbered(numbers: re.Match[str]) -> date:
-    """`2026-12-24`, `24.12.2026`, or with slashes; 24 can only be a day."""
+    """Parse `2026-12-24`, `24.12.2026` or a date with slashes, in which 24 must be the day."""
     first, sign, second, third = numbers.groups()
     if len(first) == 4:
         return date(int(first), int(second), int(third))

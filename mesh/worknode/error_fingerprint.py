@@ -1,10 +1,10 @@
 """
-When two error messages are the same error: what of them is left when the place is taken away.
+Error fingerprints: deciding whether two messages describe the same error.
 
-Of a long log the line that tells most counts, and not one by which `make` or a linker says that
-something else has failed. Of that line folders, numbers, addresses and hashes do not count, since
-they differ from machine to machine; the name of a missing file does. Everything is linear in the
-length of the text, and depends on nothing else, so that all machines say the same.
+From a long log, the most informative line is chosen, and not one in which `make` or a linker
+reports that something else failed. Folders, numbers, addresses and hashes are dropped from it,
+since they differ between machines; the name of a missing file is kept. All of this is linear in the
+text's length and deterministic, so every machine computes the same fingerprint.
 """
 
 from __future__ import annotations
@@ -15,43 +15,41 @@ from itertools import takewhile
 from math import sqrt
 from typing import Final
 
-#: What is looked at of a message: so much from its end.
-#: The error is usually at the end of a log.
+#: Only this much of a message's end is read. The error is usually at the end of a log.
 TEXT_CHARACTERS_MAX: Final = 64 * 1024
-#: Words that one message is known by.
-#: The line that describes an error is short.
+#: Words in one fingerprint. The line that describes an error is short.
 WORDS_MAX: Final = 64
-#: From here on two messages are the same error, and what mended the one is offered for the other.
+#: The similarity from which two messages are the same error, and share their fixes.
 SAME: Final = 0.85
-#: From here on they are worth a look. Both are guesses, held to examples by the tests.
+#: The similarity from which a message is a search result. Both are guesses, checked by examples.
 ALIKE: Final = 0.5
 
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _WORD: Final = re.compile(r"\w+")
-#: `main.c:12:5`, `Main.java(12)`, `main.c:(.text+0xa)`: a place in what stands before.
+#: `main.c:12:5`, `Main.java(12)`, `main.c:(.text+0xa)`: a location in a file.
 _PLACE: Final = re.compile(r"[:(][\d.]")
 _IN_PATHS: Final = frozenset("./\\")
-#: What is in these lasts no longer than a command.
+#: Files in these folders last no longer than one command.
 _TEMPORARY: Final = ("/tmp/", "/var/folders/")  # noqa: S108 - read in messages, nothing is there
 _HASH: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{7,}")
-#: Not in the middle of a word: `libthiserror.rlib` is none.
+#: Not within a word, as in `libthiserror.rlib`.
 _STRONG: Final = re.compile(r"(?<![A-Za-z])(?i:error|exception|panic|fatal)|Error|Exception")
 _WEAK: Final = re.compile(
     r"fail|cannot|can't|could not|undefined|denied|not found|unable|refused|invalid|missing",
     re.IGNORECASE,
 )
-#: How often something has failed, but not what.
+#: A count of failures, which does not say what failed.
 _COUNT: Final = re.compile(r"(?:^|found |with )\d+ errors?\b|^exit code \d+$", re.IGNORECASE)
-#: That something else has failed, which said why.
-_SECOND_HAND: Final = re.compile(
+#: A report that another program failed, which has printed the reason itself.
+_INDIRECT: Final = re.compile(
     r"exit(?:ed)? (?:with|code|status)|\] error \d+$|previous errors?\b|build failed|"
     r"execution failed for|compilation failed|npm (?:error|err!) (?:code|path|command) ",
     re.IGNORECASE,
 )
-#: What pytest shows of an error, and what javac says below a message that names nothing.
+#: The error lines of pytest, and the details that javac prints below a vague message.
 _SHOWN: Final = re.compile(r"E {3,}(.+)")
 _ABOUT: Final = re.compile(r"symbol:\s")
-#: Lines that are looked at for what a message is about.
+#: Lines that are searched for the subject of a message.
 _ABOUT_LINES: Final = 4
 # fmt: off
 _COMMON: Final = frozenset({
@@ -65,19 +63,19 @@ _OPENING: Final = "([{:,'\"`‘“"
 
 
 def headline(text: str) -> str:
-    """The line of *text* that says what went wrong, with the next where it names nothing itself."""
+    """Return the line that says what went wrong, with the next one if it names no subject."""
     every = [line.strip() for line in _COLOUR.sub("", text[-TEXT_CHARACTERS_MAX:]).splitlines()]
     lines = [line for line in every if line and (":" in line or not _COUNT.search(line))]
     if not lines:
         return next(filter(None, every), "")
     shown = next(filter(None, map(_SHOWN.match, lines)), None)
-    return shown[1] if shown else _with_what_it_is_about(lines, _telling(lines))
+    return shown[1] if shown else _with_what_it_is_about(lines, _most_informative(lines))
 
 
-def _telling(lines: list[str]) -> str:
-    """That of *lines* which says what went wrong."""
-    first_hand = [line for line in lines if not _SECOND_HAND.search(line)]
-    # Python tells the error last, compilers tell the first one first.
+def _most_informative(lines: list[str]) -> str:
+    """Return the most informative of *lines*."""
+    first_hand = [line for line in lines if not _INDIRECT.search(line)]
+    # Python prints the error last; compilers print the first error first.
     place = -1 if any(line.startswith("Traceback (") for line in lines) else 0
     for telling, some in ((_STRONG, first_hand), (_WEAK, first_hand), (_STRONG, lines)):
         if found := [line for line in some if telling.search(line)]:
@@ -93,7 +91,7 @@ def _with_what_it_is_about(lines: list[str], line: str) -> str:
 
 
 def words_of(text: str) -> dict[str, float]:
-    """The words by which the error in *text* is known, each with its weight."""
+    """Return the fingerprint of the error in *text*: its words, each with a weight."""
     found: dict[str, float] = {}
     for token in _message(headline(text).split()):
         named = token.lstrip(_OPENING)
@@ -106,20 +104,20 @@ def words_of(text: str) -> dict[str, float]:
 
 
 def _message(tokens: list[str]) -> list[str]:
-    """*tokens* without the files before them, as in `b.o: b.c:7: undefined reference`."""
+    """Drop the leading file names, as in `b.o: b.c:7: undefined reference`."""
     files = takewhile(lambda token: token[-1] == ":" and not _IN_PATHS.isdisjoint(token), tokens)
     return tokens[len(list(files)) :]
 
 
 def _without_place(token: str) -> str:
-    """What of a word of a message tells: of a path the file's name, of a line in a file nothing."""
+    """Reduce a path to its file name, and a location in a file to nothing."""
     path = token.replace("\\", "/")
     place = _PLACE.search(path)
     if (place and not _IN_PATHS.isdisjoint(path[: place.start()])) or "://" in path:
         return ""
     if path.startswith(_TEMPORARY):
         return ""
-    # A header is known by `openssl/ssl.h`, wherever it was looked for.
+    # A header is known as `openssl/ssl.h`, wherever it was searched for.
     is_absolute = path.startswith(("/", "~")) or path[1:3] == ":/"
     return path.rpartition("/")[2] if is_absolute else path
 
@@ -133,14 +131,14 @@ def _weight(word: str, *, is_quoted: bool) -> float:
 
 
 def likeness(one: Mapping[str, float], other: Mapping[str, float]) -> float:
-    """From 0, nothing in common, to 1, the same."""
+    """Return the similarity of two fingerprints, from 0 to 1."""
     both = sum(weight for word, weight in one.items() if word in other)
     whole = sqrt(sum(one.values()) * sum(other.values()))
     found = min(both / whole, 1.0) if whole else 0.0
-    # Two that say no more than that something was wrong may be anything.
+    # Two messages that only say that something went wrong could be about anything.
     return found if is_telling(one) and is_telling(other) else min(found, ALIKE)
 
 
 def is_telling(words: Mapping[str, float]) -> bool:
-    """Whether an error can be known again by these words."""
+    """Return whether a fingerprint is specific enough to recognize an error."""
     return any(weight >= 1 for weight in words.values())

@@ -1,7 +1,7 @@
 """
-The mesh's own folders below the root: for agents, messages, alerts and the like.
+System folders below the root, for agents, messages, alerts and the like.
 
-Each has a key that all nodes know, so that there is one of each, whoever needs it first.
+Each has a shared origin key, so there is exactly one, whichever node creates it first.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ ALERTS = "alerts"
 
 
 def folder_named(store: Store, name: str) -> WorknodeId:
-    """The folder of this name, whether it exists or not."""
+    """Return the id of the folder of this name, whether or not it exists."""
     return worknode_id(store.root, CLASS_SHARED, name.encode())
 
 
 def folder_writes(store: Store, name: str) -> list[Write]:
-    """What makes it; nothing if it is there."""
+    """Return the writes that create the folder; none if it exists."""
     place = folder_named(store, name)
     if store.exists(place):
         return []

@@ -1,7 +1,7 @@
 """
-Words as people have them: which choice, priority or name a text means, and which is the nearest.
+Fuzzy matching: which choice, priority or name a text means, and which is the nearest.
 
-Case, spaces and dashes never matter. A word that means several choices of one field means none.
+Case, spaces and dashes never matter. A word that matches several choices of a field matches none.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import unicodedata
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-#: Words of other trackers and of people that mean the same state of a thing.
+#: Synonyms for statuses, from other trackers and everyday speech.
 _SAME: Final = (
     frozenset({"pending", "open", "to_do", "todo", "new", "not_started", "unstarted"}),
     frozenset({"in_progress", "inprogress", "doing", "started", "wip", "working", "active"}),
@@ -26,7 +26,7 @@ _SAME: Final = (
     frozenset({"blocked", "stuck", "on_hold", "waiting", "paused"}),
     frozenset({"failed", "failure", "error"}),
 )
-#: Priorities from 0 on, by all the words for each; `P1` and `1` are understood besides.
+#: The words for each priority, from 0 on. `P1` and `1` are understood, too.
 _PRIORITIES: Final = (
     frozenset({"critical", "urgent", "highest", "blocker"}),
     frozenset({"high", "important", "major"}),
@@ -35,7 +35,7 @@ _PRIORITIES: Final = (
     frozenset({"backlog", "lowest", "trivial", "someday"}),
 )
 _LEVEL: Final = re.compile(r"(?:p(?:riority)?[ _-]?)?([0-9]{1,3})(?:\.0*)?")
-#: What other trackers call a field, and its name here.
+#: Other trackers' field names, mapped to ours.
 FIELD_WORDS: Final = {
     "assigned": "assignees",
     "assigned_to": "assignees",
@@ -55,18 +55,18 @@ FIELD_WORDS: Final = {
     "tag": "labels",
     "tags": "labels",
 }
-#: How alike two names must be to be taken for one another. A guess: `prioriy` and `priority` have
-#: 0.93, `size` and `title` 0.44.
+#: The similarity from which a name is taken for a typo of another. A guess: `prioriy` and
+#: `priority` have 0.93, `size` and `title` 0.44.
 _ALIKE: Final = 0.75
 
 
 def as_choice(text: str) -> str:
-    """A choice as it is compared: case, spaces and dashes do not matter."""
+    """Normalize a choice for comparison, ignoring case, spaces and dashes."""
     return "_".join(text.lower().replace("-", " ").replace("_", " ").split())
 
 
 def choice_of(text: str, choices: Iterable[str]) -> str | None:
-    """The one of *choices* that *text* means; None if it means none of them, or several."""
+    """Return the one of *choices* that *text* means; None if it means none or several."""
     word, known = as_choice(text), {as_choice(choice): choice for choice in choices}
     if word in known:
         return known[word]
@@ -76,7 +76,7 @@ def choice_of(text: str, choices: Iterable[str]) -> str | None:
 
 
 def priority_of(text: str) -> int | None:
-    """The number of `high`, `P1` or `1`; None if it is no priority. It may be out of range."""
+    """Parse `high`, `P1` or `1`; None if it is not a priority. The range is not checked."""
     level = _LEVEL.fullmatch(text.strip().lower())
     if level is not None:
         return int(level[1])
@@ -85,7 +85,7 @@ def priority_of(text: str) -> int | None:
 
 
 def nearest(name: str, known: Sequence[str]) -> str | None:
-    """The known name that *name* is most likely meant to be; None if none is like it."""
+    """Return the known name that *name* most likely means; None if none is similar."""
     word = as_choice(name)
     by_word = {as_choice(each): each for each in known}
     meant = FIELD_WORDS.get(word, word)
@@ -96,7 +96,7 @@ def nearest(name: str, known: Sequence[str]) -> str | None:
 
 
 def composed(text: str) -> str:
-    """A text with its accents coded in one way: keyboards and file systems differ in that."""
+    """Normalize the encoding of accents, in which keyboards and file systems differ."""
     return text if text.isascii() else unicodedata.normalize("NFC", text)
 
 
@@ -105,7 +105,7 @@ _ACCENTS: Final = re.compile("[\u0300-\u036f]")
 
 
 def searchable(text: str) -> str:
-    """A text as it is searched: neither case nor the way in which accents are coded matters."""
+    """Normalize a text for comparison, ignoring case and the encoding of accents."""
     return text.lower() if text.isascii() else composed(composed(text).casefold())
 
 
@@ -117,10 +117,10 @@ def unaccented(text: str) -> str:
 
 
 def alternatives(given: str, known: Sequence[str]) -> str:
-    """What to do instead of *given*: the nearest of what is *known*, and all of it."""
+    """Return a hint for an unknown name: the nearest known one, and the whole list."""
     near = nearest(given, known)
     if near is None:
-        # `finnished` is like a word for one of them.
+        # `finnished` resembles a synonym of one of them.
         like = nearest(given, sorted(frozenset().union(*_SAME)))
         near = like and choice_of(like, known)
     return ("" if near is None else f"did you mean {near}? ") + "there are " + ", ".join(known)

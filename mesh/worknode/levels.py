@@ -1,9 +1,9 @@
 """
-Levels: how sure a field's value is to be before it stands, by kind and field.
+Consistency levels: how the writes to a field are coordinated, by subtree, kind and field.
 
-A level is a register `level:KIND.FIELD`, or `level:FIELD` for all kinds, in the namespace `config`
-of a place; the nearest one above a Worknode holds for it. Where voters decide, it names them, and
-what they have decided stands in the Worknode's own set `_decided`, signed.
+A level is a register `level:KIND.FIELD`, or `level:FIELD` for all kinds, in the `config` namespace
+of a Worknode. The nearest ancestor's applies. For consensus it names the voters, and their signed
+decisions are stored in the target Worknode's set `_decided`.
 """
 
 from __future__ import annotations
@@ -25,29 +25,29 @@ from crdt.classes import frozen
 from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.worknode.store import Store
 
-#: `local` is seen here at once and spreads now and then; `eventual` spreads at once; `consensus`
-#: stands when voters have decided; `auto` is one of the last two, whichever serves now.
+#: `local` is visible here at once and replicated in batches; `eventual` is replicated at once;
+#: `consensus` takes effect when voters have decided; `auto` chooses between the last two.
 LevelName: TypeAlias = Literal["local", "eventual", "consensus", "auto"]
 LEVELS: Final[tuple[LevelName, ...]] = get_args(LevelName)
-#: What a field has of which nobody has said anything.
+#: The level of a field that has no setting.
 USUAL: Final[LevelName] = "eventual"
 
-#: Names of the registers that say so.
+#: The prefix of the registers that set levels.
 LEVEL_PREFIX: Final = "level:"
-#: Where a Worknode has what voters have decided about its fields.
+#: The cell with the voters' decisions about a Worknode's fields.
 DECISIONS: Final[CellKey] = (NS_PLAIN, "_decided", SET)
-#: Groups of voters of one field: what an earlier one has decided stands until a later one does.
-#: An estimate: voters rarely change.
+#: Voter groups per field. An earlier group's decision applies until a later one decides. An
+#: estimate: voters rarely change.
 GROUPS_MAX: Final = 4
-#: Of one Worknode so many are looked at, the last ones. Honest ones are a few for each field.
+#: The latest decisions that are read per Worknode. Honest nodes leave a few per field.
 SIGNED_MAX: Final = 256
-#: Decisions of which the field is remembered. A guess: those that are looked at.
+#: Decisions whose field is cached. A guess.
 _FIELDS_MAX: Final = 4_096
 
 
 @frozen
 class Level:
-    """What was said of a field at *place*; the last of *groups* decides about it now."""
+    """A field's level as set on *place*. The last of *groups* decides now."""
 
     name: LevelName
     place: WorknodeId
@@ -55,7 +55,7 @@ class Level:
 
     @property
     def voters(self) -> Voters | None:
-        """Who decides now; None if nobody is named."""
+        """The current voters; None if there are none."""
         try:
             return Voters.decode(self.groups[-1]) if self.groups else None
         except FormError:
@@ -63,16 +63,16 @@ class Level:
 
     @property
     def keys(self) -> tuple[NodeKey, ...]:
-        """Those of the voters."""
+        """The keys of the current voters."""
         return () if self.voters is None else self.voters.keys
 
     def to_value(self) -> Value:
-        """As the register holds it."""
+        """Encode the level as a register value."""
         return (TAG_LIST, self.name, *self.groups[-GROUPS_MAX:])
 
 
 def level_from(value: Value, place: WorknodeId) -> Level | None:
-    """Read what `to_value` made; None if it is nothing of the kind. Never raises."""
+    """Decode a level; None if it is invalid. Never raises."""
     if not isinstance(value, tuple) or len(value) < 2 or value[0] != TAG_LIST:
         return None
     name, *groups = value[1:]
@@ -83,7 +83,7 @@ def level_from(value: Value, place: WorknodeId) -> Level | None:
 
 
 def levels_at(store: Store, place: WorknodeId) -> Iterator[tuple[str, Level]]:
-    """What is said at *place*, by `KIND.FIELD` or `FIELD`."""
+    """Yield the levels set on *place*, by `KIND.FIELD` or `FIELD`."""
     record = store.worknodes.get(place)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
         if ns == NS_CONFIG and type_code == REGISTER and name.startswith(LEVEL_PREFIX):
@@ -94,7 +94,7 @@ def levels_at(store: Store, place: WorknodeId) -> Iterator[tuple[str, Level]]:
 
 
 def levels_for(store: Store, node: WorknodeId, kind: str) -> dict[str, Level]:
-    """What holds for the fields of *node*, by name, where anything was said. Cost: O(depth)."""
+    """Return the levels that apply to the fields of *node*, by name. Cost: O(depth)."""
     found: dict[str, Level] = {}
     place: WorknodeId | None = node
     while place is not None:
@@ -109,15 +109,13 @@ def levels_for(store: Store, node: WorknodeId, kind: str) -> dict[str, Level]:
 
 def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = None) -> Level | None:
     """
-    What holds for the field *name* of *node*; None if nobody has said anything.
+    Return the level of the field *name* of *node*; None if none is set. Cost: O(depth).
 
     Args:
-        store: Where it is looked up.
-        node: A Worknode, or the place where one of this *kind* is to be born.
-        name: Of the field.
-        kind: That of *node*, if it is known.
-
-    Cost: O(depth).
+        store: The store to read.
+        node: A Worknode, or the parent of one of this *kind* that is about to be created.
+        name: The field's name.
+        kind: The kind of *node*, if it is known.
     """
     if kind is None:
         creation = store.creation(node)
@@ -136,13 +134,13 @@ def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = No
 
 
 def standing(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> Decision | None:
-    """The last decision about a field that a majority of its voters has signed."""
+    """Return the latest decision about a field that a majority of its voters has signed."""
     found = _standing(store, node, level, ns, name)
     return None if found is None else found[1]
 
 
 def seen(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
-    """Which decision of those who decide now is the last that is known here; 0: none."""
+    """Return the index of the current voters' latest decision known here; 0 if none."""
     found = _standing(store, node, level, ns, name)
     return found[1].index if found is not None and found[0] == len(level.groups) - 1 else 0
 
@@ -162,25 +160,25 @@ def _standing(
 
 
 def signed(store: Store, node: WorknodeId, field: tuple[int, str] | None = None) -> list[bytes]:
-    """What stands in the set of *node*, of all fields or of one; whether it is valid or not."""
+    """Return the stored decisions about all fields or one, valid or not."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(DECISIONS)
     values = list(cell.dots.values()) if isinstance(cell, DotCell) else []
     if len(values) > SIGNED_MAX:
-        # Whoever may write there may put in what nobody has signed; the next decision clears it.
+        # Any writer can add unsigned values. The next decision removes them.
         values = nlargest(SIGNED_MAX, values, key=itemgetter(0))
     found = [value for _, value in values if isinstance(value, bytes)]
     return found if field is None else [data for data in found if _field_of(data) == field]
 
 
 def published(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
-    """What makes the decision *data* known to all; nothing if it is known here already."""
+    """Return the writes that publish a decision; none if it is already known here."""
     decision, (ns, name, _) = Decision.decode(data), DECISIONS
     field = decision.ns, decision.name
     if seen(store, node, level, *field) >= decision.index:
         return []
     return [
-        # Versions that know no decisions show this.
+        # Versions without consensus show this register.
         SetRegister(node, *field, decision.value),
         AddToSet(node, ns, name, data),
         *(RemoveFromSet(node, ns, name, before) for before in signed(store, node, field)),
@@ -188,7 +186,7 @@ def published(store: Store, node: WorknodeId, level: Level, data: bytes) -> list
 
 
 def decided(store: Store, node: WorknodeId) -> Mapping[tuple[int, str], Value]:
-    """What stands in those fields of *node* about which voters have decided, and still do."""
+    """Return the decided values of the fields of *node* that voters still control."""
     found: dict[tuple[int, str], Value] = {}
     for field in {_field_of(data) for data in signed(store, node)} - {None}:
         assert field is not None, "those are left out"

@@ -1,8 +1,8 @@
 """
-What a node says of itself: a Worknode of its own below the folder of agents.
+Node profiles: the Worknode in the agents folder in which a node publishes facts about itself.
 
-Its id follows from the node's key, so that nobody else can make one for it or write there; it is
-made when the node first has something to say.
+Its id is derived from the node's key, so no other node can create it or write its own fields. It is
+created on first use.
 """
 
 from __future__ import annotations
@@ -15,36 +15,36 @@ from capability.ops import NS_SELF
 from crdt.cells import REGISTER, RegisterCell
 from mesh.worknode.store import Store
 
-#: The folder of agents.
+#: The agents folder.
 FOLDER: Final = "agents"
-#: The node itself, as whoever works without a session: a nonce of zeros.
+#: The nonce of the node's default session: all zeros.
 NO_SESSION: Final = bytes(16)
 #: The name that a node has been given since it joined.
 NAME: Final = "_name"
-#: When a node has left the mesh for good.
+#: When a node has permanently left the mesh.
 LEFT: Final = "_left"
-#: Ids that are remembered, since lists name their authors over and over. A guess.
+#: Cached profile ids, since listings name the same authors repeatedly. A guess.
 _CARDS_MAX: Final = 1_024
 
 
 def folder_of(root: WorknodeId) -> WorknodeId:
-    """The folder of agents, whether it exists or not."""
+    """Return the id of the agents folder, whether or not it exists."""
     return worknode_id(root, CLASS_SHARED, FOLDER.encode())
 
 
 @lru_cache(maxsize=_CARDS_MAX)
 def card_of(root: WorknodeId, author: NodeKey) -> WorknodeId:
-    """A node's own Worknode, whether it exists or not."""
+    """Return the id of a node's profile, whether or not it exists."""
     return worknode_id(folder_of(root), CLASS_OWN, own_key(author, NO_SESSION))
 
 
 def name_on_card(store: Store, author: NodeKey) -> str:
-    """The name that a node has given itself since it joined, empty if it has not."""
+    """Return the name that a node has given itself since it joined; empty if none."""
     cell = store.cell(card_of(store.root, author), (NS_SELF, NAME, REGISTER))
     return cell.value if isinstance(cell, RegisterCell) and isinstance(cell.value, str) else ""
 
 
 def has_left(store: Store, author: NodeKey) -> bool:
-    """Whether a node has said that it leaves for good."""
+    """Return whether a node has announced that it permanently leaves."""
     cell = store.cell(card_of(store.root, author), (NS_SELF, LEFT, REGISTER))
     return isinstance(cell, RegisterCell) and cell.value is not None

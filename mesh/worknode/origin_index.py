@@ -1,7 +1,7 @@
 """
-All births that a store knows, in the order in which it has learnt them.
+The origin index: all origins (`Birth`) that a store knows, in the order it learned them.
 
-Those of a snapshot stay in its pages until somebody asks for one: a start needs no keys.
+Those from a snapshot stay in their pages until one is needed, so a start decodes none.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mesh.core.compression import expand, squeeze
 from mesh.core.errors import DamagedRecord
 from mesh.worknode.origins import Birth
 
-#: Births of one page: to read one is to open all, which takes 0.5 ms.
+#: Origins per page. Reading one decodes the whole page, which takes 0.5 ms.
 PAGE_BIRTHS: Final = 512
 
 Other = TypeVar("Other")
@@ -26,12 +26,12 @@ Other = TypeVar("Other")
 
 @frozen(eq=False)
 class BirthPage:
-    """The births of *nodes*."""
+    """The origins of *nodes*."""
 
     nodes: Sequence[WorknodeId]
-    #: Each parent with how many on end were born there.
+    #: The parents, run-length encoded: each with its number of consecutive children.
     parents: Sequence[tuple[WorknodeId, int]]
-    #: Their classes and keys, squeezed.
+    #: Their key classes and keys, compressed.
     data: bytes
 
     @classmethod
@@ -41,7 +41,7 @@ class BirthPage:
         return cls(nodes, runs, squeeze(encode_own((classes, keys))))
 
     def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
-        """Parents with their children. Raises ValueError unless each child has one."""
+        """Yield each parent with its children. Raises ValueError if the counts are wrong."""
         at = 0
         for parent, count in self.parents:
             if count < 1:
@@ -52,7 +52,7 @@ class BirthPage:
             raise ValueError(f"{at} parents of {len(self.nodes)} births")
 
     def births(self) -> dict[WorknodeId, Birth]:
-        """Raises DamagedRecord if the bytes are none: somebody may have lent them."""
+        """Decode the page. Raises DamagedRecord, since the bytes may come from a peer."""
         try:
             plain = expand(self.data)
             found: Any = unpack(plain, size_max=len(plain), depth_max=2, length_max=PAGE_BIRTHS + 1)
@@ -63,13 +63,13 @@ class BirthPage:
 
 
 class Born(MutableMapping[WorknodeId, Birth]):
-    """Births by Worknode. One that is known never changes, but it may be forgotten."""
+    """Origins by Worknode. A known origin never changes, but it can be forgotten."""
 
     __slots__ = ("_full", "_known")
 
     def __init__(self) -> None:
         self._known: dict[WorknodeId, Birth | BirthPage] = {}
-        # Pages of the first ones, which the next snapshot takes as they are.
+        # The full pages, which the next snapshot reuses.
         self._full: list[BirthPage] = []
 
     @overload
@@ -109,7 +109,7 @@ class Born(MutableMapping[WorknodeId, Birth]):
         return len(self._known)
 
     def restore(self, pages: Sequence[BirthPage]) -> None:
-        """Begin with what `pages` has given. Raises ValueError if it is something else."""
+        """Start from the result of `pages`. Raises ValueError if it is invalid."""
         for page in pages:
             self._known.update(dict.fromkeys(page.nodes, page))
         self._full = list(pages[: len(self) // PAGE_BIRTHS])
@@ -118,7 +118,7 @@ class Born(MutableMapping[WorknodeId, Birth]):
             raise ValueError(f"{len(self)} births do not stand once each in {len(pages)} pages")
 
     def pages(self) -> list[BirthPage]:
-        """All in pages. Cost: O(births since the last call), unless one was forgotten."""
+        """Return all origins in pages. Cost: O(new origins), unless one was forgotten."""
         found, left = list(self._full), islice(self._known, len(self._full) * PAGE_BIRTHS, None)
         while nodes := tuple(islice(left, PAGE_BIRTHS)):
             found.append(BirthPage.of(nodes, map(self.__getitem__, nodes)))

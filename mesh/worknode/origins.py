@@ -1,4 +1,8 @@
-"""Births: where each Worknode was born and under which key. Its id commits to both."""
+"""
+Origins: the parent and key with which each Worknode was created. Its id commits to both.
+
+Grants are scoped by origin, not by the current position, so a move cannot change who may write.
+"""
 
 from __future__ import annotations
 
@@ -12,22 +16,22 @@ from crdt.classes import define, field
 
 __all__ = ["Birth", "Births", "Stops"]
 
-#: Steps of a birth path that are walked without remembering where it ends; honest trees are less
-#: deep. And how many ends are remembered at each place, some 40 MB: two at most for every `_NEAR`
-#: births of a chain, so that one of 4 million is not too deep. Guesses.
+#: Steps of an origin path that are walked without caching; honest trees are shallower. Then the
+#: cached path ends per cache, about 40 MB. A chain needs at most two for every `_NEAR` origins, so
+#: one of 4 million is not too deep. Guesses.
 _NEAR: Final = 32
 _ENDS_MAX: Final = 262_144
-#: No scope of a grant that counts is born deeper: so many steps from the root for each link.
+#: The greatest depth of a valid grant's scope: so many steps from the root per link.
 _SCOPE_DEPTH_MAX: Final = CHAIN_DEPTH_MAX * STEPS_MAX
-#: What a set of stops takes of that beside its members: a dictionary, a key, a set.
+#: The overhead of one cached set of stops, in entries: a dictionary, a key and a set.
 _ENDS_OF_SET: Final = 4
 
 
 class Birth(NamedTuple):
     """
-    Where a Worknode was born and under which key; its id commits to both.
+    A Worknode's origin: the parent and key with which it was created.
 
-    A tuple, since a start makes one of each Worknode: a hundred thousand take 10 ms, and not 70.
+    It is a tuple, since a start makes one per Worknode: 100,000 take 10 ms instead of 70.
     """
 
     parent: WorknodeId
@@ -38,46 +42,46 @@ class Birth(NamedTuple):
 @define
 class Stops:
     """
-    Worknodes at which walks up are to stop, more and more of them, and where long walks ended.
+    A growing set of Worknodes at which upward walks stop, with a cache of long walks.
 
-    One who adds to it needs no copy, and what is remembered stays, while the ends of walks to a
-    set that nobody will name again would be kept for nothing.
+    Adding to it needs no copy and keeps the cache. With immutable sets, the cache of every earlier
+    set would be kept for nothing.
     """
 
     nodes: set[WorknodeId]
     ends: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
     def add(self, nodes: Iterable[WorknodeId], births: Births) -> None:
-        """Stop at these, too. Cost: O(these), and anew what was walked if one has been born."""
+        """Add stops. Cost: O(these); the cache is dropped if the origin of one is known."""
         fresh = [node for node in nodes if node not in self.nodes]
         self.nodes.update(fresh)
-        # Walks went past none of which the birth is not known: they ended there.
+        # No walk has passed a Worknode of unknown origin, since it would have ended there.
         if any(map(births.knows, fresh)):
             self.ends.clear()
 
     def missing_ancestor(self, node: WorknodeId, births: Births) -> tuple[bool, WorknodeId | None]:
-        """`Births.missing_ancestor`, to the stops as they are now."""
+        """Run `Births.missing_ancestor` with the current stops."""
         return births.missing_ancestor(node, self.nodes, self.ends)
 
 
 @define
 class Births:
     """
-    Where each Worknode was born: facts, since ids commit to them.
+    The origins of all Worknodes. They cannot conflict, since ids commit to them.
 
-    *ahead* are births that will stand only if what is planned is done. Neither mapping may lose a
-    birth as long as this is used.
+    *ahead* holds the origins of planned creates. Neither mapping may lose an origin while this
+    object is in use.
     """
 
     root: WorknodeId
     of: Mapping[WorknodeId, Birth]
     ahead: Mapping[WorknodeId, Birth] = field(factory=dict)
-    #: Ends of walks that were long, by what they were to reach: a Worknode far above.
+    #: The ends of long walks, by their set of stops: each is a distant ancestor.
     _ends: dict[frozenset[WorknodeId], dict[WorknodeId, WorknodeId]] = field(
         factory=dict, repr=False
     )
     _ends_count: int = 0
-    #: From far below the last scope that there can be: a Worknode above that is below it, too.
+    #: Shortcuts from far below any possible scope: an ancestor that is still below all scopes.
     _far: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
     def get(self, node: WorknodeId) -> Birth | None:
@@ -93,17 +97,17 @@ class Births:
         ends: dict[WorknodeId, WorknodeId] | None = None,
     ) -> tuple[bool, WorknodeId | None]:
         """
-        Walk the birth path up from *node* to one of *stop* or the root.
+        Walk up the origin path from *node* to one of *stop*, or to the root.
 
         Args:
-            node: Where the walk begins.
-            stop: Where it ends, the root or scopes of grants; hashable, unless *ends* is given.
-            ends: Where walks to *stop* have ended, if the caller remembers it.
+            node: The start of the walk.
+            stop: The root, or the scopes of grants. It must be hashable unless *ends* is given.
+            ends: The caller's cache of earlier walks to *stop*.
 
         Returns:
-            (reached one of *stop*, None), or (False, the Worknode whose birth is not known, None
-            when the walk ended at the root). Cost: O(depth), of what is deep once; for each other
-            *stop* O(the depth of scopes).
+            (True, None) if it reached a stop. Otherwise (False, the Worknode whose origin is
+                unknown), or (False, None) if it ended at the root. Cost: O(depth) once for a deep
+                chain, then O(depth of the scopes) for each other *stop*.
         """
         for _ in range(_NEAR):
             if node in stop:
@@ -123,7 +127,7 @@ class Births:
         return found
 
     def _ends_at(self, stop: AbstractSet[WorknodeId]) -> dict[WorknodeId, WorknodeId]:
-        # Anybody may sign as many grants as they like, each with scopes of its own.
+        # Any member can sign any number of grants, each with its own scopes.
         assert isinstance(stop, frozenset)
         if self._ends_count > _ENDS_MAX:
             self._ends.clear()
@@ -137,8 +141,8 @@ class Births:
     def _walk_far(
         self, node: WorknodeId, stop: AbstractSet[WorknodeId], ends: dict[WorknodeId, WorknodeId]
     ) -> tuple[bool, WorknodeId | None]:
-        # Anybody may create chains as deep as they like: their ends are remembered, which is right
-        # until births are forgotten: they never change, and a walk goes on from where it ended.
+        # Any member can create chains of any depth, so cache where walks end. That stays correct
+        # until origins are forgotten: they never change, and a walk resumes where it ended.
         path = []
         while node not in stop and node != self.root:
             above = ends.get(node) or self._far.get(node)
@@ -151,7 +155,8 @@ class Births:
             node = above
         self._note(path, node, ends)
         if len(path) > _SCOPE_DEPTH_MAX:
-            # Anybody may sign grants with ever new scopes, and write at the end of a chain by each.
+            # A member can sign grants with ever new scopes, and use each at the end of a long
+            # chain.
             self._note(path[:-_SCOPE_DEPTH_MAX], path[-_SCOPE_DEPTH_MAX], self._far)
         if node in stop:
             return True, None
@@ -159,9 +164,9 @@ class Births:
 
     @staticmethod
     def _note(path: list[WorknodeId], end: WorknodeId, ends: dict[WorknodeId, WorknodeId]) -> None:
-        # At twice the distance each time: were each step noted, a chain of which the steps are
-        # more than may be remembered would be forgotten and walked at each question. Whoever
-        # begins between two notes walks to the upper one, and halves the gap.
+        # Cache at doubling distances. If every step were cached, a chain longer than the cache
+        # would be evicted and walked again for each query. A walk that starts between two cached
+        # steps goes to the upper one, and halves the gap.
         if len(path) < _NEAR:
             return
         if len(ends) > _ENDS_MAX:
@@ -172,6 +177,6 @@ class Births:
             at = 2 * at + _NEAR
 
     def owned_by(self, node: WorknodeId, author: NodeKey) -> bool:
-        """Whether the birth key of *node* names *author*."""
+        """Return whether the origin key of *node* names *author*."""
         birth = self.get(node)
         return birth is not None and names_author(birth.key_class, birth.key, author)

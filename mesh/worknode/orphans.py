@@ -1,8 +1,8 @@
 """
-Work that nobody sees: what came into a folder after that had been archived.
+Orphans: work that was put into a folder after the folder had been archived.
 
-Whoever made it, or moved it there, had not heard of the archiving: he was off line. It follows the
-store, so that a question costs what has changed since the last one.
+Its author was offline and had not seen the archiving, so the work is hidden without anyone having
+meant that. The index is incremental: a query costs what has changed since the last one.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mesh.worknode.store import Store
 
 @define
 class Astray:
-    """What went astray in one store; *author* is the node's own key."""
+    """The orphans of one store; *author* is this node's key."""
 
     store: Store
     author: NodeKey
@@ -30,12 +30,12 @@ class Astray:
         self._changed.update(self.store.tree.family(TRASH))
 
     def find(self) -> list[WorknodeId]:
-        """The topmost Worknodes that went astray, in the order of their ids."""
-        # Looking at the tree may still move some.
+        """Return the topmost orphans, sorted by id."""
+        # Reading the tree applies queued moves, which may change more Worknodes.
         tree = self.store.tree
         changed = set(self._changed)
         self._changed.clear()
-        # What is archived hides all below it.
+        # Archiving hides the whole subtree.
         archived = {node for node in changed if tree.parent(node) == TRASH}
         for node in archived:
             changed.update(self._below(node))
@@ -64,7 +64,7 @@ class Astray:
         at, creation = created
         if creation.hlc > archived[0]:
             return True
-        # Its clock says that it was there before; but this node, which archived, had not heard.
+        # By its timestamp it was there before, but this node had not seen it when it archived.
         record = store.worknodes.get(top)
         hlc, entry = record.updated if record is not None else (0, 0)
         return archived[1] == self.author and hlc == archived[0] and dot_entry(at) > entry

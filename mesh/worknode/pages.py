@@ -1,8 +1,8 @@
 """
-Records that rest, many to a page: a start looks into none, and a snapshot takes them as they are.
+Pages of packed records. A start opens none of them, and a snapshot reuses them unchanged.
 
-A page says of each record whose it is, what a look at it needs (its first byte) and its hash. It
-is opened when somebody asks for one of its records, and made anew when one of them was changed.
+For each record, a page lists its id, its flags and its hash. The page is decoded when one of its
+records is read, and rebuilt when one has changed.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from crdt.classes import define, field
 from crdt.codec import encode_bytes, unpack
 from mesh.core.compression import expand, squeeze
 
-#: Records of one page: to read one is to open all, which takes 0.5 ms.
+#: Records per page. Reading one decodes the whole page, which takes 0.5 ms.
 PAGE_RECORDS: Final = 256
-#: No page of any kind has more, whatever somebody has lent.
+#: The limit for pages of any kind, including those that a peer sends.
 _APART_MAX: Final = 4_096
 _HEAD: Final = itemgetter(0)
 _Id = TypeVar("_Id", bound=bytes)
@@ -27,14 +27,14 @@ _Id = TypeVar("_Id", bound=bytes)
 
 @define(eq=False)
 class Page:
-    """The records of *nodes*, packed; `leaves` are their hashes on end, zeros for none."""
+    """The packed records of *nodes*; `leaves` are their hashes joined, zeros for none."""
 
     nodes: Sequence[WorknodeId]
     leaves: bytes
-    #: The first byte of each record.
+    #: The flags of each record.
     marks: bytes
     data: bytes
-    #: Whether another record stands for one of them by now.
+    #: Whether one of its records has been superseded.
     is_torn: bool = False
     _records: dict[WorknodeId, bytes] = field(factory=dict, repr=False)
 
@@ -46,7 +46,7 @@ class Page:
         *,
         is_kept: bool = True,
     ) -> Page:
-        """A page of (Worknode, record); squeezed only if it *is_kept*, since that takes 3 ms."""
+        """Build a page of (id, record). It is compressed only if *is_kept*: that takes 3 ms."""
         nodes, records = zip(*rows, strict=True)
         data = encode_bytes(*records)
         found = b"".join(leaves.get(node, ZERO_ID) for node in nodes)
@@ -58,14 +58,15 @@ class Page:
 
     def records(self) -> Mapping[WorknodeId, bytes]:
         """
-        By Worknode. Cost: that of opening it, once.
+        Return the records by id. The page is decoded once.
 
         Raises:
-            CodecError, TypeError, ValueError: The bytes are no page, or not what it says of them.
+            CodecError, TypeError, ValueError: The bytes are invalid, or do not match the page's
+                index.
         """
         if not self._records:
             plain = expand(self.data)
-            # Somebody may have lent them.
+            # The bytes may come from a peer.
             rows = unpack(plain, size_max=len(plain), depth_max=1, length_max=len(self.nodes))
             if not isinstance(rows, tuple) or set(map(type, rows)) != {bytes}:
                 raise ValueError("a page without records")
@@ -75,12 +76,12 @@ class Page:
         return self._records
 
     def mark(self, node: WorknodeId) -> int:
-        """The first byte of a record."""
+        """Return the flags of a record."""
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
 
 
 def apart(joined: bytes, size: int) -> tuple[_Id, ...]:
-    """The ids or hashes of *size* bytes that stand on end. Raises ValueError if they do not."""
+    """Split joined ids or hashes of *size* bytes. Raises ValueError if the length is wrong."""
     count, rest = divmod(len(joined), size)
     if rest or count > _APART_MAX:
         raise ValueError(f"{len(joined)} bytes are no page of {size} each")
@@ -93,7 +94,7 @@ def paged(
     *,
     is_kept: bool = True,
 ) -> list[Page]:
-    """All of *rows* in pages."""
+    """Divide *rows* into pages."""
     found = list(rows)
     starts = range(0, len(found), PAGE_RECORDS)
     return [Page.of(found[at : at + PAGE_RECORDS], leaves, is_kept=is_kept) for at in starts]

@@ -1,16 +1,16 @@
 """
-Fractional positions: a place between two siblings, as bytes that sort.
+Fractional indexing: a position between two siblings, as bytes that sort.
 
-Appending and prepending count, so that a thousand appended siblings need two bytes each and not a
-hundred: a position at the end is k bytes 0xff and then a number of k + 1 bytes, one at the start
-mirrors that with 0x00. Between two siblings the middle is taken. No position made here ends in
-0x00, since nothing fits between such a one and itself without its last byte.
+Appending and prepending use a counter, so a thousand appended siblings need two bytes each instead
+of a hundred. A position at the end is k bytes 0xff followed by a number of k + 1 bytes; one at the
+start mirrors that with 0x00. Between two siblings, the midpoint is taken. No position ends in 0x00,
+since nothing would fit between it and its own prefix.
 
-Source: Figma, "Realtime editing of ordered sequences", 2017; the counting ends are D. Greenspan,
-    "Implementing fractional indexing", 2020,
+Source: Figma, "Realtime editing of ordered sequences", 2017; the counters at the ends are from D.
+    Greenspan, "Implementing fractional indexing", 2020,
     https://observablehq.com/@dgreensp/implementing-fractional-indexing.
-Differs: bytes instead of digits, and a bound: where 64 bytes do not suffice the left position is
-    given again, and the ids of the two siblings decide.
+Differs: bytes instead of digits, and a limit: if 64 bytes do not suffice, the left position is
+    reused and the siblings' ids break the tie.
 """
 
 from __future__ import annotations
@@ -24,17 +24,16 @@ _FIRST: Final = b"\x80"
 
 def between(left: bytes | None, right: bytes | None, *, jitter: bytes = b"") -> bytes:
     """
-    A position after *left* and before *right*; None stands for no sibling on that side.
+    Return a position after *left* and before *right*; None means no sibling on that side.
 
     Args:
-        left: Position of the sibling before.
-        right: Position of the sibling after.
-        jitter: Bytes put at the end, so that two authors who insert at the same place at once do
-            not get the same position.
+        left: The position of the previous sibling.
+        right: The position of the next sibling.
+        jitter: Bytes to append, so that two concurrent insertions get different positions.
 
     Returns:
-        At most 64 bytes, strictly between, except where nothing is: between equal positions, given
-        in the wrong order, or too close for 64 bytes. Then it is *left*, and ids decide.
+        At most 64 bytes, strictly between the two. If they are equal, reversed or too close, it is
+            *left*, and ids break the tie.
     """
     if left is None and right is None:
         found: bytes | None = _FIRST
@@ -61,18 +60,18 @@ def _after(left: bytes) -> bytes | None:
     number += number & 0xFF == 0
     grown = number.to_bytes(level + 2, "big")[1:]
     if number >> 8 * (level + 1) or grown[0] == 0xFF:
-        # The number of this width is used up: one more 0xff, and a wider one from 1 on.
+        # The counter of this width is exhausted: add a 0xff, and start a wider one at 1.
         return b"\xff" * (level + 1) + (1).to_bytes(level + 2, "big")
     return b"\xff" * level + grown
 
 
 def _before(right: bytes) -> bytes | None:
     if not right.strip(b"\0"):
-        # Nothing sorts before b"", nor fits before a row of zeros.
+        # Nothing sorts before b"", or fits before a run of zeros.
         return None
     level = _leading(right, 0)
     body = right[level : 2 * level + 1].ljust(level + 1, b"\0")
-    # Never the number itself, which is a prefix of *right*: nothing could be put at its end.
+    # Never use the number itself: it is a prefix of *right*, so nothing could be appended to it.
     number = int.from_bytes(body, "big") - 1
     number -= number & 0xFF == 0
     if number <= 0 or number >> 8 * level == 0:
@@ -89,7 +88,7 @@ def _middle(left: bytes, right: bytes) -> bytes | None:
         low = left[at] if at < len(left) else 0
         high = right[at] if bounded and at < len(right) else 256
         if bounded and at >= len(right):
-            # `right` is `left` and zeros: nothing is between.
+            # `right` is `left` followed by zeros, so nothing lies between them.
             return None
         if high - low > 1:
             found.append((low + high) // 2)

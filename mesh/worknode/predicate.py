@@ -1,13 +1,13 @@
 """
 Conditions on Worknodes, as in `mesh list --where 'status != done and due < now + 2d'`.
 
-    CONDITION   NAME OPERATOR VALUE, or NAME alone: it has a value
+    CONDITION   NAME OPERATOR VALUE, or NAME alone: the field is set
     OPERATOR    = == != < <= > >=, ~ for "contains", !~ for the opposite, `in (VALUE, …)`
-    together    and or not, or && || !, and brackets
+    combined    and or not, or && || !, and parentheses
 
-A value reaches to the next of these words, and is read as the field's own door reads it: `high`,
-`in progress`, `fri 17:00`. In quotes it may contain anything. A condition has no loops and is
-bounded in length, so one Worknode costs some microseconds whatever is asked.
+A value extends to the next operator, and is parsed like a write to that field: `high`, `in
+progress`, `fri 17:00`. In quotes it may contain anything. A condition has no loops and a limited
+length, so evaluating it always takes microseconds.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from mesh.worknode.parsing import Door, parse
 from mesh.worknode.schema import Field, ValueType
 from mesh.worknode.text import Json, iso, parse_duration, to_json
 
-#: Characters of one condition, and brackets inside of one another. Guesses: nobody types more.
+#: The length of a condition, and the nesting of its parentheses. Guesses.
 CONDITION_CHARACTERS_MAX: Final = 2_000
 CONDITION_DEPTH_MAX: Final = 32
 
@@ -53,8 +53,8 @@ _NOTHING: Final = {"none", "null", "unset", "nothing"}
 View = Mapping[str, Any]
 Test = Callable[[View], bool]
 
-#: What a view has beside its fields: where it is, and of what type.
-_FOUND: Final[tuple[tuple[str, Callable[[View], Json], ValueType], ...]] = (
+#: The keys of a view besides its fields: how to read each, and its type.
+_VIEW_KEYS: Final[tuple[tuple[str, Callable[[View], Json], ValueType], ...]] = (
     ("id", lambda view: view["id"], "text"),
     ("short", lambda view: view["short"], "text"),
     ("title", lambda view: view["title"], "text"),
@@ -66,12 +66,12 @@ _FOUND: Final[tuple[tuple[str, Callable[[View], Json], ValueType], ...]] = (
     ("updated", lambda view: view["updated"]["at"], "instant"),
     ("updated_by", lambda view: view["updated"]["by"], "text"),
 )
-_OWN: Final = {name: (get, Field(name, value=value)) for name, get, value in _FOUND}
+_OWN: Final = {name: (get, Field(name, value=value)) for name, get, value in _VIEW_KEYS}
 
 
 @frozen
 class Named:
-    """A field as a condition or an order names it."""
+    """A field that a condition or a sort order refers to."""
 
     name: str
     get: Callable[[View], Json]
@@ -80,10 +80,10 @@ class Named:
 
 def named(name: str, door: Door) -> Named:
     """
-    The field that is meant by *name*, of whatever kind.
+    Resolve a field name, across all kinds.
 
     Raises:
-        UsageError: No kind has it, and it is like one that there is; `new:NAME` means it.
+        UsageError: No kind has it, and it looks like a typo. `new:NAME` accepts it anyway.
     """
     if name in _OWN:
         return Named(name, *_OWN[name])
@@ -106,17 +106,17 @@ def named(name: str, door: Door) -> Named:
 
 
 def quoted(text: str) -> str:
-    """A value that stands for exactly this text."""
+    """Quote a text, so that a condition takes it literally."""
     return '"' + re.sub(r'([\\"])', r"\\\1", text) + '"'
 
 
 @define
 class Predicate:
-    """Whether a Worknode's view fulfils a condition."""
+    """A parsed condition; call it with a Worknode's view."""
 
     text: str
     door: Door
-    #: Names that no kind has; a Worknode may have them all the same.
+    #: Names that no kind declares. A Worknode may still have such fields.
     unknown: list[str] = field(factory=list, init=False)
     #: Every field that the condition reads.
     names: set[str] = field(factory=set, init=False)
@@ -215,7 +215,7 @@ class Predicate:
         return lambda view: any(test(view) for test in tests)
 
     def _value(self) -> str:
-        """All words up to the next sign, or `and` and `or`."""
+        """Read the words up to the next operator, `and` or `or`."""
         kind, text = self._next()
         if kind == "quoted":
             self._tokens.pop()
@@ -245,12 +245,12 @@ class Predicate:
         return lambda view: _is_ordered(compare, get(view), wanted)
 
     def _has_status(self, view: View, text: str) -> bool:
-        """A task that is `done` is completed, and a deal is won."""
+        """Compare by the statuses of the view's kind: `done` is completed for a task."""
         choices = self.door.registry.statuses(view["kind"])
         return as_choice(str(view["status"] or "")) == as_choice(choice_of(text, choices) or text)
 
     def _read(self, meant: Named, text: str) -> Json:
-        """A value in the form in which views have it."""
+        """Parse a value into the form that views use."""
         schema = meant.schema
         if schema is None or schema.value in {"comment", "any"}:
             return text
@@ -262,7 +262,7 @@ class Predicate:
 
 
 def _tokens(text: str) -> list[tuple[str, str]]:
-    """Kind and text of each, the first one last."""
+    """Return the (kind, text) of each token, in reverse order."""
     found, at = [], 0
     text = text.rstrip()
     while at < len(text):
@@ -303,7 +303,7 @@ def _contains(value: Json, words: str) -> bool:
 
 
 def _is_ordered(compare: Callable[[Any, Any], bool], value: Json, wanted: Json) -> bool:
-    """What has no value is neither before nor after anything."""
+    """An unset field is neither less nor greater than anything."""
     if value is None or isinstance(value, list | dict):
         return False
     numbers = _number(value), _number(wanted)

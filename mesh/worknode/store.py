@@ -380,10 +380,9 @@ class Store:
 
     def siblings(self, parent: WorknodeId) -> list[WorknodeId]:
         """
-        What stands under *parent*: by position, and in the order of creation where positions tie.
+        Return the children of *parent*, by position and then by creation. Do not modify the list.
 
-        Worknodes without a counted create are among them, so that what hangs below them is found.
-        Not to be changed.
+        It includes Worknodes without a valid create, so that their descendants can be found.
         """
         return self._siblings.of(parent, self.tree.family(parent), self._place)
 
@@ -396,11 +395,11 @@ class Store:
         return self.position(node), created.hlc, order, dot_index(at), node
 
     def unfinished(self) -> list[WorknodeId]:
-        """All but tasks that are known to be over, without a look into any."""
+        """Return all Worknodes except tasks flagged as finished, without unpacking any."""
         return [*self.worknodes.resting(lambda mark: not is_over(mark)), *self.worknodes.hot()]
 
     def note_over(self, node: WorknodeId) -> None:
-        """Have a record at rest that was just read say whether it is over."""
+        """Flag a packed record that was just read, if its task is finished."""
         packed, record = self.worknodes.packed(node), self.worknodes.seen(node)
         if packed is not None and record is not None:
             known = marked(packed, record, self.order)
@@ -408,6 +407,6 @@ class Store:
                 self.worknodes.put_packed(node, known)
 
     def count(self) -> int:
-        """How many Worknodes exist besides the root. Cost: O(Worknodes), unpacking none."""
+        """Count the Worknodes besides the root. Cost: O(Worknodes), without unpacking any."""
         warm = sum(bool(record.creates) for record in self.worknodes.hot().values())
         return len(self.worknodes.resting(is_created)) + warm
