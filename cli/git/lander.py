@@ -67,19 +67,27 @@ class Lander:
         return queue
 
     def land_all(self, client: Client) -> list[QueuedDelivery]:
-        """Make one pass over the queue, unless this clone has another lander; return the rest."""
-        queue = self.queue(client)
-        due = [one for one in queue if not one["is_held"] and self._is_due(one["id"])]
-        if not due:
+        """Make one pass over the queue, unless another lander is at work; return the rest."""
+        queue, tried = self.queue(client), set[str]()
+        if self._next(queue, tried) is None:
             return queue
         with suppress(Busy), self.repository.lock("landing", wait=False):
             try:
-                for delivery in due:
+                while (delivery := self._next(queue, tried)) is not None:
+                    tried.add(delivery["id"])
                     self._try(client, delivery)
+                    queue = self.queue(client)
             finally:
                 if self.merger.worktree.folder.exists():
                     self.merger.worktree.remove()
-        return self.queue(client)
+        return queue
+
+    def _next(self, queue: list[QueuedDelivery], tried: set[str]) -> QueuedDelivery | None:
+        # Of two concurrent merges only one can be pushed, so the other's check would be wasted.
+        if self.merger.shell.stopping.is_set() or any(delivery["is_held"] for delivery in queue):
+            return None
+        due = (one for one in queue if one["id"] not in tried and self._is_due(one["id"]))
+        return next(due, None)
 
     def _is_due(self, task: str) -> bool:
         return task not in self._obstacles or self._obstacles[task].retry_at_s <= time.monotonic()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -178,9 +179,17 @@ class Repository:
     @contextmanager
     def lock(self, name: str, *, wait: bool = True) -> Iterator[None]:
         """Exclude other threads and processes in this clone. Raises Busy if *wait* is false."""
-        with (self.state / f"{name}.flock").open("w") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
-            except BlockingIOError:
-                raise Busy(f"another worker in {self.top} is using {name}") from None
-            yield
+        path = self.state / f"{name}.flock"
+        while True:
+            with path.open("w") as file:
+                try:
+                    fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+                except BlockingIOError:
+                    raise Busy(f"another worker in {self.top} is using {name}") from None
+                # Each holder deletes the file, or one would remain for every task.
+                if os.fstat(file.fileno()).st_nlink:
+                    try:
+                        yield
+                    finally:
+                        path.unlink(missing_ok=True)
+                    return

@@ -243,3 +243,17 @@ def test_a_shallow_clone_can_work_but_not_land(worker: Workers, origin: Path) ->
         worker(branch="main")
     one = worker()
     assert one.do(one.client.new("Task"), "touch made").outcome is Outcome.DONE
+
+
+def test_a_lander_waits_while_another_one_is_at_work(worker: Workers, origin: Path) -> None:
+    one, two = worker("one", branch="main"), worker("two", branch="main")
+    first, second = one.client.new("First"), one.client.new("Second")
+    for task in (first, second):
+        one.do(task, f"touch {task}")
+    one.client.call("landing_claim", {"node": first})
+    two.land()
+    assert landed_titles(origin) == []
+    one.client.call("landing_release", {"node": first})
+    two.land()
+    assert landed_titles(origin) == ["First", "Second"]
+    assert list((two.clone / ".git" / "mesh").iterdir()) == []
