@@ -7,7 +7,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
@@ -16,8 +16,9 @@ from typing import Any, Final
 import click
 
 from cli.app import App, OutputClosed, discard
-from cli.client.link import linked_project
+from cli.client.link import blaming_link, linked_project
 from cli.git.options import GitOptions, git_options
+from cli.git.workspace import GitWorkspace
 from cli.parsing.options import command
 from cli.worker.agents.options import AgentOptions, agent_options, show_dry_run
 from cli.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
@@ -116,7 +117,8 @@ def work(
     worker = Worker(toolkit, connection, task_filter, until_empty, breaker)
     for job in worker.job_connections(jobs) if role else ():
         job.call("agent_register", {"role": role, "model": model})
-    return _run(app, worker, jobs)
+    lander = workspace.lander if isinstance(workspace, GitWorkspace) else None
+    return _run(app, worker, jobs, lander.counts if lander else {})
 
 
 def connect(app: App, name: str = "worker") -> Connection:
@@ -160,7 +162,7 @@ def _accepted(
         connection.call("backlog", task_filter)
     except MeshError as error:
         if error.code != UsageError.code or not task_filter.get("repository"):
-            raise
+            raise blaming_link(error) from None
         task_filter = {**task_filter, "repository": None}
         connection.call("backlog", task_filter)
         if needs_git:
@@ -177,14 +179,15 @@ def _model_of(roles: list[dict[str, Any]], role: str) -> str | None:
     return models[role] or None
 
 
-def _run(app: App, worker: Worker, jobs: int) -> int:
+def _run(app: App, worker: Worker, jobs: int, landings: Mapping[str, int]) -> int:
     with stop_signals(worker.connection.stopping) as received:
         worker.run(jobs)
     if worker.failure is not None:
         raise worker.failure
-    summary = ", ".join(f"{count} {name}" for name, count in worker.counts.items() if count)
+    counts = {**worker.counts, **landings}
+    summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
     try:
-        app.done(worker.counts, summary)
+        app.done(counts, summary)
     finally:
         if received and received[0] != signal.SIGINT:
             # The parent should see that the worker was ended by this signal.

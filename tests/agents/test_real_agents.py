@@ -145,6 +145,22 @@ def test_it_commits_in_a_worktree_and_asks_as_the_workers_session(bench: Bench, 
     assert not (bench.repository / "hi.txt").exists()
 
 
+@pytest.mark.parametrize("agent", PROFILES)
+def test_its_uncommitted_work_is_checked_and_landed(bench: Bench, agent: str):
+    subprocess.run(
+        ["git", "clone", "-q", "--bare", ".", "../origin"], cwd=bench.repository, check=True
+    )
+    subprocess.run(
+        ["git", "remote", "add", "origin", "../origin"], cwd=bench.repository, check=True
+    )
+    bench.machine.ok("setup", agent, cwd=bench.repository)
+    bench.model.script = [programs.shell(agent, "echo hi > hi.txt"), Say("DONE: Added hi.txt.")]
+    run = bench.work(agent, "--land", "main", "--check", "grep hi hi.txt")
+    assert bench.show()["stage"] == "done", run
+    listing = ["git", "ls-tree", "-r", "--name-only", "origin/main"]
+    assert subprocess.check_output(listing, cwd=bench.repository) == b"hi.txt\n"
+
+
 @pytest.mark.parametrize("error", ["quota", "bad_key"])
 @pytest.mark.parametrize("agent", PROFILES)
 def test_a_quota_error_or_a_bad_key_fails_no_task(bench: Bench, agent: str, error: str):

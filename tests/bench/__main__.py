@@ -33,6 +33,7 @@ QUESTIONS = (
     "revoking",
     "workers",
     "backends",
+    "landing",
     "imports",
 )
 #: Questions with a picture of their own, and what their sizes count.

@@ -52,7 +52,8 @@ def test_a_linked_backlog_is_landed_by_an_uncommitted_script(
         f'#!/bin/sh\n{MESH} done "$MESH_TASK_ID" --result mine\nls > "$MESH_TASK_TITLE"\n'
     )
     (shop / "agent").chmod(0o755)
-    succeeds(running, shop, "work", "--until-empty", "--land", "main", "--", "./agent")
+    output = succeeds(running, shop, "work", "--until-empty", "--land", "main", "--", "./agent")
+    assert output.endswith("2 landed\n")
     assert landed_titles(origin) == ["first", "second"]
     assert "first" in sh(origin, "git show main:second")
     assert "+++ b/second" in succeeds(running, tmp_path, "diff", second["id"])
