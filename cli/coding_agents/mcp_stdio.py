@@ -16,7 +16,7 @@ from cli.client.branch import current_branch
 from cli.client.session import find_session
 from cli.client.session_records import session_in
 from mesh.core import sessions
-from mesh.core.errors import MeshError
+from mesh.core.errors import MeshError, UsageError
 
 if TYPE_CHECKING:
     from cli.app import App
@@ -85,6 +85,9 @@ def _ask(app: App, given: dict[str, Any]) -> dict[str, Any] | None:
     except client.NotRunning:
         return _without_node(given["message"], _ASLEEP)
     except MeshError as error:
+        if error.code == UsageError.code and "folder" in arguments:
+            # A node of 0.1.0 does not take this argument.
+            return _ask(app, {**given, "folder": None})
         return _without_node(given["message"], f"{error.message}; {error.hint}")
     reply: dict[str, Any] | None = found["reply"]
     return reply

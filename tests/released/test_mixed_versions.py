@@ -153,3 +153,27 @@ def test_an_old_node_cannot_redirect_a_spawn_trigger(machines):
     converge(old, new)
     [shown] = new.ok("trigger", "list")
     assert (shown["when"], shown["status"]) == ("title = go", "enabled")
+
+
+def test_an_old_node_stores_questions_usage_and_budgets(tmp_path):
+    new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old")
+    try:
+        new.ok("init", "--name", "acme")
+        task = new.ok("create", "Login")["id"]
+        new.ok("up", *APART)
+        new.ok("budget", "set", task, "--cost", "5")
+        new.ok("claim", task, "--session", "bot")
+        new.ok("usage", "record", task, "--cost", "1", "--session", "bot")
+        new.ok("ask", task, "Are guests allowed?", "--session", "bot")
+        old.ok("join", new.ok("invite")["tickets"][0], "--name", "old", *APART)
+        converge(old, new)
+        assert old.ok("ready") == []
+        assert "Question: Are guests allowed?" in old.run("show", task).stdout
+
+        # The current MCP relay also serves that node.
+        call = {"id": 1, "method": "tools/call", "params": {"name": "prime"}}
+        reply = json.loads(Machine(old.home).run("mcp", stdin=json.dumps(call) + "\n").stdout)
+        assert not reply["result"]["isError"]
+    finally:
+        new.end()
+        old.end()
