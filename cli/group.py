@@ -39,7 +39,7 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         "encryption": ("cli.commands.encryption:group", "Encrypt, lock or unlock the home."),
         "doctor": ("cli.commands.doctor:doctor", "Diagnose problems and repair the home."),
     },
-    "Rights": {
+    "Permissions": {
         "approve": ("cli.commands.approve:approve", OPERATIONS["approve"].help),
         "revoke": ("cli.commands.access:revoke", OPERATIONS["revoke"].help),
         "recover": ("cli.commands.access:recover", OPERATIONS["recover"].help),
@@ -77,8 +77,8 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Health": {
         "health": ("cli.commands.health:health", OPERATIONS["health"].help),
     },
-    "Worknodes": {"export": ("cli.commands.export:export", OPERATIONS["export"].help)},
-    "Questions": {"sql": ("cli.commands.sql:sql", OPERATIONS["sql"].help)},
+    "Items": {"export": ("cli.commands.export:export", OPERATIONS["export"].help)},
+    "Reports and queries": {"sql": ("cli.commands.sql:sql", OPERATIONS["sql"].help)},
     "Imports": {
         "import": (
             "cli.commands.imports:import_",
@@ -87,7 +87,7 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         "migrate": ("cli.commands.imports:migrate", "Move a SQLite task file into this mesh."),
         "bridge": ("cli.commands.bridge:bridge", "Share tasks with agents of another tool."),
     },
-    "Programs and pages": {"ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help)},
+    "Web UI and HTTP": {"ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help)},
     "Simulation": {
         "sim": ("cli.commands.sim:sim", "Simulate a mesh under faults, in virtual time."),
     },

@@ -1,8 +1,8 @@
 """
-Titles in the place of ids.
+Titles as item arguments.
 
-People type the title that a list has just shown them, wherever that Worknode stands. Programs are
-told the id instead: their next title may mean two.
+People type the title that a listing has just shown, wherever that item is in the tree. Programs get
+an error that names the id instead, because their next title might be ambiguous.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ if TYPE_CHECKING:
     from cli.app import App
     from mesh.operations.spec import Operation
 
-#: Titles like one that names nothing, among which is looked for the same.
+#: Search results that are examined for an exact title.
 _NEAREST: Final = 20
-#: What the arguments are called that name a Worknode.
-_NAMES: Final = frozenset({"FIRST", "NODE", "ON", "SECOND", "WORKNODE"})
+#: The metavars of arguments that name an item.
+_NAMES: Final = frozenset({"FIRST", "ITEM", "NODE", "ON", "SECOND", "TASK"})
 
 
 def with_ids(
-    app: App, operation: Operation, given: Mapping[str, Any], error: MeshError
+    app: App, operation: Operation, args: Mapping[str, Any], error: MeshError
 ) -> dict[str, Any]:
     """
-    *given*, with an id where *error* says that no Worknode has such a name, but one has the title.
+    Return *args* with an id in place of the title that *error* reports as not found.
 
     Raises:
-        MeshError: *error*, maybe with what is likely meant.
+        MeshError: *error*, possibly with a suggestion.
     """
-    from mesh.worknode.fuzzy_match import searchable  # noqa: PLC0415 - only after a mistake
+    from mesh.worknode.fuzzy_match import searchable  # noqa: PLC0415 - only after an error
 
     names = {one.name for one in operation.arguments if {one.place, one.value} & _NAMES}
-    named = {name: value for name, value in given.items() if name in names}
+    named = {name: value for name, value in args.items() if name in names}
     text = next(
         (one for one in _texts(named) if error.message == f"no Worknode {one!r:.200}"), None
     )
@@ -45,7 +45,7 @@ def with_ids(
     near = app.call("search", {"text": text, "limit": _NEAREST})
     same = [one for one in near if searchable(one["title"] or "") == searchable(text)]
     if len(same) == 1 and sys.stdin.isatty():
-        return {**given, **{name: _put(value, text, same[0]) for name, value in named.items()}}
+        return {**args, **{name: _put(value, text, same[0]) for name, value in named.items()}}
     if not near:
         raise error
     found = (same or near)[0]
@@ -62,7 +62,7 @@ def _texts(named: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _put(value: Any, text: str, found: dict[str, Any]) -> Any:
-    """*value*, with the id of what was *found* where it says *text*."""
+    """Return *value* with *text* replaced by the id of *found*."""
     if isinstance(value, list):
         return [_put(one, text, found) for one in value]
     return found["id"] if value.strip() == text else value

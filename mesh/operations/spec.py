@@ -1,12 +1,12 @@
 """
-What one row of the table of operations says.
+Operation specs: the declarations from which every interface is built.
 
-From a row follow its command with options and help, its place on the node's socket, and its part
-of docs/reference/cli.md. Whatever asks for an operation reads this table, so it loads nothing of
-the mesh: a handler is a name here, and is imported when it is called.
+A spec defines an operation's command, options and help, its route on the node's socket, and its
+section in docs/reference/cli.md. Every client imports the specs, so this module imports nothing
+else from the node: a handler is named by a string and imported on first use.
 """
 
-# Annotations are values here: as texts each would be compiled at every start of a command.
+# Annotations are not postponed here: NamedTuple would compile each string at every command start.
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 
@@ -21,24 +21,28 @@ Handler: TypeAlias = "Callable[[Context, Any], Awaitable[object]]"
 
 class Argument(NamedTuple):
     """
-    One named argument of an operation. A tuple: a command reads hundreds of them as it starts.
+    A named argument of an operation.
+
+    This is a tuple because a command constructs hundreds of them at start-up.
 
     Attributes:
-        name: Its key in the JSON object; on the command line `--name`, unless `option` says else.
-        type: `texts` is a list of texts; `pairs` is a list of [name, value], where a value is any
-            JSON value, and on the command line NAME=VALUE. Both may be repeated there.
-        help: A sentence.
-        default: What the handler gets where nothing was given.
-        least: Of a number; `most` likewise.
-        bytes_max: Of a text.
-        place: Its name if it stands without an option: `NODE`.
-        is_several: A text of which several may be given: the operation is done for each of them,
-            and answers with the list of what came of it.
-        is_words: A text in its place takes all words behind it, so that it needs no quotes.
-        option: The option, where it is not `--name`, and a short one: `-p/--priority`.
-        value: What the help calls its value.
-        file: What `--file PATH` reads: the text itself, or of `pairs` the value of this name.
-        is_typed: Whether the command has it, and not only the socket.
+        name: The key in the JSON object. The option is `--name` unless `option` is set.
+        type: `texts` is a list of strings. `pairs` is a list of [name, JSON value], written
+            NAME=VALUE on the command line. Both options are repeatable.
+        help: One sentence.
+        default: The value that the handler receives if the argument is omitted.
+        least: The minimum of a number; `most` is the maximum.
+        bytes_max: The maximum size of a string.
+        place: The metavar of a positional argument, such as `TASK`; empty for an option.
+        is_several: Whether several values are accepted. The operation then runs once for each and
+            returns the list of results.
+        is_words: Whether this positional argument joins all remaining words, so that it needs no
+            quotes.
+        option: The option's spellings, if not just `--name`: `-p/--priority`.
+        value: The metavar of the option's value.
+        file: Enables `--file PATH`, which supplies the text or, for `pairs`, the value with this
+            name.
+        is_typed: Whether it appears on the command line, rather than only in the API.
     """
 
     name: str
@@ -60,50 +64,51 @@ class Argument(NamedTuple):
 
     @property
     def takes_all(self) -> bool:
-        """Whether all words are its, from its place on."""
+        """Whether it consumes all remaining command-line arguments."""
         return self.is_several or self.is_words or self.type == "texts"
 
     @property
     def is_path(self) -> bool:
-        """Whether its name or its placeholder in the help marks it as a file system path."""
+        """Whether its name or metavar marks it as a file system path."""
         words = {self.place, self.value}
         return self.name in {"folder", "paths"} or not words.isdisjoint({"FILE", "PATH", "DIR"})
 
     @property
     def options(self) -> list[str]:
-        """As it is typed: `-p`, `--priority`."""
+        """The option's spellings, such as `-p` and `--priority`."""
         return (self.option or f"--{self.name.replace('_', '-')}").split("/")
 
 
 class Operation(NamedTuple):
     """
-    A row of the table.
+    The specification of one operation.
 
     Attributes:
-        name: Of the operation, and of its command: `kind_add` is typed `kind add`.
-        handler: `module:function`, called with the `Context` and the checked arguments.
-        arguments: In the order in which they are typed.
-        help: One line.
-        text: What else there is to say of it.
-        answer: What its data is.
-        needs: The permission, in words.
-        errors: What it may be refused for, besides wrong arguments: (exit code, when).
-        effect: A `read` answers from the replica alone, so it begins when what that shows is on
-            disk. A `write` adds to the log. Others are about the node itself.
-        acts: Whether it is done as an agent: a command that has no session finds out whose it is.
-        is_stream: It lasts until the caller goes away, and takes none of the places of those that
-            end.
-        is_long_poll: It may wait for minutes before it answers. Such calls have their own limit.
-        bytes_max: Of its arguments as JSON text.
-        sent_as: What the command asks for, where nodes of the first version call it otherwise.
-        is_command: Whether the command line has it under this name.
-        is_quiet: Whether its command says nothing where there is no mesh, without an error.
-        may: The least `--may` level that lets an HTTP token call it. Leave it at `all` if it
-            changes who may do what, runs programs, or reads or writes the node's files.
+        name: Also names the command: `kind_add` is `mesh kind add`.
+        handler: `module:function`, called with the `Context` and the validated arguments.
+        arguments: In command-line order.
+        help: A one-line summary that starts with a verb.
+        text: Further help.
+        answer: A description of the result.
+        needs: A description of the required permissions.
+        errors: Failures other than invalid arguments, as (exit code, cause).
+        effect: A `read` uses only the replica, and starts once the state that it sees is durable. A
+            `write` appends to the log. `node` operations concern the node itself.
+        acts: Whether it acts as an agent. The command then detects the session if none is set.
+        is_stream: Whether it runs until the caller disconnects. Streams do not count against the
+            limit on ordinary calls.
+        is_long_poll: Whether it may wait for minutes. Such calls have their own limit.
+        bytes_max: The maximum size of the arguments as JSON.
+        sent_as: The operation that the command requests instead, which older nodes also know.
+        is_command: Whether it has a command of this name.
+        is_quiet: Whether its command succeeds silently when there is no mesh.
+        may: The lowest `--may` level that lets an HTTP token call it. Leave it at `all` if it
+            changes permissions, runs programs, or reads or writes the node's files.
         subtree: None closes it to tokens that are confined to a subtree. Otherwise the arguments
-            that name Worknodes; they must be in the subtree, and the first defaults to its root.
-            The handler filters whatever else it reads with `Context.can_see`.
-        is_by_hand: Whether its command does more than to ask and show: it stands in `cli.commands`.
+            that name items; they must be in the subtree, and the first defaults to its root. The
+            handler filters anything else that it reads with `Context.can_see`.
+        is_by_hand: Whether its command is hand-written in `cli.commands`, because it does more than
+            send the request and print the result.
     """
 
     name: str
@@ -128,15 +133,15 @@ class Operation(NamedTuple):
 
     @property
     def words(self) -> list[str]:
-        """Its command as it is typed."""
+        """The words of its command."""
         return self.name.split("_")
 
 
 class Family(NamedTuple):
     """
-    Operations that belong together; `cli.output` has a module of the same name.
+    A group of related operations; `cli.output` has a module of the same name.
 
-    `groups` are the first words of commands of two, each with its line in the help.
+    `groups` lists the command groups (the first word of two-word commands) with their summaries.
     """
 
     name: str

@@ -51,7 +51,7 @@ def test_another_machine_goes_on_where_an_agent_was_killed(
     # What was written last, in the list of what is free again.
     left = '"Read the configuration", 60 % done, branch read-config, last note "only the tests'
     until = time.monotonic() + 20
-    while left not in (text := two.run("prime").stdout).partition("Ready for anybody")[2]:
+    while left not in (text := two.run("prime").stdout).partition("Ready tasks")[2]:
         assert time.monotonic() < until, text
         time.sleep(0.2)
     for fact in (

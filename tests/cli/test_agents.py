@@ -19,7 +19,7 @@ def test_it_is_told_and_keeps_what_it_learns(running: Machine, tmp_path: Path) -
     running.ok("create", "Fix the login")
     task = running.ok("ready", "--claim")
     text = running.run("prime").stdout
-    assert f'You hold:\n- {task["short"]} "Fix the login"' in text
+    assert f'Claimed by you:\n- {task["short"]} "Fix the login"' in text
     assert running.run("continue").stdout == text
     assert "✓ decided" in running.run("decide", "Which?", "--choice", "this").stdout
     assert "this" in running.run("recall", "which").stdout

@@ -1,9 +1,9 @@
 """
-The Model Context Protocol, as far as a server of tools needs it: both generations in one.
+The Model Context Protocol for a tools-only server, with or without the `initialize` handshake.
 
-Neither needs a memory of the connection: `initialize` is a question like any other. So a message is
-answered by itself, and whoever carries it here keeps nothing. This loads nothing of the mesh: where
-no node runs, `mesh mcp` answers by itself what needs none, so that no agent gives up its server.
+The server is stateless: `initialize` is a request like any other, so transports keep nothing
+between messages. This module imports nothing from the node. When no node is running, `mesh mcp`
+uses it to answer the requests that need none, so that the agent does not drop the server.
 
 Source: modelcontextprotocol.io, revisions 2024-11-05 to 2026-07-28.
 """
@@ -15,10 +15,10 @@ from typing import Any, Final, NamedTuple, TypeGuard
 
 from mesh.operations.version import VERSION
 
-#: Revisions that begin with `initialize`, and those whose every request names its revision.
+#: Revisions that start with `initialize`, and those that name the revision in every request.
 HANDSHAKES: Final = ("2024-11-05", "2025-03-26", "2025-06-18", "2025-11-25")
 MODERN: Final = ("2026-07-28",)
-#: The tools change with the version of the node alone.
+#: How long clients may cache the tool list, which changes only with the node's version.
 LISTS_LAST_MS: Final = 3_600_000
 
 #: The revision that has JSON-RPC batches, and the number of messages in one.
@@ -34,14 +34,14 @@ _META: Final = "io.modelcontextprotocol"
 _SERVER: Final = {"name": "worknode-mesh", "version": VERSION}
 _CAPABILITIES: Final[dict[str, Any]] = {"tools": {}}
 INSTRUCTIONS: Final = (
-    "The work of this project is shared with other agents and people, on this machine and others. "
-    "`prime` says who you are there, what you hold and what was decided; `ready` what is free. "
-    "What a session holds is offered to others when it ends."
+    "This project's tasks are shared with other agents and people, on this machine and others. "
+    "`prime` shows your identity, your claimed tasks and past decisions; `ready` lists the "
+    "available tasks. A session's claims are released when it ends."
 )
 
 
 class Tool(NamedTuple):
-    """A tool: its help, its arguments as JSON schemas, those required, and what it may change."""
+    """A tool's description, argument schemas, required arguments, and whether it is read-only."""
 
     help: str
     arguments: dict[str, dict[str, Any]]
@@ -50,7 +50,7 @@ class Tool(NamedTuple):
 
 
 class Call(NamedTuple):
-    """A tool that is to be called, and the request to answer."""
+    """A tool call and the request that made it."""
 
     request: Mapping[str, Any]
     tool: str
@@ -65,78 +65,83 @@ def _text(help_: str, *choices: str) -> dict[str, Any]:
     }
 
 
-_ID: Final = _text("The first characters of an id are enough.")
+_ID: Final = _text("An id or a unique prefix.")
 _IDS: Final = {"type": "array", "items": {"type": "string"}}
 _LIMIT: Final = {"type": "integer", "minimum": 1, "maximum": 100, "default": 10}
 
 TOOLS: Final[dict[str, Tool]] = {
     "prime": Tool(
-        "Who you are here, what you hold, what is ready, what was decided and solved.",
+        "Show your identity, claimed tasks, ready tasks, decisions and known fixes.",
         {},
         is_read=True,
     ),
     "ready": Tool(
-        "Tasks that can be started now, best first. With claim=true the best is yours, so that "
-        "nobody else does it, and you get all that is known of it; with id that one.",
+        "List the tasks that can start now, most urgent first. claim=true claims the first, so "
+        "that no one else takes it, and returns its details; id claims that task.",
         {
             "claim": {"type": "boolean"},
             "id": _ID,
-            "under": _text("Only below this one."),
+            "under": _text("Only this subtree."),
             "limit": _LIMIT,
-            "after": _text("Go on behind this id."),
+            "after": _text("Continue after this id."),
         },
     ),
     "show": Tool(
-        "One task, decision, error or note.",
+        "Show a task, decision, error or note.",
         {"id": _ID, "detail": _text("", "short", "full")},
         ("id",),
         is_read=True,
     ),
     "create": Tool(
-        "Make a task.",
+        "Create a task.",
         {
             "title": _text(""),
             "description": _text(""),
-            "under": _text("The project or task that it is a part of."),
-            "priority": {"type": "integer", "minimum": 0, "maximum": 4, "description": "0 first"},
-            "after": {**_IDS, "description": "Tasks that have to be done before."},
+            "under": _text("The parent project or task."),
+            "priority": {
+                "type": "integer",
+                "minimum": 0,
+                "maximum": 4,
+                "description": "0 is highest",
+            },
+            "after": {**_IDS, "description": "Tasks that must be done first."},
         },
         ("title",),
     ),
     "update": Tool(
-        "Report on a task that you hold, or change one.",
+        "Report progress on a task, or change it.",
         {
             "id": _ID,
             "progress": {"type": "integer", "minimum": 0, "maximum": 100},
-            "note": _text("What whoever goes on should know."),
+            "note": _text("A note for the next agent."),
             "answer": _text("The answer to the task's open question. The task becomes ready."),
             "fields": {"type": "object", "description": "Such as title, description, priority."},
-            "after": {**_IDS, "description": "Tasks that have to be done before."},
+            "after": {**_IDS, "description": "Tasks that must be done first."},
         },
         ("id",),
     ),
     "finish": Tool(
-        "End your work on a task: done; failed, to be tried again later; released for others; "
-        "postponed by a time; or asked, to wait until a person answers your question.",
+        "End your work on a task: done; failed, to be retried later; released for others; "
+        "postponed for a time; or asked, to wait until a person answers your question.",
         {
             "id": _ID,
             "outcome": _text("", "done", "failed", "released", "postponed", "asked"),
             "text": _text("The result, the reason, what is left to do, or the question."),
-            "until": _text("Of postponed: 30m, 2h, 3 days."),
+            "until": _text("The delay for postponed: 30m, 2h, 3 days."),
             "next": {"type": "boolean", "description": "Claim the next task, too."},
         },
         ("id", "outcome"),
     ),
     "search": Tool(
-        "Tasks, decisions, errors with what solved them, and notes. An error message may be given "
-        "whole: paths and numbers in it do not matter.",
+        "Search tasks, decisions, notes, and errors with their fixes. You can pass a whole error "
+        "message: its paths and numbers are ignored.",
         {"text": _text(""), "limit": _LIMIT},
         ("text",),
         is_read=True,
     ),
     "remember": Tool(
-        "Keep something for all agents: a decision (text is the question, with choice), an error "
-        "(text is the message, with fix), or a note.",
+        "Record something for all agents: a decision (text is the question; set choice), an error "
+        "(text is the message; set fix), or a note.",
         {
             "text": _text(""),
             "choice": _text(""),
@@ -150,7 +155,7 @@ TOOLS: Final[dict[str, Tool]] = {
 
 
 def read(message: object) -> Call | dict[str, Any] | None:
-    """The answer to *message*, the tool that it calls, or None where none is expected."""
+    """Return the response to *message*, the tool call that it requests, or None for neither."""
     if not isinstance(message, dict) or not isinstance(method := message.get("method"), str):
         is_answer = isinstance(message, dict) and ("result" in message or "error" in message)
         return (
@@ -167,16 +172,18 @@ def read(message: object) -> Call | dict[str, Any] | None:
         return unsupported(message, revision)
     match method:
         case "initialize":
-            asked = params.get("protocolVersion")
-            version = asked if asked in HANDSHAKES else HANDSHAKES[-1]
+            requested = params.get("protocolVersion")
+            version = requested if requested in HANDSHAKES else HANDSHAKES[-1]
             answer = {"protocolVersion": version, "serverInfo": _SERVER}
             return _result(message, {**answer, **_ABOUT})
         case "server/discover":
-            return _result(message, {"supportedVersions": list(MODERN), **_ABOUT}, is_kept=True)
+            return _result(
+                message, {"supportedVersions": list(MODERN), **_ABOUT}, is_cacheable=True
+            )
         case "ping":
             return _result(message, {})
         case "tools/list":
-            return _result(message, {"tools": _listed()}, is_kept=True)
+            return _result(message, {"tools": _tool_definitions()}, is_cacheable=True)
         case "tools/call":
             return _call(message, params)
     return error_reply(message, METHOD_NOT_FOUND, f"no method {method!r:.80}")
@@ -195,9 +202,10 @@ def _call(message: Mapping[str, Any], params: dict[str, Any]) -> Call | dict[str
 
 def answer(call: Call, text: str, *, is_error: bool = False) -> dict[str, Any]:
     """
-    The answer to a call of a tool.
+    Build the response to a tool call.
 
-    Text alone: where there is structured content, too, some agents hide the text from the model.
+    It contains only text, because some agents hide the text from the model if there is structured
+    content too.
     """
     content = [{"type": "text", "text": text}]
     return _result(call.request, {"content": content, "isError": is_error})
@@ -209,13 +217,13 @@ def is_batch(message: object) -> TypeGuard[list[object]]:
 
 
 def unsupported(message: object, revision: str) -> dict[str, Any]:
-    """The error for an unknown revision, from which a client learns which one to use."""
+    """Build the error for an unsupported revision, which lists the supported ones."""
     data = {"supported": list(MODERN), "requested": revision}
     return error_reply(message, UNSUPPORTED_REVISION, f"revision {revision} is not supported", data)
 
 
 def revision_of(message: object) -> str | None:
-    """The revision that a request names; None in the revisions that use `initialize`."""
+    """Return the revision that a request names; None for revisions that use `initialize`."""
     params = message.get("params") if isinstance(message, Mapping) else None
     meta = params.get("_meta") if isinstance(params, dict) else None
     found = meta.get(f"{_META}/protocolVersion") if isinstance(meta, dict) else None
@@ -223,24 +231,24 @@ def revision_of(message: object) -> str | None:
 
 
 def _result(
-    message: Mapping[str, Any], result: dict[str, Any], *, is_kept: bool = False
+    message: Mapping[str, Any], result: dict[str, Any], *, is_cacheable: bool = False
 ) -> dict[str, Any]:
     if message["method"] == "server/discover" or revision_of(message):
         result = {**result, "resultType": "complete", "_meta": {f"{_META}/serverInfo": _SERVER}}
-        if is_kept:
+        if is_cacheable:
             result |= {"ttlMs": LISTS_LAST_MS, "cacheScope": "public"}
     return {"jsonrpc": "2.0", "id": message["id"], "result": result}
 
 
 def error_reply(message: object, code: int, text: str, data: object = None) -> dict[str, Any]:
-    """A JSON-RPC error in reply to *message*."""
+    """Build a JSON-RPC error in reply to *message*."""
     known = message.get("id") if isinstance(message, dict) else None
     error = {"code": code, "message": text, **({} if data is None else {"data": data})}
     return {"jsonrpc": "2.0", "id": known, "error": error}
 
 
-def _listed() -> list[dict[str, Any]]:
-    """The tools, always in the same order."""
+def _tool_definitions() -> list[dict[str, Any]]:
+    """Return the tool definitions, in a stable order."""
     return [
         {
             "name": name,

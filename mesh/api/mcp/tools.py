@@ -1,8 +1,8 @@
 """
-The eight tools of the Model Context Protocol, each a whole job made of operations of the table.
+The eight MCP tools, each of which combines operations into one complete job.
 
-They answer in text, as short as a model needs it, with short ids beside titles. What a model can
-mend comes back as the tool's answer, with the next step in terms of these tools.
+Results are concise text, with short ids next to titles. An error that the model can fix is returned
+as the tool's result, with its hint rephrased in terms of these tools.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from mesh.operations.envelope import as_mesh_error
 from mesh.worknode.error_fingerprint import SAME
 from mesh.worknode.resolve import resolve
 
-#: Of one answer; agents cut at some 25,000 tokens.
+#: The maximum length of a result. Agents truncate at about 25,000 tokens.
 ANSWER_CHARACTERS_MAX: Final = 40_000
-#: What the hints of commands are called here.
+#: Rewrites of CLI hints in terms of the tools.
 _STEPS: Final = (
     (re.compile(r"^(take another: )?mesh ready( --claim)?$"), "`ready` finds other work"),
-    (re.compile(r"^mesh ready --explain$"), "`show` says what it waits for"),
-    (re.compile(r"^mesh agents$"), "`prime` says what you hold"),
+    (re.compile(r"^mesh ready --explain$"), "`show` lists what it waits for"),
+    (re.compile(r"^mesh agents$"), "`prime` lists your claims"),
     (re.compile(r"`?mesh done`?"), "`finish`"),
     (re.compile(r"`?mesh list`?"), "`search`"),
 )
@@ -44,28 +44,28 @@ class McpResult(TypedDict):
 
 
 async def mcp(context: Context, args: McpArgs) -> McpResult:
-    """Answer one message; `reply` is null where none is expected."""
+    """Handle one message. `reply` is None for a notification."""
     try:
         message = json.loads(args["message"])
     except (ValueError, RecursionError):
         message = None
-    found = read(message)
-    if not isinstance(found, Call):
-        return {"reply": found}
+    result = read(message)
+    if not isinstance(result, Call):
+        return {"reply": result}
     try:
-        _check(found)
-        text = await _DO[found.tool](_Desk(context, args), found.arguments)
-    except Exception as error:  # noqa: BLE001 - what the model does not read it cannot mend
-        told = as_mesh_error(error)
-        hint = told.hint
+        _check(result)
+        text = await _DO[result.tool](_Client(context, args), result.arguments)
+    except Exception as error:  # noqa: BLE001 - the model must see the error to fix it
+        failure = as_mesh_error(error)
+        hint = failure.hint
         for pattern, step in _STEPS:
             hint = pattern.sub(step, hint)
-        text = f"{told.message}; {hint}" if hint else told.message
-        return {"reply": answer(found, text, is_error=True)}
+        text = f"{failure.message}; {hint}" if hint else failure.message
+        return {"reply": answer(result, text, is_error=True)}
     if len(text) > ANSWER_CHARACTERS_MAX:
-        text = f"{text[:ANSWER_CHARACTERS_MAX]}\n… there is more: ask for less, or `show` one id"
+        text = f"{text[:ANSWER_CHARACTERS_MAX]}\n… truncated: ask for less, or `show` one id"
     text += "".join(f"\nWarning: {warning}" for warning in context.warnings)
-    return {"reply": answer(found, text)}
+    return {"reply": answer(result, text)}
 
 
 def _check(call: Call) -> None:
@@ -79,8 +79,8 @@ def _check(call: Call) -> None:
             raise UsageError(f"{name} is missing", hint=f"{call.tool} needs it")
 
 
-class _Desk:
-    """Does operations for one caller."""
+class _Client:
+    """Runs operations on behalf of one caller."""
 
     def __init__(self, context: Context, args: McpArgs) -> None:
         self._context = context
@@ -92,139 +92,143 @@ class _Desk:
             "folder": args["folder"],
         }
 
-    async def do(self, name: str, **given: Any) -> Any:
-        """An operation of the table; what is None is not given."""
+    async def do(self, name: str, **params: Any) -> Any:
+        """Run an operation, omitting arguments that are None."""
         taken = {argument.name for argument in OPERATIONS[name].arguments} | {"session"}
         common = {key: value for key, value in self._common.items() if key in taken}
-        every = {**common, **given}
+        every = {**common, **params}
         arguments = {key: value for key, value in every.items() if value is not None}
         return await perform(self._context, OPERATIONS[name], arguments)
 
     async def offered(self, under: str | None, after: str | None, limit: int) -> list[Any]:
-        """What is ready behind *after*; only what is shown is looked at as a whole."""
+        """Return a page of ready tasks after *after*, building views only for that page."""
         context = self._context
         await context.node.settled()
         nodes = offered(context, TaskFilter(under=under))
         if after:
             last = resolve(context.node.replica, after)
-            if last not in nodes:  # It is taken from the iterator with all before it.
-                raise UsageError(f"{after!r:.60} is not ready any more", hint="begin without after")
+            if last not in nodes:  # Consumes the iterator up to and including `last`.
+                raise UsageError(
+                    f"{after!r:.60} is no longer ready", hint="start again without `after`"
+                )
         return [context.view(task_id) for task_id in islice(nodes, limit)]
 
 
 # -- the tools ----------------------------------------------------------------------------------
 
 
-async def _prime(desk: _Desk, _: dict[str, Any]) -> str:
-    return text_of(await desk.do("prime"), commands="")
+async def _prime(client: _Client, _: dict[str, Any]) -> str:
+    return text_of(await client.do("prime"), commands="")
 
 
-async def _ready(desk: _Desk, given: dict[str, Any]) -> str:
-    if given.get("id"):
-        return _whole(await desk.do("claim", node=given["id"]))
-    if given.get("claim"):
-        task = await desk.do("ready", claim=True, under=given.get("under"))
-        return "Nothing is ready." if task is None else _whole(task)
-    limit = given.get("limit", 10)
-    found = await desk.offered(given.get("under"), given.get("after"), limit + 1)
-    lines = [_line(one) for one in found[:limit]]
-    if len(found) > limit:
-        lines.append(f"There is more: after={found[limit - 1]['short']}")
+async def _ready(client: _Client, params: dict[str, Any]) -> str:
+    if params.get("id"):
+        return _details(await client.do("claim", node=params["id"]))
+    if params.get("claim"):
+        task = await client.do("ready", claim=True, under=params.get("under"))
+        return "Nothing is ready." if task is None else _details(task)
+    limit = params.get("limit", 10)
+    result = await client.offered(params.get("under"), params.get("after"), limit + 1)
+    lines = [_line(item) for item in result[:limit]]
+    if len(result) > limit:
+        lines.append(f"More results: after={result[limit - 1]['short']}")
     return "\n".join(lines) or "Nothing is ready."
 
 
-async def _show(desk: _Desk, given: dict[str, Any]) -> str:
-    found = await desk.do("show", node=given["id"])
-    return _line(found) if given.get("detail") == "short" else _whole(found)
+async def _show(client: _Client, params: dict[str, Any]) -> str:
+    result = await client.do("show", node=params["id"])
+    return _line(result) if params.get("detail") == "short" else _details(result)
 
 
-async def _create(desk: _Desk, given: dict[str, Any]) -> str:
-    fields = [["description", given["description"]]] if given.get("description") else []
-    priority = given.get("priority")
-    made = await desk.do(
+async def _create(client: _Client, params: dict[str, Any]) -> str:
+    fields = [["description", params["description"]]] if params.get("description") else []
+    priority = params.get("priority")
+    made = await client.do(
         "create",
-        title=given["title"],
-        under=given.get("under"),
+        title=params["title"],
+        under=params.get("under"),
         priority=None if priority is None else str(priority),
         set=fields,
-        after=given.get("after"),
+        after=params.get("after"),
     )
     return f"Created {_line(made)}"
 
 
-async def _update(desk: _Desk, given: dict[str, Any]) -> str:
-    node, found = given["id"], None
-    changed = [[name, value] for name, value in (given.get("fields") or {}).items()]
-    after = [["depends_on", other] for other in given.get("after") or ()]
-    if given.get("answer") is not None:
-        found = await desk.do("answer", node=node, text=given["answer"])
-    if given.get("progress") is not None:
-        found = await desk.do(
-            "progress", node=node, percent=given["progress"], note=given.get("note")
+async def _update(client: _Client, params: dict[str, Any]) -> str:
+    node, result = params["id"], None
+    changed = [[name, value] for name, value in (params.get("fields") or {}).items()]
+    after = [["depends_on", other] for other in params.get("after") or ()]
+    if params.get("answer") is not None:
+        result = await client.do("answer", node=node, text=params["answer"])
+    if params.get("progress") is not None:
+        result = await client.do(
+            "progress", node=node, percent=params["progress"], note=params.get("note")
         )
-    elif given.get("note"):
-        after.append(["comments", given["note"]])
-    if changed or after or found is None:
-        found = await desk.do("update", node=node, set=changed, add=after)
-    return f"Noted. {_line(found)}"
+    elif params.get("note"):
+        after.append(["comments", params["note"]])
+    if changed or after or result is None:
+        result = await client.do("update", node=node, set=changed, add=after)
+    return f"Updated {_line(result)}"
 
 
-async def _finish(desk: _Desk, given: dict[str, Any]) -> str:
-    node, text, outcome = given["id"], given.get("text"), given["outcome"]
+async def _finish(client: _Client, params: dict[str, Any]) -> str:
+    node, text, outcome = params["id"], params.get("text"), params["outcome"]
     match outcome:
         case "done":
-            found = await desk.do("done", node=node, result=text)
+            result = await client.do("done", node=node, result=text)
         case "failed":
-            found = await desk.do("fail", node=node, reason=text)
+            result = await client.do("fail", node=node, reason=text)
         case "released":
-            found = await desk.do("release", node=node, note=text)
+            result = await client.do("release", node=node, note=text)
         case "postponed":
-            found = await desk.do("release", node=node, note=text, later=given.get("until", "1h"))
+            result = await client.do(
+                "release", node=node, note=text, later=params.get("until", "1h")
+            )
         case "asked":
-            found = await desk.do("ask", node=node, text=text)
+            result = await client.do("ask", node=node, text=text)
         case _:
             raise UsageError(
                 f"no outcome {outcome!r:.60}", hint="done, failed, released, postponed or asked"
             )
-    is_delivered = found.get("stage") in {"review", "landing"}
-    became = f"delivered, now in {found['stage']}" if is_delivered else outcome
-    lines = [f"{became.capitalize()}: {_line(found)}"]
-    lines += [f"Solved before by: {known['fix']}" for known in found.get("known", ())]
-    if given.get("next"):
-        lines.append("Next: " + await _ready(desk, {"claim": True}))
+    is_delivered = result.get("stage") in {"review", "landing"}
+    became = f"delivered, now in {result['stage']}" if is_delivered else outcome
+    lines = [f"{became.capitalize()}: {_line(result)}"]
+    lines += [f"Known fix: {known['fix']}" for known in result.get("known", ())]
+    if params.get("next"):
+        lines.append("Next: " + await _ready(client, {"claim": True}))
     return "\n".join(lines)
 
 
-async def _search(desk: _Desk, given: dict[str, Any]) -> str:
-    text, limit = given["text"], given.get("limit", 10)
-    errors = await desk.do("error_find", text=text, limit=limit)
+async def _search(client: _Client, params: dict[str, Any]) -> str:
+    text, limit = params["text"], params.get("limit", 10)
+    errors = await client.do("error_find", text=text, limit=limit)
     if errors and errors[0]["likeness"] >= SAME:
-        return "\n".join(map(_said, errors))
-    known = await desk.do("recall", text=text, limit=limit)
-    tasks = await desk.do("search", text=text, limit=limit)
-    lines = {one["id"]: _said(one) for one in [*errors, *known]}
-    lines |= {one["id"]: _line(one) for one in tasks if one["id"] not in lines}
+        return "\n".join(map(_memory_line, errors))
+    known = await client.do("recall", text=text, limit=limit)
+    tasks = await client.do("search", text=text, limit=limit)
+    lines = {item["id"]: _memory_line(item) for item in [*errors, *known]}
+    lines |= {item["id"]: _line(item) for item in tasks if item["id"] not in lines}
     return "\n".join(list(lines.values())[:limit]) or "Nothing found."
 
 
-async def _remember(desk: _Desk, given: dict[str, Any]) -> str:
-    text, why = given["text"], given.get("why")
-    if given.get("fix"):
-        found = await desk.do("error_add", text=text, fix=given["fix"], cause=why)
-    elif given.get("choice"):
-        found = await desk.do(
+async def _remember(client: _Client, params: dict[str, Any]) -> str:
+    text, why = params["text"], params.get("why")
+    if params.get("fix"):
+        result = await client.do("error_add", text=text, fix=params["fix"], cause=why)
+    elif params.get("choice"):
+        result = await client.do(
             "decide",
             question=text,
-            choice=given["choice"],
+            choice=params["choice"],
             why=why,
-            rejected=given.get("rejected"),
+            rejected=params.get("rejected"),
         )
     else:
-        found = await desk.do("remember", text=f"{text}\n{why}" if why else text)
-    return f"Kept for all: {_said(found)}"
+        result = await client.do("remember", text=f"{text}\n{why}" if why else text)
+    return f"Recorded {_memory_line(result)}"
 
 
-_DO: Final[dict[str, Callable[[_Desk, dict[str, Any]], Awaitable[str]]]] = {
+_DO: Final[dict[str, Callable[[_Client, dict[str, Any]], Awaitable[str]]]] = {
     "prime": _prime,
     "ready": _ready,
     "show": _show,
@@ -239,41 +243,43 @@ _DO: Final[dict[str, Callable[[_Desk, dict[str, Any]], Awaitable[str]]]] = {
 # -- texts --------------------------------------------------------------------------------------
 
 
-def _line(one: dict[str, Any]) -> str:
-    """A Worknode on one line."""
-    priority = "" if one["priority"] is None else f" P{one['priority']}"
-    held = one.get("claim") or {}
+def _line(item: dict[str, Any]) -> str:
+    """Format an item on one line."""
+    priority = "" if item["priority"] is None else f" P{item['priority']}"
+    held = item.get("claim") or {}
     by = (
         f" by {' '.join(held['name'].split())}"
         if held.get("lease") == "held" and not held["won"]
         else ""
     )
-    title = " ".join(one["title"].split())
-    return f"{one['short']} {title} [{one['status'] or one['kind']}{by}]{priority}"
+    title = " ".join(item["title"].split())
+    return f"{item['short']} {title} [{item['status'] or item['kind']}{by}]{priority}"
 
 
-def _whole(one: dict[str, Any]) -> str:
-    """A Worknode with all that is written in it."""
-    lines = [_line(one), f"path: {one['path']}"]
-    if one.get("why") and not (one["claim"] or {}).get("won"):
-        lines.append(f"not ready: {one['why']}")
-    for name, value in one["fields"].items():
+def _details(item: dict[str, Any]) -> str:
+    """Format an item with all its fields."""
+    lines = [_line(item), f"path: {item['path']}"]
+    if item.get("why") and not (item["claim"] or {}).get("won"):
+        lines.append(f"not ready: {item['why']}")
+    for name, value in item["fields"].items():
         if name == "comments":
-            lines += [f"note of {each['author']}: {each['text']}" for each in value]
+            lines += [f"comment by {each['author']}: {each['text']}" for each in value]
         elif name not in {"title", "status", "priority"}:
             shown = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
             lines.append(f"{name}: {shown}")
-    if one.get("failure") and not one["result"]:
-        lines.append(f"failed before: {one['failure']}")
-    lines += [f"escalated: {alert['title']}" for alert in one.get("escalations", ())]
-    if one.get("result"):
-        lines.append(f"result: {one['result']['text'] or one['result']['document']}")
+    if item.get("failure") and not item["result"]:
+        lines.append(f"failed before: {item['failure']}")
+    lines += [f"escalated: {alert['title']}" for alert in item.get("escalations", ())]
+    if item.get("result"):
+        lines.append(f"result: {item['result']['text'] or item['result']['document']}")
     return "\n".join(lines)
 
 
-def _said(one: dict[str, Any]) -> str:
-    """What is remembered, on one line."""
+def _memory_line(item: dict[str, Any]) -> str:
+    """Format a decision, error or note on one line."""
     names = ("choice", "rationale", "fix", "root_cause", "body")
-    said = (f"| {name}: {' '.join(one[name].split())[:500]}" for name in names if one.get(name))
-    parts = [one["short"], " ".join(one["title"].split()), *said]
+    details = (
+        f"| {name}: {' '.join(item[name].split())[:500]}" for name in names if item.get(name)
+    )
+    parts = [item["short"], " ".join(item["title"].split()), *details]
     return " ".join(parts)

@@ -1,8 +1,9 @@
 """
-What `mesh prime` says, as a text for an agent that has just begun and will read this alone.
+The text of `mesh prime`, written for an agent that has no other context.
 
-Facts and no orders: coding agents take orders from such a place for an attack. What members have
-written stands in quotes, each on one line, so that nobody's title passes for a word of the mesh.
+It states facts rather than giving orders, because coding agents treat orders from a hook as prompt
+injection. Text written by members is quoted and kept on one line, so that a title cannot pass for
+part of the briefing.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ if TYPE_CHECKING:
     from mesh.features.memory.messages import MessageView
     from mesh.features.query.listing import WorknodeRef
 
-#: Of the whole text.
+#: The budget for the whole text.
 TOKENS_MAX: Final = 1_500
 _TITLE_CHARACTERS: Final = 80
 _TEXT_CHARACTERS: Final = 160
 _PIECE: Final = re.compile(r"[A-Za-z]+|[^\sA-Za-z]")
-#: Tokens of a character that is no letter of English, by its bytes in UTF-8.
+#: Estimated tokens for a character other than an ASCII letter, indexed by its size in UTF-8.
 _TOKENS: Final = (0.0, 1.0, 1.0, 1.5, 3.0)
 
 #: The command for each everyday job. A test does ten jobs with nothing else.
@@ -47,14 +48,14 @@ of {title, after: [titles], subtasks}
 
 
 def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
-    """The text of what `prime` answers, the most useful first; what has no room is left out."""
-    whose = f"The mesh {_quoted(data['mesh'])} is one list of work for agents and people"
-    lines = [f"{whose} on all its machines. You are {_plain(data['agent'])} there."]
+    """Render a briefing, most useful sections first, omitting what exceeds the budget."""
+    intro = f"The mesh {_quoted(data['mesh'])} is a task list shared by agents and people"
+    lines = [f"{intro} across machines. You are {_plain(data['agent'])}."]
     if not data["running"]:
-        lines.append("The node is not running: what is written spreads after `mesh up`.")
+        lines.append("The node is not running: your writes will replicate after `mesh up`.")
     left = TOKENS_MAX - tokens("\n".join([*lines, commands]))
     for title, items in _sections(data):
-        # An item without its title would say nothing.
+        # The heading is printed only together with its first item.
         head = f"{title}:"
         for item in items:
             line = f"- {item}"
@@ -68,7 +69,7 @@ def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
 
 
 def tokens(text: str) -> float:
-    """About how many tokens a model reads in *text*; measured against one, seldom too few."""
+    """Estimate the tokens in *text*. Calibrated against one tokenizer; rarely an underestimate."""
     return sum(
         (len(piece) + 5) // 6 if piece[0].isalpha() and piece.isascii() else _TOKENS[_size(piece)]
         for piece in _PIECE.findall(text)
@@ -80,23 +81,23 @@ def _size(character: str) -> int:
 
 
 def _sections(data: Briefing) -> Iterator[tuple[str, Iterator[str]]]:
-    yield "You hold", map(_task, data["claims"])
-    read = "Messages to you, which `mesh inbox` marks as read and `mesh tell WHOM TEXT` answers"
+    yield "Claimed by you", map(_task, data["claims"])
+    read = "Messages to you (`mesh inbox` marks them as read, `mesh tell WHOM TEXT` replies)"
     yield read, map(_message, data["messages"])
-    yield "Against the plan, which you may change", map(_quoted, data["broken"])
+    yield "Violations of plans that you may change", map(_quoted, data["broken"])
     if not data["ready"]:
-        yield "Ready for anybody", iter(["nothing"])
-    yield "Ready for anybody, best first", map(_task, data["ready"])
-    yield "Decided", map(_decision, data["decisions"])
-    yield "Errors solved before", (_error(one) for one in data["errors"] if one["fix"])
-    yield "Errors not solved yet", (_error(one) for one in data["errors"] if not one["fix"])
-    yield "Waiting", (f"{_called(one)} {_plain(one['why'])}" for one in data["blocked"])
-    yield "Finished last", map(_ended, data["ended"])
+        yield "Ready tasks", iter(["nothing"])
+    yield "Ready tasks, most urgent first", map(_task, data["ready"])
+    yield "Decisions", map(_decision, data["decisions"])
+    yield "Solved errors", (_error(one) for one in data["errors"] if one["fix"])
+    yield "Unsolved errors", (_error(one) for one in data["errors"] if not one["fix"])
+    yield "Waiting", (f"{_label(one)} {_plain(one['why'])}" for one in data["blocked"])
+    yield "Recently finished", map(_ended, data["ended"])
     yield "Notes", (_quoted(one["body"] or one["title"]) for one in data["notes"])
 
 
 def _plain(text: object, most: int = _TEXT_CHARACTERS) -> str:
-    """On one line, without what could end a quotation, and not too long."""
+    """Return *text* on one line, truncated, and without characters that could end a quotation."""
     line = " ".join(str(text).replace('"', "'").split())
     line = "".join(c for c in line if c.isprintable())
     return line if len(line) <= most else line[: most - 1] + "…"
@@ -106,12 +107,12 @@ def _quoted(text: object, most: int = _TEXT_CHARACTERS) -> str:
     return f'"{_plain(text, most)}"'
 
 
-def _called(one: WorknodeRef) -> str:
+def _label(one: WorknodeRef) -> str:
     return f"{one['short']} {_quoted(one['title'], _TITLE_CHARACTERS)}"
 
 
 def _task(one: PrimedTask) -> str:
-    parts = [_called(one)]
+    parts = [_label(one)]
     if one["progress"]:
         parts.append(f"{one['progress']} % done")
     if one["branch"]:
@@ -122,7 +123,7 @@ def _task(one: PrimedTask) -> str:
         parts.append(f"failed before: {_quoted(one['failed'])}")
     claim = one["claim"]
     if claim and not claim["won"] and claim["lease"] == "silent":
-        parts.append(f"held by {_plain(claim['name'])}, who is silent")
+        parts.append(f"claimed by {_plain(claim['name'])}, who is unresponsive")
     return ", ".join(parts)
 
 
@@ -143,4 +144,4 @@ def _error(one: RememberedView) -> str:
 
 def _ended(one: FinishedTask) -> str:
     result = f": {_quoted(one['result'])}" if one["result"] else ""
-    return f"{_called(one)} by {_plain(one['by'])}{result}"
+    return f"{_label(one)} by {_plain(one['by'])}{result}"

@@ -1,8 +1,8 @@
 """
-How each coding agent wants to be told something by a hook, and which of its events is which moment.
+The hook events and output formats of each supported coding agent.
 
-A hook prints JSON that its agent checks, so nothing goes into it but what that agent documents.
-Commands and node both read this, and it loads nothing.
+Agents validate a hook's JSON, so it contains only the keys that they document. Both the CLI and the
+node use this module, and it imports nothing from either.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-#: The moments: a session begins, or goes on after compaction · somebody has written · a tool is to
-#: be used · one has been used · the agent stops · its memory is being compacted · the session ends.
+#: The points in a session ("moments"): start or resumption after compaction, user prompt, before a
+#: tool call, after a tool call, stop, compaction, and end.
 START, PROMPT, USE, USED, STOP, COMPACT, END = MOMENTS = (
     "start",
     "prompt",
@@ -23,10 +23,10 @@ START, PROMPT, USE, USED, STOP, COMPACT, END = MOMENTS = (
     "end",
 )
 
-#: Agents that can be told something before a tool is used without refusing it.
+#: Agents that accept a message before a tool call without the call being denied.
 LISTEN_IN_USE: Final = frozenset({"claude", "codex"})
 
-#: Events by their names without case and dashes; a name means the same in every agent.
+#: Moments by event name, in lower case without separators. A name means the same in every agent.
 _EVENTS: Final[Mapping[str, str]] = {
     "sessionstart": START,
     "userpromptsubmit": PROMPT,
@@ -42,7 +42,7 @@ _EVENTS: Final[Mapping[str, str]] = {
     "precompress": COMPACT,
     "sessionend": END,
 }
-#: Tools that change files, by their names without case and signs, and where they name them.
+#: Tools that change files (normalized names), and the input keys that name those files.
 _EDITING: Final = frozenset(
     {"write", "edit", "multiedit", "notebookedit", "writefile", "replace", "applypatch", "delete"}
     | {"searchreplace", "strreplace", "patch"}
@@ -50,7 +50,7 @@ _EDITING: Final = frozenset(
 _FILES: Final = ("file_path", "notebook_path", "filePath", "path", "target_file")
 _PATCH: Final = "*** Begin Patch"
 _PATCHED: Final = frozenset({"*** Add File", "*** Update File", "*** Delete File", "*** Move to"})
-#: As Claude Code and Codex spell the events in their answers.
+#: The spelling of each event in hook output.
 _NAMES: Final = {
     "sessionstart": "SessionStart",
     "userpromptsubmit": "UserPromptSubmit",
@@ -63,24 +63,24 @@ _NAMES: Final = {
 
 
 class Said(NamedTuple):
-    """What the mesh has to say at a moment: a text for the agent, and whether that stops it."""
+    """A hook's response: text for the agent, and whether it blocks the current action."""
 
     text: str = ""
     halts: bool = False
 
 
-def files_of(told: Mapping[str, Any]) -> list[str]:
-    """The files that a tool is about to change, as its agent names them; none of other tools."""
-    tool = str(told.get("tool_name") or "").replace("_", "").lower()
-    given = told.get("tool_input")
-    if tool not in _EDITING or not isinstance(given, dict):
+def files_of(event: Mapping[str, Any]) -> list[str]:
+    """Return the files that a tool call is about to change; none for other tools."""
+    tool = str(event.get("tool_name") or "").replace("_", "").lower()
+    tool_input = event.get("tool_input")
+    if tool not in _EDITING or not isinstance(tool_input, dict):
         return []
-    found = [value for name in _FILES if isinstance(value := given.get(name), str) and value]
-    for text in given.values():
+    paths = [value for name in _FILES if isinstance(value := tool_input.get(name), str) and value]
+    for text in tool_input.values():
         if isinstance(text, str) and text.lstrip().startswith(_PATCH):
             lines = (line.partition(": ") for line in text.splitlines())
-            found += [path.strip() for mark, _, path in lines if mark in _PATCHED]
-    return list(dict.fromkeys(found))
+            paths += [path.strip() for mark, _, path in lines if mark in _PATCHED]
+    return list(dict.fromkeys(paths))
 
 
 def _plain(event: str) -> str:
@@ -88,41 +88,45 @@ def _plain(event: str) -> str:
 
 
 def moment_of(event: str) -> str:
-    """The moment of an event; empty for one at which the mesh has nothing to say."""
+    """Return the moment of an event, or an empty string if the event is not handled."""
     return event if event in MOMENTS else _EVENTS.get(_plain(event), "")
 
 
-def output(tool: str, event: str, said: Said) -> str:
-    """What the hook prints; empty where silence lets the agent go on."""
+def output(tool: str, event: str, response: Said) -> str:
+    """Return the hook's output; empty if printing nothing lets the agent continue."""
     moment = moment_of(event)
     if tool == "opencode":
         # Our own plugin reads it.
-        return json.dumps({"text": said.text, "halts": said.halts}) if said.text else ""
-    form = _of_cursor(moment, said) if tool == "cursor" else _of_others(tool, event, moment, said)
+        return json.dumps({"text": response.text, "halts": response.halts}) if response.text else ""
+    form = (
+        _of_cursor(moment, response)
+        if tool == "cursor"
+        else _of_others(tool, event, moment, response)
+    )
     return json.dumps(form) if form else ""
 
 
-def _of_cursor(moment: str, said: Said) -> dict[str, Any]:
+def _of_cursor(moment: str, response: Said) -> dict[str, Any]:
     if moment == USE:
-        # Silence may refuse there.
-        if not said.halts:
+        # Cursor may treat empty output as a denial.
+        if not response.halts:
             return {"permission": "allow"}
-        return {"permission": "deny", "user_message": said.text, "agent_message": said.text}
-    if not said.text or moment in {COMPACT, END}:
+        return {"permission": "deny", "user_message": response.text, "agent_message": response.text}
+    if not response.text or moment in {COMPACT, END}:
         return {}
-    return {"followup_message" if moment == STOP else "additional_context": said.text}
+    return {"followup_message" if moment == STOP else "additional_context": response.text}
 
 
-def _of_others(tool: str, event: str, moment: str, said: Said) -> dict[str, Any]:
-    if not said.text or moment in {COMPACT, END}:
+def _of_others(tool: str, event: str, moment: str, response: Said) -> dict[str, Any]:
+    if not response.text or moment in {COMPACT, END}:
         return {}
     if moment == STOP:
-        return {"decision": "deny" if tool == "gemini" else "block", "reason": said.text}
+        return {"decision": "deny" if tool == "gemini" else "block", "reason": response.text}
     if moment == USE and tool not in LISTEN_IN_USE:
-        return {"decision": "deny", "reason": said.text} if said.halts else {}
+        return {"decision": "deny", "reason": response.text} if response.halts else {}
     specific = {"hookEventName": _NAMES.get(_plain(event), event)}
-    if moment == USE and said.halts:
-        specific |= {"permissionDecision": "deny", "permissionDecisionReason": said.text}
+    if moment == USE and response.halts:
+        specific |= {"permissionDecision": "deny", "permissionDecisionReason": response.text}
     else:
-        specific["additionalContext"] = said.text
+        specific["additionalContext"] = response.text
     return {"hookSpecificOutput": specific}

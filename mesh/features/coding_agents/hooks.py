@@ -1,9 +1,9 @@
 """
-What a node has to say to a coding agent at the moments of its session.
+Hook responses: what the node tells a coding agent at each point in its session.
 
-At the start what `prime` says; before a tool is used that a claim was lost; after an error what
-solved it before; at the stop that tasks are still held. Each of these once: an agent that is told
-the same at every turn stops listening, or cannot stop.
+At the start, the agent gets the `prime` briefing; before a tool call, news of lost claims; after an
+error, a known fix; and when it stops, a reminder of its open claims. Each is sent once, because an
+agent that gets the same text every turn ignores it or can never stop.
 """
 
 from __future__ import annotations
@@ -42,25 +42,25 @@ from mesh.operations.context import Context
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.task_state import COMPLETED, FAILED, RELEASED, Step
 
-#: Sessions of which it is known what they were told; those that were heard last.
+#: Sessions whose state is kept; the least recently used are dropped.
 SESSIONS_MAX: Final = 1_024
 #: An agent that may have compacted its context is primed again at most this often.
 REPRIME_MS_MIN: Final = 1_800_000
 _MESSAGES_MAX: Final = 3
-#: Tasks that are named at once; agents cut what is longer than some 10,000 characters.
+#: Tasks named in one response. Agents truncate at about 10,000 characters.
 _NAMED_MAX: Final = 8
-#: What an agent has done itself is no news to it.
+#: Outcomes that the agent caused itself, and need not be reported.
 _OWN_ACTS: Final = frozenset({RELEASED, FAILED})
 
 
 @define
-class _Known:
-    """What one session was told."""
+class _SessionState:
+    """What one session has been told."""
 
-    #: The tasks that it was seen to hold, with the claim.
+    #: Its claims as of the previous hook call.
     held: dict[WorknodeId, Step] = field(factory=dict)
     reminded: set[WorknodeId] = field(factory=set)
-    #: What became of its claims, and has not been said yet.
+    #: Lost claims that have not been reported yet.
     news: list[str] = field(factory=list)
     #: For each subagent, how much of that news it has received.
     subagents: dict[str, int] = field(factory=dict)
@@ -69,7 +69,7 @@ class _Known:
     messages: set[WorknodeId] = field(factory=set)
 
 
-class _Sessions(dict[str, _Known]):
+class _Sessions(dict[str, _SessionState]):
     """The sessions of one node, least recently used first."""
 
 
@@ -81,7 +81,7 @@ class HookResult(TypedDict):
 
 
 async def hook(context: Context, args: HookArgs) -> HookResult:
-    """The text for the agent, empty if there is nothing to say, and whether it is to halt."""
+    """Return the text for the agent, which may be empty, and whether to block its action."""
     moment = moment_of(args["event"])
     session = _session(context, (context.session, *args["others"]))
     context = evolve(context, session=session)
@@ -113,12 +113,12 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
     return {"text": text, "halts": bool(text) and halts}
 
 
-async def _release_all(context: Context, known: _Known) -> None:
+async def _release_all(context: Context, known: _SessionState) -> None:
     for task in known.held:
         await context.submit([ReleaseTask(task)])
 
 
-def _tell_subagent(known: _Known, subagent: str, moment: str) -> HookResult:
+def _tell_subagent(known: _SessionState, subagent: str, moment: str) -> HookResult:
     """Stop a subagent once for a lost claim, but keep that news and all messages for its parent."""
     news = known.news[known.subagents.get(subagent, 0) :]
     if moment != USE or not news:
@@ -128,7 +128,7 @@ def _tell_subagent(known: _Known, subagent: str, moment: str) -> HookResult:
 
 
 async def _refused(context: Context, args: HookArgs) -> str:
-    """Why the files that a tool is to change are not to be changed, each time that it is tried."""
+    """Return why the plan forbids this edit, if it does. Unlike news, this is repeated."""
     folder = args["folder"] or "/"
     paths = (in_repository(folder, path) for path in args["paths"])
     try:
@@ -138,8 +138,8 @@ async def _refused(context: Context, args: HookArgs) -> str:
     return ""
 
 
-async def _mail(context: Context, known: _Known) -> str:
-    """Messages that have come since the session was heard last."""
+async def _mail(context: Context, known: _SessionState) -> str:
+    """Return the messages that arrived since the session's previous hook call."""
     new = [one for one in await unread(context) if one not in known.messages]
     known.messages.update(new)
     views = [message_view(context, one) for one in new[:_MESSAGES_MAX]]
@@ -152,21 +152,21 @@ def _quoted(text: object) -> str:
 
 
 def _plain(text: object) -> str:
-    """On one line, without what could end a quotation, and not longer than a paragraph."""
+    """Return *text* on one line, truncated, and without characters that could end a quotation."""
     return " ".join(str(text).replace('"', "'").split())[:500]
 
 
-def _known(node: Node, session: str) -> _Known:
+def _known(node: Node, session: str) -> _SessionState:
     every = node.services.get(_Sessions)
-    # Whoever was heard last stands last.
-    every[session] = known = every.pop(session, None) or _Known()
+    # Reinsert the session to mark it as the most recently used.
+    every[session] = known = every.pop(session, None) or _SessionState()
     if len(every) > SESSIONS_MAX:
         del every[next(iter(every))]
     return known
 
 
 def _held(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
-    """The tasks that *caller* holds."""
+    """Return the tasks that *caller* has claimed."""
     replica = context.node.replica
     held = ((task, replica.store.course(task).holder) for task in context.node.tasks.claimed())
     return {task: by for task, by in held if by is not None and caller.has_made(replica, by)}
@@ -174,10 +174,10 @@ def _held(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
 
 def _session(context: Context, names: tuple[str, ...]) -> str:
     """
-    Which of the names that a session may go by is the one with which it has claimed.
+    Return the session alias under which the agent has claimed tasks.
 
-    A hook may see another environment than the commands that the agent types. One that has just
-    lost its only claim goes by the same name as before.
+    A hook may see a different environment than the agent's own commands. A session that has just
+    lost its only claim keeps its previous alias.
     """
     every = context.services.get(_Sessions)
     holding = (name for name in names if _held(context, Caller.of(evolve(context, session=name))))
@@ -185,8 +185,8 @@ def _session(context: Context, names: tuple[str, ...]) -> str:
     return next(chain(holding, heard), names[0])
 
 
-def _lost(context: Context, known: _Known) -> list[str]:
-    """A sentence for each claim that was lost since the session was heard last."""
+def _lost(context: Context, known: _SessionState) -> list[str]:
+    """Return a sentence for each claim lost since the session's previous hook call."""
     replica, caller = context.node.replica, Caller.of(context)
     held = _held(context, caller)
     found = []
@@ -197,38 +197,42 @@ def _lost(context: Context, known: _Known) -> list[str]:
             continue
         if fate == COMPLETED and course.result is not None and _is_by(course.result, claim):
             continue
-        now = f" {_plain(who_holds(context, course.holder))} works on it." if course.holder else ""
-        found.append(f"The claim on {_called(context, task)} is over: {fate}.{now}")
+        now = (
+            f" {_plain(who_holds(context, course.holder))} is working on it."
+            if course.holder
+            else ""
+        )
+        found.append(f"Your claim on {_label(context, task)} has ended: {fate}.{now}")
     known.held = held
     return found
 
 
 def _bad_news(news: list[str]) -> str:
     more = len(news) - _NAMED_MAX
-    rest = [f"So are {more} more."] if more > 0 else []
-    return " ".join([*news[:_NAMED_MAX], *rest, "`mesh ready` lists what is free."])
+    rest = [f"{more} more claims have ended."] if more > 0 else []
+    return " ".join([*news[:_NAMED_MAX], *rest, "`mesh ready` lists the available tasks."])
 
 
 def _is_by(result: Step, claim: Step) -> bool:
     return result.attempt == claim.attempt and result.session == claim.session
 
 
-def _called(context: Context, task: WorknodeId) -> str:
+def _label(context: Context, task: WorknodeId) -> str:
     replica = context.node.replica
     return f"{short_id(replica, task)} {_quoted(title_of(replica, task))}"
 
 
-def _reminder(context: Context, known: _Known) -> str:
+def _reminder(context: Context, known: _SessionState) -> str:
     new = [task for task in known.held if task not in known.reminded]
     known.reminded = set(known.held)
     if not new:
         return ""
-    names = ", ".join(_called(context, task) for task in new[:_NAMED_MAX])
+    names = ", ".join(_label(context, task) for task in new[:_NAMED_MAX])
     names += f", and {len(new) - _NAMED_MAX} more" if len(new) > _NAMED_MAX else ""
     return (
-        f"Still held by this session, so that nobody else takes it: {names}. "
-        "`mesh done ID` finishes a task, `mesh release ID --note …` hands it over. "
-        "To keep it for later is fine, too; this is said once."
+        f"This session still has claims, so no one else can take: {names}. `mesh done ID` "
+        "finishes a task, and `mesh release ID --note …` hands it over. Keeping a claim for "
+        "later is fine too; this reminder appears once."
     )
 
 

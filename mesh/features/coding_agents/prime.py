@@ -1,7 +1,7 @@
 """
-What an agent has to know to go on: what it holds, what comes next, what was decided and solved.
+The `prime` operation: an agent's claims, the next tasks, decisions and known fixes.
 
-Only facts that follow from the replica now; `briefing` renders them as text.
+Everything is derived from the current replica; `briefing` renders it as text.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ from mesh.worknode.reading import look
 from mesh.worknode.text import Json, iso
 from mesh.worknode.view import Authorship
 
-#: How many of each are told. Guesses, held to the length of the text by a test.
+#: Items per section. A test checks that they fit the token budget.
 CLAIMS_MAX: Final = 8
 TASKS_MAX: Final = 5
 KNOWN_MAX: Final = 4
 ENDED_MAX: Final = 3
-#: Tasks beside the work that are looked at, for those that are stuck.
+#: Sibling tasks that are examined for blocked ones.
 _BESIDE_MAX: Final = 200
 
 
@@ -89,7 +89,7 @@ class Briefing(TypedDict):
 
 
 async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
-    """All of it as data."""
+    """Collect the briefing for the caller."""
     node = context.node
     memory = await recollection(node)
     await node.settled()
@@ -124,7 +124,7 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
 
 
 def _task(context: Context, task: WorknodeId) -> PrimedTask:
-    """A task as whoever goes on with it has to know it."""
+    """Return what an agent needs to continue *task*."""
     found = context.view(task)
     fields = found["fields"]
     notes = fields.get("comments") or [None]
@@ -141,7 +141,7 @@ def _task(context: Context, task: WorknodeId) -> PrimedTask:
 
 
 def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
-    """Open tasks beside the work that wait for others or for a person, with the reason."""
+    """Return the open siblings of *work* that wait for a task or a person, with the reason."""
     backlog, replica, now_ms = (
         context.node.tasks,
         context.node.replica,
@@ -150,7 +150,7 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
     found: list[BlockedTask] = []
     for parent in {replica.store.parent(task) for task in work} - {None}:
         assert parent is not None
-        # Not in their order: to sort thousands would take longer than all the rest.
+        # Unsorted: sorting thousands of siblings would dominate the cost of `prime`.
         for task in islice(replica.store.tree.family(parent), _BESIDE_MAX):
             row = backlog.row(task)
             if row is None or not row.is_task or not row.is_open or row.holder is not None:
@@ -163,7 +163,7 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
 
 
 def _ended(context: Context, task: WorknodeId) -> FinishedTask:
-    """A finished task: who did it, when, and what came of it."""
+    """Return a finished task with its author, time and result."""
     replica, view = context.node.replica, context.view(task)
     result = replica.store.course(task).result
     if result is None:
@@ -182,7 +182,7 @@ def _ended(context: Context, task: WorknodeId) -> FinishedTask:
 def _latest(
     context: Context, memory: Recollection, kind: str, near: frozenset[WorknodeId]
 ) -> list[WorknodeId]:
-    """The newest of a kind, those first that were said of the work or stand near it."""
+    """Return the newest records of *kind*, those related to the current work first."""
     replica = context.node.replica
 
     def is_far(one: WorknodeId) -> bool:

@@ -1,4 +1,4 @@
-"""Rows: operations on what members and agents may do."""
+"""Operation specs for permissions: admission, roles, grants, revocation and audit."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-#: What an entry holds of it, `capability.limits.REASON_BYTES_MAX`. To import that would load all of
-#: `capability` whenever a command starts.
+#: A copy of `capability.limits.REASON_BYTES_MAX`. Importing it would load all of `capability` at
+#: the start of every command.
 _REASON_BYTES_MAX: Final = 256
-#: Likewise `capability.limits.LABEL_BYTES_MAX`.
+#: A copy of `capability.limits.LABEL_BYTES_MAX`, for the same reason.
 _LABEL_BYTES_MAX: Final = 64
 
 _REVOKE: Final = Operation(
@@ -21,36 +21,38 @@ _REVOKE: Final = Operation(
             required=True,
             place="AGENT|NODE|TICKET",
             bytes_max=32 * 1024,
-            help="A node by its name or how its id begins, a named agent, or a ticket.",
+            help="A node's name or id prefix, an agent's name, or a ticket.",
         ),
         Argument(
             "since",
             bytes_max=64,
             value="TIME",
-            help="What was written from then on does not count either: 2h, 2026-12-24 18:00.",
+            help="Also invalidate writes made since this time: 2h, 2026-12-24 18:00.",
+        ),
+        Argument("on", value="ITEM", help="Revoke only what `mesh grant` gave for this item."),
+        Argument(
+            "reason", bytes_max=_REASON_BYTES_MAX, help="The reason, visible to every member."
         ),
         Argument(
-            "on", value="WORKNODE", help="Only what it was granted for this one, by `mesh grant`."
+            "dry_run", "flag", default=False, help="Only show which writes would become invalid."
         ),
-        Argument("reason", bytes_max=_REASON_BYTES_MAX, help="Why; every member can read it."),
-        Argument("dry_run", "flag", default=False, help="Show what would stop counting, no more."),
-        Argument("yes", "flag", default=False, help="Do it without asking."),
+        Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
     is_by_hand=True,
-    help="Take back what a node, an agent or a ticket may do.",
-    text="First it shows what will stop counting: whose writes, on which Worknodes. What this node "
-    "has seen until now goes on counting, unless --since says otherwise; whatever comes later "
-    "counts nowhere, however it is dated. Who was let in by a revoked node is out as well.",
+    help="Revoke the permissions of a node, an agent or a ticket.",
+    text="First shows which writes will become invalid, by author and item. Writes that this node "
+    "has already received remain valid unless you use --since; any others are rejected by every "
+    "node, whatever their timestamps. Members that a revoked node admitted are revoked too.",
     answer="`what, name, node_id, on, since, out, entries, authors, worknodes, named, remains, "
     "outdated, done, revocations`",
-    needs="having given the right, standing above who did, or REVOKE",
+    needs="REVOKE, or being the grant's issuer or above the issuer in its chain",
     errors=(
-        (2, "nobody can be asked, and --yes is missing"),
+        (2, "there is no terminal and --yes is missing"),
         (3, "no such member, agent or ticket"),
-        (4, "several have that name"),
-        (5, "there is nothing to take back"),
-        (6, "it is not this node's to take back"),
+        (4, "the name is ambiguous"),
+        (5, "there is nothing to revoke"),
+        (6, "this node may not revoke it"),
     ),
 )
 
@@ -62,33 +64,45 @@ _RECOVER: Final = Operation(
             "code",
             place="CODE",
             bytes_max=256,
-            help="What `mesh init` showed once. Left out, it is asked for, or read from the input.",
+            help="The code that `mesh init` printed. Default: prompt, or read standard input.",
         ),
         Argument(
             "since",
             bytes_max=64,
             value="TIME",
-            help="What the founder's key wrote from then on does not count: 2h, 2026-12-24 18:00.",
+            help="Invalidate the founder's writes since this time: 2h, 2026-12-24 18:00.",
         ),
         Argument(
-            "reason", default="", bytes_max=_REASON_BYTES_MAX, help="Why; every member can read it."
+            "reason",
+            default="",
+            bytes_max=_REASON_BYTES_MAX,
+            help="The reason, visible to every member.",
         ),
-        Argument("alone", "flag", default=False, help="Also while no other member is connected."),
-        Argument("dry_run", "flag", default=False, help="Show what would happen, no more."),
-        Argument("yes", "flag", default=False, help="Do it without asking."),
+        Argument(
+            "alone", "flag", default=False, help="Proceed even if no other member is connected."
+        ),
+        Argument("dry_run", "flag", default=False, help="Only show what would happen."),
+        Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
     is_by_hand=True,
-    help="Take the mesh over with its recovery code: the founder's key is lost or stolen.",
-    text="This node may do everything then, and the founder's key nothing more. Whoever it had let "
-    "in stays in, and what it wrote and this node has seen goes on counting. Who took the mesh "
-    "over before gives way in turn, with those whom he had let in. Do it on one machine only.",
+    help="Take over the mesh after the founder's key is lost or stolen.",
+    text="Uses the recovery code to give this node every permission and to revoke the founder's "
+    "key. Members that the founder admitted remain, and its writes that this node has received "
+    "stay valid. A node that took over earlier is revoked, along with the members it admitted. "
+    "Run this on one machine only.",
     answer="`name, mesh, since, out, entries, authors, worknodes, named, done`",
-    needs="the code",
+    needs="the recovery code",
     errors=(
-        (2, "the code is mistyped; or nobody can be asked, and --yes is missing"),
-        (5, "the mesh has no code; no other member is connected; this node leads already"),
-        (6, "it is another mesh's code"),
+        (2, "the code is mistyped, or there is no terminal and --yes is missing"),
+        (
+            5,
+            (
+                "the mesh has no code, no other member is connected, or this node is already in "
+                "control"
+            ),
+        ),
+        (6, "the code belongs to another mesh"),
     ),
 )
 
@@ -96,26 +110,26 @@ _ADOPT: Final = Operation(
     "adopt",
     "mesh.features.access.revocation:adopt",
     (
-        Argument("who", required=True, place="NODE", help="Its name, or how its id begins."),
+        Argument("who", required=True, place="NODE", help="The node's name or id prefix."),
+        Argument("on", value="ITEM", help="Restore only the writes to this item. Default: all."),
         Argument(
-            "on", value="WORKNODE", help="Only what was written on this Worknode. Default: all."
+            "dry_run", "flag", default=False, help="Only show which writes would be restored."
         ),
-        Argument("dry_run", "flag", default=False, help="Show what would count again, no more."),
-        Argument("yes", "flag", default=False, help="Do it without asking."),
+        Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
     is_by_hand=True,
-    help="Take honest work back in that does not count since its author was revoked.",
-    text="It stays its author's, and counts as far as this node might have written it. First it "
-    "shows on which Worknodes that is. Whoever wrote it stays out.",
+    help="Restore writes that became invalid when their author was revoked.",
+    text="First shows which items are affected. The writes keep their author, and are valid as "
+    "far as this node's own permissions allow. The author stays revoked.",
     answer="`name, node_id, entries, authors, worknodes, named, done, adoption`",
-    needs="standing above the author, or REVOKE",
+    needs="REVOKE, or being above the author in its chain of grants",
     errors=(
-        (2, "nobody can be asked, and --yes is missing"),
-        (3, "no such member or Worknode"),
-        (4, "several have that name"),
-        (5, "all that it wrote counts"),
-        (6, "this node does not stand above it"),
+        (2, "there is no terminal and --yes is missing"),
+        (3, "no such member or item"),
+        (4, "the name is ambiguous"),
+        (5, "all of the author's writes are valid"),
+        (6, "this node is not above the author"),
     ),
 )
 
@@ -125,7 +139,7 @@ _ROLES: Final = Operation(
     "roles",
     "mesh.features.access.roles:roles",
     effect="read",
-    help="What a member may do, by names for it: the roles that there are.",
+    help="List the roles and their permissions.",
     answer=f"a list of {_ROLE_ANSWER}",
 )
 
@@ -133,57 +147,60 @@ _ROLE: Final = Operation(
     "role",
     "mesh.features.access.roles:role",
     (
-        Argument("name", required=True, place="NAME", help="A role that there is, or a new one."),
+        Argument("name", required=True, place="NAME", help="An existing or new role."),
         Argument(
             "allow",
             value="A,B,…",
-            help="Of read, comment, write, create, claim, execute, approve, delegate, revoke, "
-            "plan, admin, archive, own.",
+            help="Permissions, from: read, comment, write, create, claim, execute, approve, "
+            "delegate, revoke, plan, admin, archive, own.",
         ),
-        Argument("about", value="TEXT", help="What it is for, in a few words."),
-        Argument("model", bytes_max=256, value="MODEL", help="What its agents run on."),
+        Argument("about", value="TEXT", help="A short description."),
+        Argument(
+            "model", bytes_max=256, value="MODEL", help="The model that agents in this role use."
+        ),
     ),
     effect="write",
-    help="Change what a role allows, or make one.",
-    text="For the whole mesh, and for invitations and grants to come: what was given stays.",
+    help="Create a role or change its permissions.",
+    text="Applies to future invitations and grants in the whole mesh. Existing grants are "
+    "unchanged.",
     answer=_ROLE_ANSWER,
     needs="ADMIN",
-    errors=((2, "no such permission, or `read` is missing"), (6, "no capability covers it")),
+    errors=((2, "no such permission, or `read` is missing"), (6, "permission denied")),
 )
 
 _APPROVE: Final = Operation(
     "approve",
     "mesh.features.cluster.approve:approve",
     (
-        Argument("who", place="NAME", help="Who asks; of one it need not be said."),
+        Argument("who", place="NAME", help="The machine's name. Optional if only one is waiting."),
         Argument(
             "code",
             bytes_max=64,
             value="CODE",
-            help="What both screens show; without it the code is made, and asked about.",
+            help="The code that both screens show. Default: show it and ask you.",
         ),
         Argument(
             "role",
             default="member",
             bytes_max=_LABEL_BYTES_MAX,
-            help="What it may do; `mesh roles` lists them.",
+            help="The new member's role; see `mesh roles`.",
         ),
         Argument(
-            "under", value="WORKNODE", help="Allow it below this Worknode only. Default: all."
+            "under", value="ITEM", help="Limit the member to this subtree. Default: everything."
         ),
     ),
     is_by_hand=True,
-    help="Let in a machine of this network that asks by `mesh join`.",
-    text="Both screens show a code of six digits. If it is the same nobody stands between the two "
-    "machines, and saying so on both lets it in.",
+    help="Admit a machine on the local network that is running `mesh join`.",
+    text="Both screens show a six-digit code. If the codes match, the connection has not been "
+    "intercepted; confirm on both machines to admit the new one.",
     answer="`name, address, code, done`",
     needs="DELEGATE",
     errors=(
-        (3, "nobody of that name asks"),
-        (4, "several ask"),
-        (5, "nobody asks, or the node is not running"),
-        (6, "the code is another one"),
-        (7, "the other machine has hung up"),
+        (3, "no machine with that name is waiting"),
+        (4, "several machines are waiting"),
+        (5, "no machine is waiting, or the node is not running"),
+        (6, "the code does not match"),
+        (7, "the other machine disconnected"),
     ),
 )
 
@@ -191,32 +208,34 @@ _GRANT: Final = Operation(
     "grant",
     "mesh.features.access.roles:grant",
     (
-        Argument("who", required=True, place="NODE", help="Its name, or how its id begins."),
-        Argument("on", place="WORKNODE", help="What it is for, with all below it. Default: all."),
+        Argument("who", required=True, place="NODE", help="The node's name or id prefix."),
+        Argument(
+            "on", place="ITEM", help="The subtree that the grant covers. Default: everything."
+        ),
         Argument(
             "role",
             bytes_max=_LABEL_BYTES_MAX,
-            help="What is allowed: see `mesh roles`. Default: to read and write.",
+            help="The role to grant; see `mesh roles`. Default: read and write.",
         ),
         Argument(
             "ttl",
             bytes_max=64,
             value="TIME",
-            help="For how long: 30m, 2d. Default: 1h; with a --role, until it is revoked.",
+            help="Lifetime: 30m, 2d. Default: 1h, or with --role until revoked.",
         ),
     ),
     effect="write",
-    help="Let a member do more than its invitation says.",
-    text="`mesh grant carl TASK` is for a single task: Carl may read and write it for one hour, "
-    "and pass nothing on. It adds to what he may do; only `mesh revoke` takes away.",
+    help="Grant a member additional permissions.",
+    text="Example: `mesh grant laptop TASK` lets that node read and write one task for an hour, "
+    "without delegating. Grants only add permissions; `mesh revoke` removes them.",
     answer="`name, node_id, worknode, role, allows, expires_at, grant`",
-    needs="DELEGATE, and whatever is granted",
+    needs="DELEGATE and the permissions being granted",
     errors=(
-        (2, "neither a Worknode nor a role is named"),
-        (3, "no such member or Worknode"),
-        (4, "several have that name"),
-        (5, "it is no member any more"),
-        (6, "this node may not pass that on"),
+        (2, "neither an item nor a role was specified"),
+        (3, "no such member or item"),
+        (4, "the name is ambiguous"),
+        (5, "the node is no longer a member"),
+        (6, "this node may not delegate those permissions"),
     ),
 )
 
@@ -227,27 +246,27 @@ _AUDIT: Final = Operation(
         Argument(
             "what",
             place="NODE|AGENT|OPERATION",
-            help="A node or agent by name or id, an entry's id from `history`, or a Worknode. "
-            "Default: what came last.",
+            help="A node or agent by name or id, an entry id from `history`, or an item. Default: "
+            "the most recent entries.",
         ),
         Argument(
-            "limit", "int", default=50, least=1, most=100_000, help="The last so many entries."
+            "limit", "int", default=50, least=1, most=100_000, help="Show the last N entries."
         ),
         Argument(
             "export",
             value="FILE",
-            help="Write it, with all that shows it, into a new file as well.",
+            help="Also write the entries and their proofs to a new file.",
         ),
     ),
     effect="read",
     is_by_hand=True,
-    help="Who did what, when and by what right, and what was refused and why.",
-    text="The right is a chain of grants from the founder's key. `tools/verify_audit.py` checks an "
-    "exported file off line, without trust in whoever made it.",
+    help="Show who did what, under which grant, and what was rejected.",
+    text="Each entry is authorized by a chain of grants that starts at the founder's key. "
+    "`tools/verify_audit.py` verifies an exported file offline, without trusting its exporter.",
     answer="`what, name, entries, chains, file`; see docs/reference/json.md",
-    errors=((3, "nothing of that name"), (4, "several have that name, or FILE exists")),
+    errors=((3, "nothing has that name"), (4, "the name is ambiguous, or FILE exists")),
 )
 
 FAMILY: Final = Family(
-    "access", "Rights", (_APPROVE, _ROLES, _ROLE, _GRANT, _REVOKE, _RECOVER, _ADOPT, _AUDIT)
+    "access", "Permissions", (_APPROVE, _ROLES, _ROLE, _GRANT, _REVOKE, _RECOVER, _ADOPT, _AUDIT)
 )

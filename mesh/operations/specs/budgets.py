@@ -12,8 +12,8 @@ USD_MAX: Final = 10**7
 SECONDS_MAX: Final = 10**9
 
 _ITEM: Final = Argument("node", required=True, place="ITEM", help="The project, swarm or task.")
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
 _BUDGET: Final = (
     "`of, period_s, limits, used, unpriced_runs, percent, state`; `limits` and `used` have "
     "`runs, tokens, cost_usd`, and `state` is `ok`, `warning` or `exhausted`"

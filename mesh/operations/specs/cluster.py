@@ -1,4 +1,4 @@
-"""Rows: operations on the mesh and this node."""
+"""Operation specs for the mesh and this node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-#: How long `sync` waits if it is to, unless it is said.
+#: The default timeout of `sync --wait` and `leave`, in seconds.
 SYNC_S_DEFAULT: Final = 30.0
 _STOPPED: Final = (5, "the node is not running")
 
@@ -18,19 +18,21 @@ _INVITE: Final = Operation(
             "role",
             default="member",
             bytes_max=64,
-            help="What the ticket allows; `mesh roles` lists them.",
+            help="The role that the ticket grants; see `mesh roles`.",
         ),
-        Argument("under", value="NODE", help="Allow it below this Worknode only. Default: all."),
-        Argument("ttl", default="1h", bytes_max=64, help="How long it may be used: 30m, 2d."),
+        Argument(
+            "under", value="ITEM", help="Limit the new member to this subtree. Default: everything."
+        ),
+        Argument("ttl", default="1h", bytes_max=64, help="How long the ticket is valid: 30m, 2d."),
         Argument(
             "uses",
             "int",
             default=1,
             least=1,
             most=1_000,
-            help="How many tickets; each is for one node.",
+            help="The number of tickets; each admits one node.",
         ),
-        Argument("no_address", "flag", default=False, help="Leave out where this node listens."),
+        Argument("no_address", "flag", default=False, help="Omit this node's addresses."),
         Argument(
             "ephemeral",
             "flag",
@@ -40,12 +42,13 @@ _INVITE: Final = Operation(
     ),
     effect="write",
     is_by_hand=True,
-    help="Print a ticket with which another machine can join.",
-    text="Or several, one on each line. Whoever holds the ticket may use it, so hand it over as "
-    "you would a password. It names the mesh, this node and where it listens.",
+    help="Print a ticket that lets another machine join.",
+    text="Treat a ticket like a password: anyone who has it can use it. It identifies the mesh, "
+    "this node and its addresses. Example: run `mesh invite` here, then `mesh join TICKET` on the "
+    "other machine.",
     answer="`ticket, tickets, expires_at, role`",
     needs="DELEGATE",
-    errors=(_STOPPED, (6, "no capability covers it")),
+    errors=(_STOPPED, (6, "permission denied")),
 )
 
 FAMILY: Final = Family(
@@ -58,14 +61,13 @@ FAMILY: Final = Family(
             "mesh.features.cluster.handlers:status",
             is_by_hand=True,
             help="Show the state of this node and its peers.",
-            text="Only what is measured is shown.",
             answer="see docs/reference/json.md",
             may="read",
         ),
         Operation(
             "peers",
             "mesh.features.cluster.handlers:peers",
-            help="Who is known, where, and how the connection stands.",
+            help="List the known peers with their addresses and connection states.",
             answer="a list, as in `status`",
             may="read",
         ),
@@ -73,9 +75,7 @@ FAMILY: Final = Family(
             "forget",
             "mesh.features.cluster.handlers:forget",
             (
-                Argument(
-                    "peer", required=True, place="PEER", help="Its name, or how its id begins."
-                ),
+                Argument("peer", required=True, place="PEER", help="The node's name or id prefix."),
                 Argument(
                     "everywhere",
                     "flag",
@@ -83,11 +83,15 @@ FAMILY: Final = Family(
                     help="Remove it from the lists of all nodes. Needs ADMIN.",
                 ),
             ),
-            help="Remove a peer that is gone from this node's list.",
-            text="Nothing is taken from it: its work and its rights stay, and if it calls again it "
-            "is back on the list.",
+            help="Remove a departed peer from this node's list.",
+            text="Nothing is revoked: the peer keeps its work and its permissions, and is listed "
+            "again if it reconnects.",
             answer="the peer, as in `status`, and `everywhere`",
-            errors=((3, "no such peer"), (4, "several have that name"), (5, "it is connected")),
+            errors=(
+                (3, "no such peer"),
+                (4, "the name is ambiguous"),
+                (5, "the peer is connected"),
+            ),
         ),
         Operation(
             "sync",
@@ -97,7 +101,7 @@ FAMILY: Final = Family(
                     "wait",
                     "flag",
                     default=False,
-                    help="Return when the digests agree with every peer.",
+                    help="Wait until this node's digest matches every peer's.",
                 ),
                 Argument(
                     "timeout",
@@ -106,34 +110,37 @@ FAMILY: Final = Family(
                     least=0,
                     most=3_600,
                     value="S",
-                    help="How long to --wait.",
+                    help="The timeout for --wait, in seconds.",
                 ),
             ),
             is_by_hand=True,
-            help="Compare with all connected peers now.",
-            text='"In sync" means that digests were exchanged.',
+            help="Synchronize with all connected peers now.",
+            text='"In sync" means that the nodes exchanged digests and they matched.',
             answer="`in_sync, peers`",
-            errors=(_STOPPED, (7, "they do not agree within --timeout")),
+            errors=(_STOPPED, (7, "the nodes are not in sync within --timeout")),
             may="read",
         ),
         Operation(
             "backup",
             "mesh.features.backup.handlers:backup",
             (
-                Argument("file", required=True, place="FILE", help="A new file."),
+                Argument("file", required=True, place="FILE", help="The file to create."),
                 Argument(
                     "passphrase_file",
                     value="PATH",
-                    help="A file with the passphrase, without which nobody reads it.",
+                    help="Encrypt the backup with the passphrase in this file.",
                 ),
-                Argument("no_files", "flag", default=False, help="Leave out attached files."),
+                Argument("no_files", "flag", default=False, help="Omit attached files."),
             ),
             is_by_hand=True,
-            help="Write the whole home into one new file, and check it.",
-            text="The node goes on meanwhile. The file has the node's secret key: keep it as "
-            "private as the home. `mesh restore` makes a home of it.",
+            help="Back up the home to a new file and verify it.",
+            text="The node keeps running. The backup contains the node's secret key, so protect "
+            "it like the home itself. `mesh restore` restores it.",
             answer="`file, bytes, entries, files`",
-            errors=((1, "the home is damaged, or the disk refused"), (4, "the file exists")),
+            errors=(
+                (1, "the home is damaged, or the file could not be written"),
+                (4, "the file exists"),
+            ),
         ),
         Operation(
             "upgrade",
@@ -143,36 +150,36 @@ FAMILY: Final = Family(
                     "check",
                     "flag",
                     default=False,
-                    help="Say who runs which version, and what does not work between them.",
+                    help="List each member's version and any incompatibilities.",
                 ),
             ),
             is_by_hand=True,
-            help="Whether the versions of all members work together.",
-            text="Exit code 1 if something does not. Of who is not connected nobody knows the "
-            "version. Nothing is installed.",
+            help="Check that the members' versions are compatible.",
+            text="Exits with code 1 if they are not. The version of a disconnected member is "
+            "unknown. Nothing is installed.",
             answer="`version, rules, members`, each with `node_id, name, version, problems`",
-            errors=((2, "without --check"),),
+            errors=((2, "--check is missing"),),
         ),
         Operation(
             "rename",
             "mesh.features.cluster.leave:rename",
-            (Argument("name", required=True, place="NAME", help="What it is to be called."),),
+            (Argument("name", required=True, place="NAME", help="The new name."),),
             effect="write",
-            help="Call this node by another name, everywhere.",
+            help="Rename this node throughout the mesh.",
             answer="`node_id, name, was`",
             needs="OWN",
-            errors=((4, "another member has that name"), (6, "no capability covers it")),
+            errors=((4, "another member has that name"), (6, "permission denied")),
         ),
         Operation(
             "leave",
             "mesh.features.cluster.leave:leave",
             (
-                Argument("yes", "flag", default=False, help="Do it without asking."),
+                Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
                 Argument(
                     "force",
                     "flag",
                     default=False,
-                    help="Even if something is lost by it; it says what.",
+                    help="Leave even if something would be lost.",
                 ),
                 Argument(
                     "timeout",
@@ -181,25 +188,25 @@ FAMILY: Final = Family(
                     least=0,
                     most=3_600,
                     value="S",
-                    help="How long to wait until a member has all that was written here.",
+                    help="Seconds to wait for another member to receive this node's writes.",
                 ),
             ),
             is_by_hand=True,
-            help="Leave the mesh for good: this node's key and its copy are deleted.",
-            text="What its agents hold is given back first, and what was written here stays in the "
-            "mesh. To come back takes a new invitation; `mesh down` is for a while.",
+            help="Leave the mesh permanently and delete this node's key and data.",
+            text="The claims of this node's agents are released first. Its writes remain in the "
+            "mesh. Rejoining requires a new ticket; to stop temporarily, use `mesh down`.",
             answer="`node_id, name, mesh, members, home, done`",
             errors=(
-                (2, "nobody can be asked, and --yes is missing"),
-                (5, "it is the last one, has founded the mesh, or does not run"),
-                (7, "no member has everything within --timeout"),
+                (2, "there is no terminal and --yes is missing"),
+                (5, "the node is the last member, is the founder, or is not running"),
+                (7, "no member received all writes within --timeout"),
             ),
         ),
         Operation(
             "down",
             "mesh.features.cluster.handlers:down",
             is_by_hand=True,
-            help="Stop the node; nothing is lost.",
+            help="Stop the node. Its data is kept.",
             answer="`was_running`, and `node_id` if it was",
         ),
     ),

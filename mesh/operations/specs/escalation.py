@@ -1,4 +1,4 @@
-"""Rows: operations that call people when work is stuck."""
+"""Operation specs for escalation: notifying people when work is stuck."""
 
 from __future__ import annotations
 
@@ -6,29 +6,29 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
-_SHOWN: Final = "`of, said_at, path, open`; `path` is a list of `whom, after_s`, `open` one of "
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
+_SHOWN: Final = "`of, said_at, path, open`; `path` is a list of `whom, after_s`, `open` a list of "
 _OPEN: Final = "`id, short, title, about, since, called`"
 
 FAMILY: Final = Family(
     "escalation",
-    "Calling people",
+    "Escalation",
     (
         Operation(
             "escalate",
             "mesh.features.automation.escalation:escalate",
             (
-                Argument("node", required=True, place="NODE", help="What is stuck."),
-                Argument("reason", value="TEXT", help="What is needed."),
+                Argument("node", required=True, place="TASK", help="The stuck task."),
+                Argument("reason", value="TEXT", help="The help that is needed."),
             ),
             effect="write",
             acts=True,
-            help="Call people for a task that is stuck, one after the other.",
-            text="It ends when the task is done, or by `mesh escalation end`.",
-            answer="the escalation: a Worknode of kind `alert`",
+            help="Escalate a stuck task, notifying each contact in turn.",
+            text="The escalation ends when the task is done, or with `mesh escalation end`.",
+            answer="the escalation, an item of kind `alert`",
             needs="CREATE",
-            errors=(_MISSING, (5, "nobody has said whom to call"), _DENIED),
+            errors=(_MISSING, (5, "no escalation path is set"), _DENIED),
             may="work",
         ),
         Operation(
@@ -40,13 +40,13 @@ FAMILY: Final = Family(
                     "texts",
                     required=True,
                     place="WHOM",
-                    help="As for `mesh tell`; the last one is a person: @anna.",
+                    help="Recipients, as for `mesh tell`. The last must be a person: @anna.",
                 ),
-                Argument("every", value="TIME", default="2h", help="From one to the next."),
-                Argument("on", value="NODE", help="For what is below it. Default: everything."),
+                Argument("every", value="TIME", default="2h", help="The delay between contacts."),
+                Argument("on", value="ITEM", help="Apply to this subtree. Default: everything."),
             ),
             effect="write",
-            help="Say whom to call when work is stuck, in which order.",
+            help="Set the contacts to notify, in order, when work is stuck.",
             answer=_SHOWN + _OPEN,
             needs="WRITE",
             errors=(_MISSING, _DENIED),
@@ -55,9 +55,9 @@ FAMILY: Final = Family(
         Operation(
             "escalation_show",
             "mesh.features.automation.escalation:show",
-            (Argument("node", place="NODE", help="Default: the whole mesh."),),
+            (Argument("node", place="ITEM", help="Default: the whole mesh."),),
             effect="read",
-            help="Who is called, and what for now.",
+            help="Show the escalation path and the open escalations.",
             answer=_SHOWN + _OPEN,
             errors=(_MISSING,),
             may="read",
@@ -66,16 +66,21 @@ FAMILY: Final = Family(
             "escalation_end",
             "mesh.features.automation.escalation:end",
             (
-                Argument("alert", required=True, place="ALERT", help="As the message names it."),
+                Argument(
+                    "alert",
+                    required=True,
+                    place="ALERT",
+                    help="The alert id from the notification.",
+                ),
                 Argument("note", value="TEXT", help="What was done."),
             ),
             effect="write",
-            help="Say that somebody sees to it, so that nobody else is called.",
+            help="End an escalation, so that no further contact is notified.",
             answer="the escalation",
             needs="WRITE",
-            errors=(_MISSING, (5, "it is none"), _DENIED),
+            errors=(_MISSING, (5, "the item is not an escalation"), _DENIED),
             may="work",
         ),
     ),
-    groups=(("escalation", "Whom to call when work is stuck."),),
+    groups=(("escalation", "Manage who is notified when work is stuck."),),
 )

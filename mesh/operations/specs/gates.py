@@ -1,4 +1,4 @@
-"""Rows: operations on gates, which say what must hold before a task counts as completed."""
+"""Operation specs for gates, the checks that a task must pass before it is completed."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
-_ON: Final = Argument("on", value="NODE", help="For the tasks below it. Default: all tasks.")
-_NAME: Final = Argument("name", required=True, place="NAME", help="What it is called.")
-_GATE: Final = "`name, of`, and what it asks for"
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
+_ON: Final = Argument("on", value="ITEM", help="Apply to the tasks in this subtree. Default: all.")
+_NAME: Final = Argument("name", required=True, place="NAME", help="The gate's name.")
+_GATE: Final = "`name, of` and the gate's requirements"
 
 FAMILY: Final = Family(
     "gates",
@@ -21,26 +21,41 @@ FAMILY: Final = Family(
             "mesh.features.policy.gates:add",
             (
                 _NAME,
-                Argument("run", value="COMMAND", help="This must end well: 'make test'."),
+                Argument("run", value="COMMAND", help="A command that must succeed: 'make test'."),
                 Argument(
-                    "coverage", "int", least=1, most=100, value="N", help="Percent of the lines."
+                    "coverage",
+                    "int",
+                    least=1,
+                    most=100,
+                    value="N",
+                    help="Minimum line coverage, in percent.",
                 ),
                 Argument(
-                    "report", value="FILE", bytes_max=1_024, help="Where they are counted, as lcov."
+                    "report",
+                    value="FILE",
+                    bytes_max=1_024,
+                    help="The coverage report, in lcov format.",
                 ),
                 Argument(
-                    "complexity", "int", least=1, value="N", help="Of each function, at most."
+                    "complexity",
+                    "int",
+                    least=1,
+                    value="N",
+                    help="Maximum complexity of a function.",
                 ),
-                Argument("lines", "int", least=1, value="N", help="Of each function, at most."),
+                Argument("lines", "int", least=1, value="N", help="Maximum lines in a function."),
                 Argument(
-                    "documented", "flag", default=False, help="Each public function says what for."
+                    "documented",
+                    "flag",
+                    default=False,
+                    help="Require documentation of public functions.",
                 ),
                 Argument("human", "flag", default=False, help="Require a person's `mesh review`."),
-                Argument("where", value="CONDITION", help="Only for tasks of which this is true."),
+                Argument("where", value="CONDITION", help="Apply only to tasks that match."),
                 _ON,
             ),
             effect="write",
-            help="Say what must hold before a task counts as completed.",
+            help="Add a check that tasks must pass before they are completed.",
             answer=_GATE,
             needs="PLAN",
             errors=(_MISSING, _DENIED),
@@ -48,9 +63,9 @@ FAMILY: Final = Family(
         Operation(
             "gate_list",
             "mesh.features.policy.gates:list_",
-            (_ON._replace(help="What holds for this and below it. Default: all."),),
+            (_ON._replace(help="List the gates that apply in this subtree. Default: all."),),
             effect="read",
-            help="Which gates there are, and what was completed without passing them.",
+            help="List the gates, and the tasks completed without passing them.",
             answer="`gates`, a list of " + _GATE + "; `unattested`, a list of `id, short, title`",
             errors=(_MISSING,),
         ),
@@ -59,8 +74,8 @@ FAMILY: Final = Family(
             "mesh.features.policy.gates:remove",
             (_NAME, _ON),
             effect="write",
-            help="Take a gate out.",
-            answer="what it was",
+            help="Remove a gate.",
+            answer="the removed gate",
             needs="PLAN",
             errors=((3, "no such gate"), _DENIED),
         ),
@@ -68,36 +83,38 @@ FAMILY: Final = Family(
             "gate_check",
             "mesh.features.tasks.review:gate_check",
             (
-                Argument("node", place="NODE", help="The task. Default: that of `mesh work`."),
                 Argument(
-                    "all", "flag", default=False, help="All files, and not only changed ones."
+                    "node", place="TASK", help="The task. Default: the current `mesh work` task."
+                ),
+                Argument(
+                    "all", "flag", default=False, help="Check all files, not only the changed ones."
                 ),
             ),
             acts=True,
             effect="read",
-            help="Measure what a task has to fulfil, in this folder.",
-            text="Of a task that was delivered its commit is measured, and the outcome is written: "
-            "it is completed, or goes back with the findings. Else nothing is written. It runs "
-            "what the gates say, and the tests that agents wrote.",
+            help="Run a task's gates in the current folder.",
+            text="For a delivered task, this checks its commit and records the outcome: the task "
+            "is accepted, or sent back with the findings. Otherwise nothing is recorded. It "
+            "executes the gates' commands, and with them any tests that agents wrote.",
             answer="`id, title, is_check, commit, findings, status`",
-            errors=(_MISSING, (5, "something does not hold"), (7, "its commit is not here yet")),
+            errors=(_MISSING, (5, "a gate failed"), (7, "the commit has not arrived yet")),
         ),
         Operation(
             "gate_verdict",
             "mesh.features.tasks.review:gate_verdict",
             (
-                Argument("node", required=True, help="The task that checks another."),
-                Argument("findings", "texts", default=(), help="What does not hold."),
-                Argument("commit", bytes_max=64, help="The commit that was measured."),
+                Argument("node", required=True, help="The check task."),
+                Argument("findings", "texts", default=(), help="The failed requirements."),
+                Argument("commit", bytes_max=64, help="The commit that was checked."),
             ),
             acts=True,
             effect="write",
             is_command=False,
-            help="What a validator has found.",
+            help="Record a validator's verdict.",
             answer="the task that was checked",
             needs="APPROVE and CLAIM",
-            errors=(_MISSING, (5, "it checks nothing"), _DENIED),
+            errors=(_MISSING, (5, "the task is not a check"), _DENIED),
         ),
     ),
-    groups=(("gate", "What must hold before a task counts as completed."),),
+    groups=(("gate", "Manage the checks that tasks must pass."),),
 )

@@ -1,4 +1,4 @@
-"""Rows: how this node does."""
+"""Operation specs for metrics and health checks."""
 
 from __future__ import annotations
 
@@ -17,11 +17,12 @@ FAMILY: Final = Family(
                 Argument(
                     "format",
                     choices=("prometheus", "influx"),
-                    help="As the lines of a monitoring system.",
+                    help="Print in the format of a monitoring system.",
                 ),
             ),
-            help="Figures of this node, its disk, and its agents' work.",
-            text="Measured now, or counted since the node's start; of agents it is the last hour.",
+            help="Show metrics for this node, its disk and its agents.",
+            text="Gauges are measured now, and counters run from the node's start. Agent metrics "
+            "cover the last hour.",
             answer="`node, mesh, disk, storage, operations, tasks, agents`; with --format also "
             "`lines`",
             errors=((5, "the node is not running"),),
@@ -30,8 +31,8 @@ FAMILY: Final = Family(
             "health",
             "mesh.features.monitoring.handlers:health",
             is_by_hand=True,
-            help="Check this node now.",
-            text="Exit code 1 if a critical check fails.",
+            help="Run this node's health checks.",
+            text="Exits with code 1 if a critical check fails.",
             answer="a list of `check, ok, critical, took_ms, problems`",
             may="read",
         ),

@@ -1,4 +1,4 @@
-"""Rows: operations on kinds of Worknodes."""
+"""Operation specs for kinds, the types of items."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ FAMILY: Final = Family(
             "kind_list",
             "mesh.features.tree.kinds:kind_list",
             effect="read",
-            help="The kinds that there are.",
-            text="A field that every kind has is not among the `fields`.",
+            help="List the kinds and their fields.",
+            text="`fields` omits the fields that all kinds share.",
             answer=f"a list of {_ANSWER}",
             may="read",
         ),
@@ -25,27 +25,30 @@ FAMILY: Final = Family(
             "kind_add",
             "mesh.features.tree.kinds:kind_add",
             (
-                Argument("name", required=True, place="NAME", help="What it is called."),
+                Argument("name", required=True, place="NAME", help="The kind's name."),
                 Argument(
                     "fields",
                     "texts",
                     default=(),
                     option="--field",
                     value="FIELD",
-                    help="`size:int`, `parts:set:node`, `taste=sweet,sour`; else text. Repeatable.",
+                    help="A field: `size:int`, `parts:set:node`, `taste=sweet,sour`. The default "
+                    "type is text. Repeatable.",
                 ),
                 Argument(
-                    "status", value="A,B,…", help="What its status may be, the first at once."
+                    "status",
+                    value="A,B,…",
+                    help="The allowed statuses; the first is the initial one.",
                 ),
-                Argument("about", value="TEXT", help="What it is, in a few words."),
+                Argument("about", value="TEXT", help="A short description."),
             ),
             effect="write",
-            help="Register a kind, or add to one.",
-            text="What was registered before stays; a kind that ships cannot be changed.",
+            help="Register a kind, or extend an existing one.",
+            text="Existing definitions are kept. Built-in kinds cannot be changed.",
             answer=_ANSWER,
             needs="ADMIN",
-            errors=((4, "a kind of that name ships"), (6, "no capability covers it")),
+            errors=((4, "a built-in kind has that name"), (6, "permission denied")),
         ),
     ),
-    groups=(("kind", "List the kinds of Worknodes, or add one."),),
+    groups=(("kind", "List or add kinds of items."),),
 )

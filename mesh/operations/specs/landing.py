@@ -73,7 +73,7 @@ _LINK: Final = Operation(
     "link",
     f"{_PACKAGE}.link:link",
     (
-        _TASK._replace(place="NODE", help="The project."),
+        _TASK._replace(place="ITEM", help="The project."),
         _text("repository", "The first commit of its repository; none removes the link.")._replace(
             is_typed=False
         ),
@@ -82,7 +82,7 @@ _LINK: Final = Operation(
     help="Link this git repository to a project.",
     answer="the project",
     needs="WRITE",
-    errors=((3, "no such Worknode"), _DENIED),
+    errors=((3, "no such item"), _DENIED),
     is_by_hand=True,
 )
 

@@ -1,4 +1,4 @@
-"""Rows: operations on membranes, which say what events of a place are told outside."""
+"""Operation specs for membranes, which filter the events that leave a subtree."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
-_NODE: Final = Argument("node", required=True, place="NODE", help="A place: a swarm, a project.")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
+_NODE: Final = Argument(
+    "node", required=True, place="ITEM", help="The subtree's root, such as a swarm."
+)
 _SHOWN: Final = "`of, version, pass, where, rename, drop, accept`"
 
 FAMILY: Final = Family(
@@ -25,31 +27,36 @@ FAMILY: Final = Family(
                     "texts",
                     default=(),
                     value="TYPE",
-                    help="What is told outside: task.completed, build.*. Repeatable.",
+                    help="An event type to let out: task.completed, build.*. Repeatable.",
                 ),
-                Argument("where", value="CONDITION", help="Only of Worknodes that fulfil this."),
+                Argument("where", value="CONDITION", help="Only events of items that match."),
                 Argument(
-                    "rename", "pairs", default=(), value="TYPE=NAME", help="As it is told outside."
+                    "rename",
+                    "pairs",
+                    default=(),
+                    value="TYPE=NAME",
+                    help="Rename an event as it leaves.",
                 ),
                 Argument(
                     "drop",
                     "texts",
                     default=(),
                     value="FIELD",
-                    help="A field of events' data that stays inside. Repeatable.",
+                    help="A field to remove from outgoing events. Repeatable.",
                 ),
                 Argument(
                     "accept",
                     "texts",
                     default=(),
                     value="TYPE:FIELDS",
-                    help="What `mesh emit` may tell of it, and what data that needs. Repeatable.",
+                    help="A type that `mesh emit` may use here, with its required fields. "
+                    "Repeatable.",
                 ),
             ),
             effect="write",
-            help="Say which events of a place are told to who follows from outside.",
-            text="Who asks for them by `mesh watch --outside` hears no others. Without --pass: "
-            "tasks that are completed or have failed, as of swarms that say nothing.",
+            help="Set the filter for events that leave a subtree.",
+            text="The filter applies to `mesh watch --outside`. Without --pass, only "
+            "task.completed and task.failed are let out, as for a swarm that has no membrane.",
             answer=_SHOWN,
             needs="PLAN",
             errors=(_MISSING, _DENIED),
@@ -59,7 +66,7 @@ FAMILY: Final = Family(
             "mesh.features.events.membranes:show",
             (_NODE,),
             effect="read",
-            help="Which membranes are around a Worknode, the innermost first.",
+            help="List the membranes that enclose an item, innermost first.",
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
         ),
@@ -68,11 +75,11 @@ FAMILY: Final = Family(
             "mesh.features.events.membranes:remove",
             (_NODE,),
             effect="write",
-            help="Take the membrane of a place away.",
+            help="Remove a subtree's membrane.",
             answer=_SHOWN,
             needs="PLAN",
-            errors=((3, "it has none of its own"), _DENIED),
+            errors=((3, "the item has no membrane of its own"), _DENIED),
         ),
     ),
-    groups=(("membrane", "Which events of a place are told outside."),),
+    groups=(("membrane", "Filter the events that leave a subtree."),),
 )

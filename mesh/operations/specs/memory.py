@@ -1,4 +1,4 @@
-"""Rows: what coding agents are told, and what is remembered for them."""
+"""Operation specs for coding agents: context, shared memory, messages, hooks and MCP."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from mesh.operations.spec import Argument, Family, Operation
 #: The coding agents whose hooks are supported.
 TOOLS: Final = ("claude", "codex", "cursor", "gemini", "opencode")
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
 
 _PRIME: Final = Operation(
     "prime",
@@ -19,9 +19,9 @@ _PRIME: Final = Operation(
     effect="read",
     acts=True,
     is_quiet=True,
-    help="What an agent has to know to go on, in one short text.",
-    text="What it holds, what is ready, what was decided and solved, and the commands. At most "
-    "1,500 tokens. Where there is no mesh it says nothing, and that is no error.",
+    help="Print the context that an agent needs to start or resume work.",
+    text="Lists the agent's claims, ready tasks, decisions, known fixes and the main commands, in "
+    "at most 1,500 tokens. Without a mesh, it prints nothing and succeeds.",
     answer="`mesh, node, agent, session, running, claims, ready, broken, blocked, "
     "ended, decisions, errors, notes`",
     may="read",
@@ -29,38 +29,47 @@ _PRIME: Final = Operation(
 )
 
 _CONTINUE: Final = _PRIME._replace(
-    name="continue", sent_as="prime", help="The same as `prime`.", text="", answer="the same"
+    name="continue",
+    sent_as="prime",
+    help="Print an agent's context, like `prime`.",
+    text="",
+    answer="as `prime`",
 )
 
 _UNDER: Final = Argument(
-    "under", value="NODE", help="Where it stands, in place of the folder `memory` of the mesh."
+    "under", value="ITEM", help="Store it below this item. Default: the `memory` folder."
 )
-_LIMIT: Final = Argument("limit", "int", default=10, least=1, most=100, help="At most so many.")
-_SAID: Final = "`id, short, kind, title, status, at, by`"
+_LIMIT: Final = Argument(
+    "limit", "int", default=10, least=1, most=100, help="The maximum number of results."
+)
+_RECORD: Final = "`id, short, kind, title, status, at, by`"
 
 _DECIDE: Final = Operation(
     "decide",
     "mesh.features.memory.handlers:decide",
     (
-        Argument("question", required=True, place="QUESTION", help="What was to be decided."),
-        Argument("choice", required=True, value="TEXT", help="What was chosen."),
+        Argument(
+            "question", required=True, place="QUESTION", help="The question that was decided."
+        ),
+        Argument("choice", required=True, value="TEXT", help="The chosen option."),
         Argument("why", value="TEXT", help="The reason."),
         Argument(
             "rejected",
             "texts",
             default=(),
             value="TEXT",
-            help="What was not chosen, and why not: `Redis: a server`. Repeatable.",
+            help="A rejected option and why: `Redis: needs a server`. Repeatable.",
         ),
-        Argument("confidence", value="0-1", help="How sure that is."),
-        Argument("supersedes", value="NODE", help="A decision that does not hold any more."),
+        Argument("confidence", value="0-1", help="Your confidence in the decision."),
+        Argument("supersedes", value="ITEM", help="An earlier decision that this replaces."),
         _UNDER,
     ),
     effect="write",
     acts=True,
-    help="Keep a decision, for everybody who comes to the same question.",
-    text="It is related to the tasks that the caller holds.",
-    answer=f"{_SAID}, `question, choice, rationale, made_by`",
+    help="Record a decision for other agents and people.",
+    text="It is linked to the tasks that you have claimed. Example: `mesh decide 'Which "
+    "database?' --choice SQLite --why 'No server to run'`.",
+    answer=f"{_RECORD}, `question, choice, rationale, made_by`",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
     may="work",
@@ -71,14 +80,14 @@ _REMEMBER: Final = Operation(
     "remember",
     "mesh.features.memory.handlers:remember",
     (
-        Argument("text", required=True, place="TEXT", help="What others should know."),
+        Argument("text", required=True, place="TEXT", help="The note."),
         _UNDER,
     ),
     effect="write",
     acts=True,
-    help="Keep a note for all agents and people.",
-    text="`mesh archive` takes it away again.",
-    answer=f"{_SAID}, `body`",
+    help="Record a note for all agents and people.",
+    text="`mesh archive` removes it.",
+    answer=f"{_RECORD}, `body`",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
     may="work",
@@ -90,14 +99,14 @@ _RECALL: Final = Operation(
     "mesh.features.memory.handlers:recall",
     (
         Argument(
-            "text", place="WORDS", help="What it was about; without, the newest.", is_words=True
+            "text", place="WORDS", help="Search terms. Default: list the newest.", is_words=True
         ),
-        Argument("kind", choices=("decision", "error", "note"), help="Only these."),
+        Argument("kind", choices=("decision", "error", "note"), help="Only this kind."),
         _LIMIT,
     ),
     effect="read",
-    help="Find decisions, errors and notes by their words, best first.",
-    answer=f"a list of {_SAID}, with what each says",
+    help="Search decisions, errors and notes, best match first.",
+    answer=f"a list of {_RECORD} and each record's content",
     may="read",
     subtree=(),
 )
@@ -106,19 +115,19 @@ _ERROR_ADD: Final = Operation(
     "error_add",
     "mesh.features.memory.handlers:error_add",
     (
-        Argument("text", place="TEXT", file="message", help="The message, as it was printed."),
-        Argument("fix", value="TEXT", help="What solved it."),
-        Argument("cause", value="TEXT", help="What was behind it."),
-        Argument("where", value="FILE", help="The file that it was about."),
+        Argument("text", place="TEXT", file="message", help="The error message, as printed."),
+        Argument("fix", value="TEXT", help="The fix."),
+        Argument("cause", value="TEXT", help="The root cause."),
+        Argument("where", value="FILE", help="The file in which it occurred."),
         _UNDER,
     ),
     effect="write",
     acts=True,
-    help="Keep an error, and what solved it.",
-    text="The same error is kept once, whatever its paths, numbers and addresses are, and has the "
-    "fix that any machine has found.",
-    answer=f"{_SAID}, `error, fix, root_cause, file`, and `known`: a list of the same for errors "
-    "like it that have a fix",
+    help="Record an error and its fix.",
+    text="Errors that differ only in paths, numbers and addresses share one record, so a fix "
+    "found on any machine applies to all of them.",
+    answer=f"{_RECORD}, `error, fix, root_cause, file`, and `known`: a list of similar errors that "
+    "have a fix",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
     may="work",
@@ -129,16 +138,16 @@ _ERROR_FIND: Final = Operation(
     "error_find",
     "mesh.features.memory.handlers:error_find",
     (
-        Argument("text", place="TEXT", file="message", help="The message, as it was printed."),
-        Argument("matching", value="PATTERN", help="In place of TEXT: a regular expression."),
+        Argument("text", place="TEXT", file="message", help="The error message, as printed."),
+        Argument("matching", value="PATTERN", help="Search by regular expression instead."),
         _LIMIT,
     ),
     effect="read",
-    help="Find what solved an error before.",
-    text="Paths, numbers and addresses in the message do not matter. Patterns are those of RE2, "
-    "which cost no more than the text is long; they need the package google-re2 beside the node.",
-    answer=f"a list of {_SAID}, `error, fix, root_cause, file, likeness`, best first",
-    errors=((5, "patterns are not installed"),),
+    help="Find known fixes for an error.",
+    text="Paths, numbers and addresses in the message are ignored. Patterns use RE2 syntax and "
+    "run in linear time; they require the google-re2 package in the node's environment.",
+    answer=f"a list of {_RECORD}, `error, fix, root_cause, file, likeness`, best first",
+    errors=((5, "google-re2 is not installed"),),
     may="read",
     subtree=(),
 )
@@ -151,16 +160,16 @@ _TELL: Final = Operation(
             "to",
             required=True,
             place="WHOM",
-            help="An agent, a machine, all, or a task: whoever holds it.",
+            help="An agent, a machine, `all`, or a task (meaning its holder).",
         ),
-        Argument("text", required=True, place="TEXT", help="What to say."),
+        Argument("text", required=True, place="TEXT", help="The message."),
     ),
     effect="write",
     acts=True,
-    help="Send a message to an agent, a machine, whoever holds a task, or all.",
+    help="Send a message to an agent, a machine, a task's holder, or all.",
     answer="`id, short, title, from, to, text, at, read_by`",
     needs="CREATE",
-    errors=((3, "nobody is called so"), _DENIED),
+    errors=((3, "no such recipient"), _DENIED),
     may="work",
 )
 
@@ -168,16 +177,14 @@ _INBOX: Final = Operation(
     "inbox",
     "mesh.features.memory.messages:inbox",
     (
-        Argument("node", place="MESSAGE", help="Only this one."),
+        Argument("node", place="MESSAGE", help="Show only this message."),
         Argument("keep", "flag", default=False, help="Do not mark them as read."),
-        Argument(
-            "sent", "flag", default=False, help="Those that you have sent, and who read them."
-        ),
+        Argument("sent", "flag", default=False, help="List your sent messages and who read them."),
     ),
     effect="read",
     acts=True,
-    help="Messages to you that you have not read.",
-    text="They are marked as read by you, which the sender can see.",
+    help="Show your unread messages.",
+    text="They are marked as read, which the sender can see.",
     answer="a list of `id, short, title, from, to, text, at, read_by`",
     needs="WRITE",
     may="read",
@@ -188,17 +195,21 @@ _HOOK: Final = Operation(
     "mesh.features.coding_agents.hooks:hook",
     (
         Argument(
-            "event", required=True, place="EVENT", bytes_max=64, help="As the agent calls it."
+            "event", required=True, place="EVENT", bytes_max=64, help="The agent's name for it."
         ),
-        Argument("tool", required=True, option="--for", choices=TOOLS, help="Which agent."),
+        Argument("tool", required=True, option="--for", choices=TOOLS, help="The coding agent."),
         Argument(
-            "others", "texts", default=(), is_typed=False, help="Other names of the same session."
+            "others", "texts", default=(), is_typed=False, help="Aliases of the same session."
         ),
-        Argument("text", is_typed=False, help="What a tool has printed that failed."),
+        Argument("text", is_typed=False, help="The output of a failed tool call."),
         Argument(
-            "paths", "texts", default=(), is_typed=False, help="Files that a tool is to change."
+            "paths",
+            "texts",
+            default=(),
+            is_typed=False,
+            help="Files that a tool is about to change.",
         ),
-        Argument("folder", bytes_max=4_096, is_typed=False, help="Where these names begin."),
+        Argument("folder", bytes_max=4_096, is_typed=False, help="The base of relative paths."),
         Argument("subagent", bytes_max=256, is_typed=False, help="The subagent that is calling."),
         Argument(
             "unsure",
@@ -212,14 +223,14 @@ _HOOK: Final = Operation(
             "flag",
             default=False,
             is_typed=False,
-            help="Whether an agent that stops goes on by itself, or is to be left alone.",
+            help="Whether the agent is already continuing because of a stop hook.",
         ),
     ),
     acts=True,
     is_quiet=True,
-    help="What coding agents call at each moment of a session; `mesh setup` sees to it.",
-    text="Reads the event as JSON from standard input, and prints what that agent expects. It "
-    "never fails: where no node runs, the agent goes on.",
+    help="Handle a coding agent's hook event (installed by `mesh setup`).",
+    text="Reads the event as JSON from standard input and prints the response that the agent "
+    "expects. It never fails: if no node is running, the agent continues.",
     answer="`text, halts`",
     may="work",
 )
@@ -233,21 +244,21 @@ _MCP: Final = Operation(
             required=True,
             bytes_max=5 * 1024 * 1024,
             is_typed=False,
-            help="Of the protocol, as JSON text.",
+            help="One JSON-RPC message, as text.",
         ),
         Argument(
             "process",
             bytes_max=128,
             is_typed=False,
-            help="The process with which the session ends.",
+            help="The process whose exit ends the session.",
         ),
-        Argument("branch", bytes_max=256, is_typed=False, help="Where the caller works."),
+        Argument("branch", bytes_max=256, is_typed=False, help="The caller's git branch."),
         Argument("folder", bytes_max=4_096, is_typed=False, help="The caller's folder."),
     ),
     bytes_max=25 * 1024 * 1024,
-    help="Serve the mesh as tools to an agent, by the Model Context Protocol.",
-    text="Messages come on standard input, and their answers go to standard output.",
-    answer="`reply`: the answer as the protocol has it, or null",
+    help="Serve the mesh to an agent over the Model Context Protocol.",
+    text="Reads requests from standard input and writes responses to standard output.",
+    answer="`reply`: the JSON-RPC response, or null",
     may="read",
     subtree=(),
 )
@@ -256,15 +267,15 @@ _REGISTER: Final = Operation(
     "agent_register",
     "mesh.features.events.emit:register",
     (
-        Argument("role", help="What it is there for."),
-        Argument("model", help="On what it runs."),
-        Argument("capabilities", "texts", default=(), help="What it can do."),
+        Argument("role", help="The agent's role."),
+        Argument("model", help="The agent's model."),
+        Argument("capabilities", "texts", default=(), help="The agent's capabilities."),
     ),
     effect="write",
     acts=True,
     is_command=False,
-    help="Say what an agent is, before its first claim.",
-    answer="the agent's Worknode",
+    help="Register an agent before its first claim.",
+    answer="the agent's item",
     needs="CREATE",
     errors=(_DENIED,),
     may="work",
@@ -274,16 +285,16 @@ _EMIT: Final = Operation(
     "emit",
     "mesh.features.events.emit:emit",
     (
-        Argument("type", required=True, place="TYPE", help="What has happened: `review.done`."),
-        Argument("data", value="JSON", help="More of it, as JSON text."),
-        Argument("about", value="NODE", help="The Worknode that it concerns."),
+        Argument("type", required=True, place="TYPE", help="The event type: `review.done`."),
+        Argument("data", value="JSON", help="The event's data, as JSON."),
+        Argument("about", value="ITEM", help="The item that the event concerns."),
     ),
     effect="write",
     acts=True,
-    help="Tell everybody that something has happened.",
-    text="Who follows hears that a report of this title was created below `events`. A trigger "
-    "hears of it by the condition `kind = report and title = TYPE`.",
-    answer="its Worknode",
+    help="Publish a custom event.",
+    text="The event is stored below `events` as a report whose title is TYPE, and watchers see it "
+    "being created. To match it in a trigger, use `kind = report and title = TYPE`.",
+    answer="the event's item",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
     may="work",
@@ -307,5 +318,5 @@ FAMILY: Final = Family(
         _HOOK,
         _MCP,
     ),
-    groups=(("error", "Keep what solved an error, and find it again."),),
+    groups=(("error", "Record errors and look up their fixes."),),
 )

@@ -1,4 +1,4 @@
-"""Rows: operations on plans, which say what files may be changed."""
+"""Operation specs for plans, which restrict the files that tasks may change."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
 _SHOWN: Final = "`id, short, title, of, phase, phases, agents, files_max`"
-_ON: Final = Argument("on", value="NODE", help="For the tasks below it. Default: all tasks.")
+_ON: Final = Argument("on", value="ITEM", help="Apply to the tasks in this subtree. Default: all.")
 
 FAMILY: Final = Family(
     "plans",
@@ -19,29 +19,29 @@ FAMILY: Final = Family(
             "plan_add",
             "mesh.features.policy.plans:add",
             (
-                Argument("title", place="TITLE", help="What it is called."),
+                Argument("title", place="TITLE", help="The plan's title."),
                 Argument(
                     "phase",
                     "texts",
                     default=(),
                     value="NAME:FILES",
-                    help="What may be changed in a phase: 'build: src/**, *.md'. Repeatable.",
+                    help="A phase and the files it may change: 'build: src/**, *.md'. Repeatable.",
                 ),
                 Argument(
                     "agent",
                     "texts",
                     default=(),
                     value="NAME:FILES",
-                    help="What one agent may change: 'ada*: src/ui/**'. Repeatable.",
+                    help="An agent and the files it may change: 'ada*: src/ui/**'. Repeatable.",
                 ),
                 Argument(
-                    "files", "int", least=1, value="N", help="Files that one task may change."
+                    "files", "int", least=1, value="N", help="Maximum files changed per task."
                 ),
                 _ON,
             ),
             effect="write",
-            help="Say which files may be changed for the tasks below a place.",
-            text="It begins with the first phase, and takes the place of the plan that is there.",
+            help="Restrict which files the tasks in a subtree may change.",
+            text="The plan starts in its first phase and replaces any existing plan on that item.",
             answer=_SHOWN,
             needs="PLAN",
             errors=(_MISSING, _DENIED),
@@ -49,9 +49,9 @@ FAMILY: Final = Family(
         Operation(
             "plan_show",
             "mesh.features.policy.plans:show",
-            (_ON._replace(help="What holds for this. Default: for the whole mesh."),),
+            (_ON._replace(help="Show the plans for this item. Default: the root."),),
             effect="read",
-            help="Which plans hold, the nearest first.",
+            help="Show the plans that apply, nearest first.",
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
         ),
@@ -60,7 +60,7 @@ FAMILY: Final = Family(
             "mesh.features.policy.plans:phase",
             (Argument("phase", required=True, place="PHASE", help="The phase, or `end`."), _ON),
             effect="write",
-            help="Go to another phase of a plan, or end it.",
+            help="Switch a plan to another phase, or end it.",
             answer=_SHOWN,
             needs="PLAN",
             errors=((3, "there is no plan"), _DENIED),
@@ -69,17 +69,20 @@ FAMILY: Final = Family(
             "plan_check",
             "mesh.features.policy.plans:check",
             (
-                Argument("paths", "texts", required=True, place="PATH", help="Files."),
-                _ON._replace(help="The task. Default: those that you hold."),
-                Argument("folder", bytes_max=4_096, is_typed=False, help="Where PATH begins."),
+                Argument("paths", "texts", required=True, place="PATH", help="The files to check."),
+                _ON._replace(help="The task. Default: those that you have claimed."),
+                Argument(
+                    "folder", bytes_max=4_096, is_typed=False, help="The base of relative paths."
+                ),
             ),
             effect="write",
             acts=True,
-            help="Whether you may change these files now.",
-            text="A refusal is told to who plans, as it is where coding agents and git ask.",
-            answer="a list of `path, file`: its place in the repository",
+            help="Check whether you may change these files now.",
+            text="A violation is reported to the planner, as it is by the coding agent and git "
+            "hooks.",
+            answer="a list of `path, file`; `file` is the path within the repository",
             errors=(_MISSING, (5, "plan_violation: the plan does not allow it")),
         ),
     ),
-    groups=(("plan", "Which files may be changed, in which phase and by whom."),),
+    groups=(("plan", "Restrict which files may be changed, by phase and agent."),),
 )

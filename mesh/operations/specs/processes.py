@@ -1,4 +1,4 @@
-"""Rows: operations on processes that nodes look after."""
+"""Operation specs for supervised processes."""
 
 from __future__ import annotations
 
@@ -7,30 +7,32 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 
 _STOPPED: Final = (5, "the node is not running")
-_MISSING: Final = (3, "no such process at this node")
+_MISSING: Final = (3, "no such process on this node")
 _PROCESS: Final = "as in `ps`"
 #: A process identifier has at most 22 bits on Linux.
 _PIDS_MAX: Final = 1 << 22
 
-_NAME: Final = Argument("name", required=True, place="NAME", help="As `mesh ps` shows it.")
-_CALLED: Final = Argument("name", bytes_max=64, help="What it is called. Default: its program.")
+_NAME: Final = Argument("name", required=True, place="NAME", help="The name from `mesh ps`.")
+_NEW_NAME: Final = Argument(
+    "name", bytes_max=64, help="A name for it. Default: the program's name."
+)
 _TYPE: Final = Argument(
     "type",
     default="agent",
     choices=("agent", "service", "task", "swarm"),
-    help="What it is to people.",
+    help="A descriptive category.",
 )
 
 _SPAWN: Final = Operation(
     "spawn",
     "mesh.features.processes.handlers:spawn",
     (
-        _CALLED,
+        _NEW_NAME,
         Argument(
             "restart",
             default="on-failure",
             choices=("always", "on-failure", "never"),
-            help="When it is started again.",
+            help="When to restart it.",
         ),
         _TYPE,
         Argument(
@@ -38,29 +40,37 @@ _SPAWN: Final = Operation(
             "texts",
             default=(),
             value="NAME[=VALUE]",
-            help="A variable for it; without a value, yours. Its value is never shown.",
+            help="Set a variable, or pass on yours. Values are never displayed.",
         ),
-        Argument("memory", value="SIZE", bytes_max=64, help="End it above this: 2G."),
-        Argument("cpu", value="TIME", bytes_max=64, help="End it after so much processor time."),
-        Argument("time", value="TIME", bytes_max=64, help="End it after this time: 8h."),
-        Argument("sandbox", "flag", default=False, help="Let it write in this folder alone."),
+        Argument("memory", value="SIZE", bytes_max=64, help="Stop it above this much memory: 2G."),
+        Argument("cpu", value="TIME", bytes_max=64, help="Stop it after this much CPU time."),
+        Argument("time", value="TIME", bytes_max=64, help="Stop it after this long: 8h."),
+        Argument("sandbox", "flag", default=False, help="Allow writes only in this folder."),
         Argument(
             "health",
             value="PORT[/PATH]",
             bytes_max=1_024,
-            help="Where it answers on this machine.",
+            help="Its health check endpoint on this machine.",
         ),
-        Argument("every", value="TIME", default="30s", bytes_max=64, help="How often it is asked."),
-        Argument("folder", default="/", is_typed=False, help="Where it runs."),
-        Argument("command", "texts", required=True, place="-- COMMAND", help="Its words."),
+        Argument(
+            "every", value="TIME", default="30s", bytes_max=64, help="The health check interval."
+        ),
+        Argument("folder", default="/", is_typed=False, help="The working directory."),
+        Argument(
+            "command", "texts", required=True, place="-- COMMAND", help="The program and arguments."
+        ),
     ),
     is_by_hand=True,
-    help="Start a process, and look after it.",
-    text="The words go to the program as they are, with no shell. It is started again after a "
-    "failure, up to 5 times in a row with growing pauses, and with the node. Only programs on the "
-    "list `programs` of `mesh config` may be started.",
+    help="Start and supervise a process.",
+    text="The arguments are passed unchanged, without a shell. After a failure the process is "
+    "restarted with increasing delays, up to 5 times in a row. It also restarts with the node. "
+    "The program must be listed in the `programs` setting of `mesh config`.",
     answer=_PROCESS,
-    errors=((4, "one of that name runs"), (5, "it is not on the list"), _STOPPED),
+    errors=(
+        (4, "a process with that name is running"),
+        (5, "the program is not allowed"),
+        _STOPPED,
+    ),
 )
 
 FAMILY: Final = Family(
@@ -73,12 +83,12 @@ FAMILY: Final = Family(
             "mesh.features.processes.handlers:register",
             (
                 Argument("pid", "int", required=True, place="PID", least=2, most=_PIDS_MAX),
-                _CALLED,
+                _NEW_NAME,
                 _TYPE,
             ),
-            help="Look after a process that runs already.",
-            text="It is shown and may be stopped, but is never started again, and the end of the "
-            "node is not its end.",
+            help="Monitor a process that is already running.",
+            text="It is listed and can be stopped, but is never restarted, and it keeps running "
+            "when the node stops.",
             answer=_PROCESS,
             errors=((3, "no such process"), _STOPPED),
         ),
@@ -90,15 +100,16 @@ FAMILY: Final = Family(
                     "all",
                     "flag",
                     default=False,
-                    help="Also those that have ended, and those of nodes that are silent.",
+                    help="Include ended processes and those of unresponsive nodes.",
                 ),
             ),
             effect="read",
-            help="Which processes run in the mesh.",
-            text="Only what is there: a node answers for its own, as long as it is heard.",
+            help="List the processes that are running in the mesh.",
+            text="Each node reports its own processes. They are hidden while that node is "
+            "unresponsive.",
             answer="a list of `id, name, type, node, node_id, status, pid, command, environment, "
             "restart, started_at, ended_at, exit_code, reason, restarts, memory_bytes, cpu_s, "
-            "healthy`; the last three of this node's alone",
+            "healthy`; the last three only for this node's processes",
         ),
         Operation(
             "logs",
@@ -106,35 +117,37 @@ FAMILY: Final = Family(
             (
                 _NAME._replace(help="A process's name, or a task."),
                 Argument(
-                    "lines", "int", default=100, least=0, most=10_000, help="At most so many."
+                    "lines", "int", default=100, least=0, most=10_000, help="Show the last N lines."
                 ),
-                Argument("follow", "flag", default=False, help="Go on until it ends."),
+                Argument("follow", "flag", default=False, help="Keep printing until it ends."),
                 Argument("attempt", "int", least=1, help="A task's attempt. Default: the latest."),
-                Argument("after", "int", least=0, is_typed=False, help="Go on from this place."),
+                Argument(
+                    "after", "int", least=0, is_typed=False, help="Resume from this position."
+                ),
             ),
             is_by_hand=True,
             help="Show the output of a process or a task.",
             text="A task's output is that of its `mesh work` command, on any node. Process "
             "names are matched first.",
             answer="`text, place, over, attempt`",
-            errors=(_MISSING, (5, "it is another node's"), _STOPPED),
+            errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
         ),
         Operation(
             "stop",
             "mesh.features.processes.handlers:stop",
             (_NAME,),
-            help="End a process, and all that it has started.",
-            text="It is asked to end, and killed after 5 seconds.",
+            help="Stop a process and its descendants.",
+            text="It is asked to terminate, and killed after 5 seconds.",
             answer=_PROCESS,
-            errors=(_MISSING, (5, "it is another node's"), _STOPPED),
+            errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
         ),
         Operation(
             "restart",
             "mesh.features.processes.handlers:restart",
             (_NAME,),
-            help="End a process if it runs, and start it anew.",
+            help="Restart a process, or start it if it has ended.",
             answer=_PROCESS,
-            errors=(_MISSING, (5, "it is another node's"), _STOPPED),
+            errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
         ),
     ),
 )

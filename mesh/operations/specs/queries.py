@@ -1,4 +1,4 @@
-"""Rows: operations that ask about many Worknodes at once."""
+"""Operation specs for reports, saved views and SQL."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ _REPORT: Final = Operation(
     "report",
     "mesh.features.query.reports:report",
     (
-        Argument("node", place="NODE", help="Of what stands below it. Default: everything."),
-        Argument("since", value="DAY", help="What was finished since: 'this week', 7d, a date."),
-        Argument("until", value="DAY", help="And until. Default: now."),
+        Argument("node", place="ITEM", help="Report on this subtree. Default: everything."),
+        Argument("since", value="DAY", help="Start of the period: 'this week', 7d, a date."),
+        Argument("until", value="DAY", help="End of the period. Default: now."),
     ),
     effect="read",
     help="Summarize the work in a subtree and who did it.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
     "usage, last`; `by` is a list of `who, is_agent, finished, took_s`",
-    errors=((3, "no such Worknode"),),
+    errors=((3, "no such item"),),
     may="read",
 )
 
@@ -27,39 +27,39 @@ _SQL: Final = Operation(
     "sql",
     "mesh.features.query.sql:sql",
     (
-        Argument("query", place="QUERY", help="One SELECT."),
-        Argument("save", value="FILE", help="Keep the tables in a new file, for other tools."),
+        Argument("query", place="QUERY", help="A SELECT statement."),
+        Argument("save", value="FILE", help="Save the tables to a new SQLite file."),
     ),
     effect="read",
     is_by_hand=True,
-    help="Ask in SQL.",
-    text="Of a copy that is made for the question. Tables: worknodes, tasks, fields, comments, "
-    "links.",
+    help="Run a read-only SQL query.",
+    text="The query runs on a temporary copy with the tables worknodes, tasks, fields, comments "
+    "and links. Example: `mesh sql 'SELECT status, count(*) FROM tasks GROUP BY status'`.",
     answer="`columns, rows`, with --save `file, worknodes`",
-    errors=((2, "SQLite refuses it"), (4, "the file exists"), (7, "it took too long")),
+    errors=((2, "SQLite rejected the query"), (4, "the file exists"), (7, "the query timed out")),
 )
 
-_NAME: Final = Argument("name", required=True, place="NAME", help="What it is called.")
-_ASKED: Final = {argument.name: argument for argument in LISTED}
+_NAME: Final = Argument("name", required=True, place="NAME", help="The view's name.")
+_LIST_ARGUMENTS: Final = {argument.name: argument for argument in LISTED}
 
 _VIEW_SAVE: Final = Operation(
     "view_save",
     "mesh.features.query.saved_views:save",
-    (_NAME, *(_ASKED[name] for name in ("where", "sort", "fields", "under"))),
+    (_NAME, *(_LIST_ARGUMENTS[name] for name in ("where", "sort", "fields", "under"))),
     effect="write",
-    help="Keep a question for everybody, under a name.",
-    text="A name that there is gets the new question.",
+    help="Save a query under a name, for all members.",
+    text="An existing view with that name is replaced.",
     answer="`id, name, where, sort, fields, below`",
     needs="WRITE",
-    errors=((2, "the question cannot be read"), (6, "the grant does not cover it")),
+    errors=((2, "the query is invalid"), (6, "permission denied")),
 )
 
 _VIEW_SHOW: Final = Operation(
     "view_show",
     "mesh.features.query.saved_views:show",
-    (_NAME, _ASKED["past"], _ASKED["limit"]),
+    (_NAME, _LIST_ARGUMENTS["past"], _LIST_ARGUMENTS["limit"]),
     effect="read",
-    help="The Worknodes of a kept question.",
+    help="Run a saved query.",
     answer="as `list`",
     errors=((3, "no such view"),),
 )
@@ -67,15 +67,15 @@ _VIEW_SHOW: Final = Operation(
 _VIEW_LIST: Final = Operation(
     "view_list",
     "mesh.features.query.saved_views:views",
-    (_ASKED["limit"],),
+    (_LIST_ARGUMENTS["limit"],),
     effect="read",
-    help="The questions that are kept.",
+    help="List the saved queries.",
     answer="a list of `id, name, where, sort, fields, below`",
 )
 
 FAMILY: Final = Family(
     "queries",
-    "Questions",
+    "Reports and queries",
     (_REPORT, _VIEW_SAVE, _VIEW_SHOW, _VIEW_LIST, _SQL),
-    groups=(("view", "Questions that have a name."),),
+    groups=(("view", "Manage saved queries."),),
 )

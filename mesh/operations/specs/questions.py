@@ -13,8 +13,8 @@ _TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
 _TEXT: Final = Argument(
     "text", required=True, place="TEXT", is_words=True, bytes_max=QUESTION_BYTES_MAX
 )
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
 _RESULT: Final = "the task with `questions`, a list of `text, by, at, attempt, answer`"
 
 FAMILY: Final = Family(

@@ -1,4 +1,4 @@
-"""Rows: operations on what waits: dependencies, assignments, tasks that failed, and waiting."""
+"""Operation specs for dependencies, assignment, requeueing and waiting."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-#: The longest that one call waits; the command asks again until it has an answer.
+#: The longest that one call waits, in seconds. The command repeats the call as needed.
 WAIT_S_MAX: Final = 20
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
 
-_TASK: Final = Argument("node", required=True, place="NODE", help="The task.")
-_ON: Final = Argument("on", required=True, place="ON", help="What it waits for.", is_several=True)
+_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_ON: Final = Argument("on", required=True, place="ON", help="A dependency.", is_several=True)
 _WHO: Final = Argument(
     "who", required=True, place="WHO", help="An agent, a machine or a person.", is_several=True
 )
@@ -23,10 +23,10 @@ _DEP_ADD: Final = Operation(
     "mesh.features.tasks.dependencies:add",
     (_TASK, _ON),
     effect="write",
-    help="Have a task wait for others.",
+    help="Make a task depend on other tasks.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
-    errors=(_MISSING, (5, "they wait for it already"), _DENIED),
+    errors=(_MISSING, (5, "the dependencies would form a cycle"), _DENIED),
     may="work",
     subtree=("node", "on"),
 )
@@ -36,10 +36,10 @@ _DEP_REMOVE: Final = Operation(
     "mesh.features.tasks.dependencies:remove",
     (_TASK, _ON),
     effect="write",
-    help="Have it wait for them no longer.",
+    help="Remove dependencies from a task.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
-    errors=(_MISSING, (5, "it does not wait for them"), _DENIED),
+    errors=(_MISSING, (5, "the task has no such dependency"), _DENIED),
     may="work",
     subtree=("node", "on"),
 )
@@ -49,12 +49,12 @@ _DEP_WAIVE: Final = Operation(
     "mesh.features.tasks.dependencies:waive",
     (_TASK, _ON),
     effect="write",
-    help="Let a task begin although they are not done.",
-    text="For what has failed for good, or will not be done. The dependency stays on record; "
-    "`mesh dep add` makes it count again.",
+    help="Let a task start although these dependencies are not done.",
+    text="Use this for a dependency that has failed permanently or will not be done. It stays on "
+    "record, and `mesh dep add` reinstates it.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
-    errors=(_MISSING, (5, "it does not wait for them"), _DENIED),
+    errors=(_MISSING, (5, "the task has no such dependency"), _DENIED),
     may="work",
     subtree=("node", "on"),
 )
@@ -64,8 +64,8 @@ _DEP_TREE: Final = Operation(
     "mesh.features.tasks.dependencies:tree",
     (_TASK,),
     effect="read",
-    help="What it waits for, and what that waits for.",
-    answer="a list of Worknodes, each with its `depth`, `is_open` and `waived`; the task first",
+    help="Show a task's direct and indirect dependencies.",
+    answer="a list of items, each with its `depth`, `is_open` and `waived`; the task first",
     errors=(_MISSING,),
     may="read",
 )
@@ -93,13 +93,13 @@ _ASSIGN: Final = Operation(
     (
         _TASK,
         _WHO,
-        Argument("remove", "flag", default=False, help="Take it off their lists instead."),
+        Argument("remove", "flag", default=False, help="Unassign instead."),
     ),
     effect="write",
     acts=True,
-    help="Say who is to do a task.",
-    text="Assigned is not claimed: whoever takes it first has it. `mesh list --mine` has what is "
-    "assigned to who asks, who may call himself `me`.",
+    help="Assign a task.",
+    text="Assigning does not claim the task: any agent can still claim it first. WHO may be `me`. "
+    "`mesh list --mine` lists your assignments.",
     answer="the task",
     needs="WRITE",
     errors=(_MISSING, _DENIED),
@@ -113,18 +113,18 @@ _HANDOFF: Final = Operation(
     (
         _TASK,
         Argument("to", required=True, value="WHO", help="An agent or a machine."),
-        Argument("note", value="TEXT", help="What they should know."),
+        Argument("note", value="TEXT", help="A note for the recipient."),
     ),
     effect="write",
     acts=True,
-    help="Give a task that one holds to somebody else.",
-    text="They are told by a message, and have ten minutes to claim it before others are offered "
-    "it.",
+    help="Hand a task that you have claimed to another agent.",
+    text="The recipient gets a message and has ten minutes to claim the task before it is offered "
+    "to others.",
     answer="the task",
     needs="CLAIM",
     errors=(
-        (3, "no such Worknode, or nobody is called so"),
-        (4, "somebody else holds it"),
+        (3, "no such item or recipient"),
+        (4, "another agent has claimed it"),
         _DENIED,
     ),
     may="work",
@@ -133,9 +133,9 @@ _HANDOFF: Final = Operation(
 _REDRIVE: Final = Operation(
     "redrive",
     "mesh.features.tasks.queue:redrive",
-    (Argument("node", place="NODE", help="A task, or what they stand below. Default: all."),),
+    (Argument("node", place="ITEM", help="A task or a subtree. Default: everything."),),
     effect="write",
-    help="Offer again what has failed for good or has expired.",
+    help="Requeue failed or expired tasks.",
     answer="a list of the tasks",
     needs="WRITE",
     errors=(_MISSING, (5, "the task has neither failed nor expired"), _DENIED),
@@ -147,14 +147,14 @@ _WAIT: Final = Operation(
     "wait",
     "mesh.features.tasks.queue:wait",
     (
-        _TASK._replace(help="The Worknode."),
+        _TASK._replace(place="ITEM", help="The item."),
         Argument(
             "for",
             default="completed",
             value="STATUS",
-            help="`ready` is when it can be started.",
+            help="The status to wait for; `ready` means that it can start.",
         ),
-        Argument("timeout", value="TIME", help="Wait no longer than 90s, 10m, …"),
+        Argument("timeout", value="TIME", help="Give up after this long: 90s, 10m."),
         Argument(
             "seconds",
             "number",
@@ -167,12 +167,12 @@ _WAIT: Final = Operation(
     ),
     effect="read",
     is_by_hand=True,
-    help="Wait until a Worknode has a status.",
-    answer="the Worknode, with `reached`",
+    help="Wait until an item reaches a status.",
+    answer="the item, with `reached`",
     errors=(
         _MISSING,
-        (5, "it has ended otherwise, or the node is not running"),
-        (7, "the time is over"),
+        (5, "it ended with another status, or the node is not running"),
+        (7, "the timeout expired"),
     ),
     may="read",
     subtree=("node",),
@@ -192,5 +192,5 @@ FAMILY: Final = Family(
         _DEP_WAIVE,
         _DEP_TREE,
     ),
-    groups=(("dep", "What a task waits for: add, remove, waive, tree."),),
+    groups=(("dep", "Manage dependencies: add, remove, waive, tree."),),
 )

@@ -6,7 +6,7 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-_MISSING: Final = (3, "no such Worknode")
+_MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _ITEM: Final = Argument(
     "node", required=True, place="ITEM", help="A project, swarm or task; / for everything."
@@ -55,7 +55,7 @@ FAMILY: Final = Family(
             effect="write",
             help="Stop offering the tasks of a subtree.",
             text="Running tasks finish. A task can still be claimed by its id.",
-            answer="the Worknode with `running`, the number of its tasks that are still claimed",
+            answer="the item with `running`, the number of its tasks that are still claimed",
             needs="WRITE",
             errors=(_MISSING, _DENIED),
             may="work",
@@ -67,7 +67,7 @@ FAMILY: Final = Family(
             (_ITEM,),
             effect="write",
             help="Offer the tasks of a paused subtree again.",
-            answer="the Worknode",
+            answer="the item",
             needs="WRITE",
             errors=(_MISSING, _DENIED),
             may="work",

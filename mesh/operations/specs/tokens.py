@@ -1,4 +1,4 @@
-"""Rows: who may come in by HTTP, and the page."""
+"""Operation specs for HTTP tokens and the web UI."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-#: What a token allows, in words; else the names of operations.
+#: The access levels of a token. `--may` also accepts operation names.
 MAY: Final = ("read", "work", "all")
 
-_SAID: Final = "`name, session, may, under, created_at, expires_at`"
+_FIELDS: Final = "`name, session, may, under, created_at, expires_at`"
 
 FAMILY: Final = Family(
     "tokens",
-    "Programs and pages",
+    "Web UI and HTTP",
     (
         Operation(
             "ui",
             "mesh.api.http.token_handlers:ui",
             help="Open the web UI in a browser.",
-            text="It shows the board, the tree, agents and machines as they change, and stays "
-            "where it is when the node is started again: `mesh up --http none` closes it. The "
-            "address lets in one browser, once, within ten minutes.",
+            text="It shows the board, the tree, agents and machines live. The printed link logs "
+            "in one browser, once, within ten minutes. The address stays the same when the node "
+            "restarts; `mesh up --http none` turns the server off.",
             answer="`url, expires_at`",
             errors=((5, "the node is not running"),),
             is_by_hand=True,
@@ -30,50 +30,49 @@ FAMILY: Final = Family(
             "token_create",
             "mesh.api.http.token_handlers:token_create",
             (
+                Argument("name", bytes_max=64, help="The token's name. Default: generated."),
                 Argument(
-                    "name", bytes_max=64, help="What it is called. Default: a word and a number."
+                    "ttl", default="30d", bytes_max=64, help="How long it is valid: 12h, 30d."
                 ),
-                Argument("ttl", default="30d", bytes_max=64, help="How long it holds: 12h, 30d."),
                 Argument(
                     "may",
                     "texts",
                     default=(),
                     value="WHAT",
-                    help="`read`, `work` (the default: also what changes Worknodes), `all`, or the "
-                    "name of an operation; repeatable.",
+                    help="`read`, `work` (the default: read and change items), `all`, or an "
+                    "operation's name. Repeatable.",
                 ),
                 Argument(
                     "as",
                     bytes_max=64,
                     value="SESSION",
-                    help="The session under which it works. Default: its name.",
+                    help="The session that it acts as. Default: the token's name.",
                 ),
                 Argument(
                     "under",
-                    value="WORKNODE",
-                    help="Only for what is below this Worknode; no member counts anything else.",
+                    value="ITEM",
+                    help="Confine it to this subtree; all members reject its writes elsewhere.",
                 ),
             ),
-            help="Make a token for a program that comes in by HTTP.",
-            text="It is shown once, and kept here as its hash. Hand it over as you would a "
-            "password.",
-            answer=f"`token`, {_SAID}",
-            errors=((4, "there is one of that name"),),
+            help="Create a token for the HTTP API.",
+            text="The token is shown once, and only its hash is stored. Treat it like a password.",
+            answer=f"`token`, {_FIELDS}",
+            errors=((4, "a token with that name exists"),),
         ),
         Operation(
             "token_list",
             "mesh.api.http.token_handlers:token_list",
-            help="The tokens that hold.",
-            answer=f"a list of {_SAID}",
+            help="List the valid tokens.",
+            answer=f"a list of {_FIELDS}",
         ),
         Operation(
             "token_revoke",
             "mesh.api.http.token_handlers:token_revoke",
-            (Argument("name", required=True, place="NAME", help="What it is called."),),
-            help="Take a token back, at once.",
-            answer=_SAID,
+            (Argument("name", required=True, place="NAME", help="The token's name."),),
+            help="Revoke a token immediately.",
+            answer=_FIELDS,
             errors=((3, "no such token"),),
         ),
     ),
-    groups=(("token", "Tokens for programs that come in by HTTP."),),
+    groups=(("token", "Manage tokens for the HTTP API."),),
 )

@@ -1,4 +1,4 @@
-"""Rows: operations on what starts work by itself."""
+"""Operation specs for triggers, which act on a schedule or an event."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
-_NODE: Final = Argument("node", required=True, place="TRIGGER", help="As `trigger list` shows it.")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
+_NODE: Final = Argument("node", required=True, place="TRIGGER", help="An id from `trigger list`.")
 _SHOWN: Final = (
     "`id, short, title, status, path, type, when, span_s, zone, action, program, next, problem`"
 )
@@ -21,39 +21,39 @@ _ADD: Final = Operation(
             "type",
             place="TYPE",
             choices=("cron", "event", "deadline", "idle"),
-            help="What makes it fire: cron, event, deadline or idle.",
+            help="The trigger type: cron, event, deadline or idle.",
         ),
         Argument(
             "when",
             place="WHEN",
-            help="A line of cron, a condition, or a time: before the date, or without any work. "
-            "For a deadline also percent beyond the estimate: 15%.",
+            help="A cron expression, an event condition, the time before a deadline, or the idle "
+            "time. A deadline also accepts a percentage over the estimate: 15%.",
         ),
         Argument("create", value="TITLE", help="Create a task with this title."),
-        Argument("set", "pairs", default=(), value="F=V", help="A field of that task. Repeatable."),
+        Argument(
+            "set", "pairs", default=(), value="F=V", help="Set a field of that task. Repeatable."
+        ),
         Argument(
             "notify",
             "texts",
             default=(),
             value="WHOM",
-            help="Send a message, as `mesh tell`; also to `assignees`. Repeatable.",
+            help="Send a message to a `mesh tell` recipient or to `assignees`. Repeatable.",
         ),
-        Argument("text", value="TEXT", help="What the message says."),
-        Argument(
-            "escalate", "flag", default=False, help="Call people, as `mesh escalation` says whom."
-        ),
+        Argument("text", value="TEXT", help="The text of the message."),
+        Argument("escalate", "flag", default=False, help="Escalate; see `mesh escalation`."),
         Argument(
             "spawn",
             value="COMMAND",
-            help="Start a program on this machine, if `mesh config` has it among `programs`.",
+            help="Start a program on this machine. It must be in the `programs` setting.",
         ),
-        Argument("time", value="TIME", bytes_max=64, help="End that program after this time."),
-        Argument("where", value="CONDITION", help="Only of Worknodes of which this is true."),
-        Argument("for", value="TIME", help="Only if nothing has changed there for so long."),
+        Argument("time", value="TIME", bytes_max=64, help="Stop that program after this long."),
+        Argument("where", value="CONDITION", help="Fire only for items that match."),
+        Argument("for", value="TIME", help="Fire only after this long without a change."),
         Argument(
             "under",
-            value="NODE",
-            help="Where it stands: what it creates is there, what it looks at is below.",
+            value="ITEM",
+            help="The subtree that the trigger watches and creates tasks in.",
         ),
         Argument(
             "zone",
@@ -61,22 +61,23 @@ _ADD: Final = Operation(
             bytes_max=64,
             help="Time zone, such as Europe/Berlin. Default: the shell's, or else the node's.",
         ),
-        Argument("name", value="TEXT", help="What it is called."),
+        Argument("name", value="TEXT", help="The trigger's name."),
         Argument(
             "template",
             value="NAME",
             bytes_max=64,
-            help="In place of all that: review, debugger, deadlines, stuck, late, audit or report.",
+            help="Use a template instead: review, debugger, deadlines, stuck, late, audit or "
+            "report.",
         ),
     ),
     effect="write",
-    help="Have something done at a time, or when something happens.",
-    text="TYPE is cron, event, deadline or idle; WHEN a line of cron, a condition or a time, in "
-    "quotes: mesh trigger add cron '0 9 * * 1-5' --create 'Review the code'. However many nodes "
-    "run, each firing has one effect.",
+    help="Add a trigger that acts on a schedule or an event.",
+    text="TYPE is cron, event, deadline or idle. WHEN is a quoted cron expression, condition or "
+    "duration. Each firing takes effect once, however many nodes are running. Example: `mesh "
+    "trigger add cron '0 9 * * 1-5' --create 'Review the code'`.",
     answer=f"{_SHOWN}, and `existed` for an identical trigger; a list for a template",
     needs="CREATE",
-    errors=(_MISSING, _DENIED, (7, "there are too many")),
+    errors=(_MISSING, _DENIED, (7, "there are too many triggers")),
 )
 
 
@@ -90,7 +91,11 @@ def _of_one(name: str, help_: str, text: str = "") -> Operation:
         text=text,
         answer="the trigger" + (", with `firings`: `at, about, makes`" if name == "test" else ""),
         needs="" if name == "test" else "WRITE",
-        errors=(_MISSING, (5, "it is no trigger"), *(() if name == "test" else (_DENIED,))),
+        errors=(
+            _MISSING,
+            (5, "the item is not a trigger"),
+            *(() if name == "test" else (_DENIED,)),
+        ),
     )
 
 
@@ -103,13 +108,15 @@ FAMILY: Final = Family(
             "trigger_list",
             "mesh.features.automation.triggers:list_",
             effect="read",
-            help="Which triggers there are, and when they fire next.",
+            help="List the triggers and when they fire next.",
             answer=f"a list of {_SHOWN}",
         ),
-        _of_one("test", "Say what a trigger would do, and do nothing."),
-        _of_one("pause", "Let a trigger rest."),
-        _of_one("resume", "Let it fire again.", "What it has missed meanwhile is not made up for."),
-        _of_one("remove", "Take a trigger out.", "What it has created stays."),
+        _of_one("test", "Show what a trigger would do, without doing it."),
+        _of_one("pause", "Pause a trigger."),
+        _of_one(
+            "resume", "Resume a paused trigger.", "Firings missed during the pause are skipped."
+        ),
+        _of_one("remove", "Remove a trigger.", "The items that it created are kept."),
     ),
-    groups=(("trigger", "What starts work by itself."),),
+    groups=(("trigger", "Start work on a schedule or an event."),),
 )

@@ -1,4 +1,4 @@
-"""Rows: operations on those who decide what must not happen twice."""
+"""Operation specs for voters and consistency levels."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
-_WHO: Final = Argument("who", required=True, place="NODE", help="Its name, or how its id begins.")
-_UNDER: Final = Argument("under", value="NODE", help="For what stands below it. Default: all.")
+_WHO: Final = Argument("who", required=True, place="NODE", help="The node's name or id prefix.")
+_UNDER: Final = Argument("under", value="ITEM", help="Apply to this subtree. Default: everything.")
 _OTHERS: Final = Argument("others", "texts", default=(), place="NODE…", help="More nodes.")
 _ANSWER: Final = (
     "`under, voters, term, can_decide, stuck, stuck_count`; `voters` is a list of `node_id, name, "
@@ -15,15 +15,15 @@ _ANSWER: Final = (
     "`id, short, title, cause, waits_for`"
 )
 _STAY: Final = (
-    f"{_ANSWER}; `stay`: how many open tasks their earlier voters go on to decide about, since "
-    "somebody holds them, or too few of those voters are here; `fields`: the levels whose fields "
-    "they go on to decide about, a list of `field, level`"
+    f"{_ANSWER}; `stay`: the number of open tasks that remain with their previous voters, because "
+    "they are claimed or too few of those voters are reachable; `fields`: the levels that remain "
+    "with them, a list of `field, level`"
 )
 _LEVELS: Final = "a list of `field, level, under, decided_by, can_decide, as_named`"
 
 FAMILY: Final = Family(
     "voting",
-    "Decisions by a majority",
+    "Voting and consistency",
     (
         Operation(
             "voters_add",
@@ -31,15 +31,15 @@ FAMILY: Final = Family(
             (_WHO, _OTHERS, _UNDER),
             effect="write",
             help="Add nodes to the voters of exclusive tasks.",
-            text="Three are enough; with three one may be away, with five two. Open tasks that "
-            "nobody holds follow, while most of their voters are here. Said again, it passes on "
-            "those that could not.",
+            text="Three voters tolerate one absence, and five tolerate two. Unclaimed open tasks "
+            "move to the new voters if a majority of their current voters is reachable. Repeat "
+            "the command to move those that could not.",
             answer=_STAY,
             needs="ADMIN",
             errors=(
                 (3, "no such node"),
                 (5, "too many voters, or the node cannot vote"),
-                (6, "no right to"),
+                (6, "permission denied"),
             ),
         ),
         Operation(
@@ -48,10 +48,10 @@ FAMILY: Final = Family(
             (_WHO, _OTHERS, _UNDER),
             effect="write",
             help="Remove nodes from the voters of exclusive tasks.",
-            text="Open tasks follow, as with `add`. Add the one that takes its place first.",
+            text="Open tasks move as with `add`. Add the replacement first.",
             answer=_STAY,
             needs="ADMIN",
-            errors=((3, "it does not vote there"), (6, "no right to")),
+            errors=((3, "the node is not a voter there"), (6, "permission denied")),
         ),
         Operation(
             "voters_list",
@@ -84,37 +84,38 @@ FAMILY: Final = Family(
                     "field",
                     required=True,
                     place="FIELD",
-                    help="`release.live`: of one kind; `live`: of all.",
+                    help="`release.live` for one kind, or `live` for all kinds.",
                 ),
                 Argument(
                     "level",
                     required=True,
                     place="LEVEL",
                     choices=("local", "eventual", "consensus", "auto"),
-                    help="How sure a value is to be before it stands.",
+                    help="The consistency level.",
                 ),
                 _UNDER,
             ),
             effect="write",
-            help="Say how a field is written: at once, or when voters have decided.",
-            text="`consensus`: of two who change it at once one is told that he was late. `local`: "
-            "seen here at once, by others some seconds later. `eventual` is the usual one; `auto` "
-            "asks voters while writers often get in each other's way.",
+            help="Set the consistency level of a field.",
+            text="`eventual` is the default. With `consensus`, voters decide, and one of two "
+            "concurrent writes fails with a conflict. `local` writes are visible here at once and "
+            "elsewhere after a few seconds. `auto` uses the voters while concurrent writes are "
+            "frequent.",
             answer=_LEVELS,
             needs="ADMIN",
-            errors=((5, "nobody is named who could decide"), (6, "no right to")),
+            errors=((5, "no voters are configured"), (6, "permission denied")),
         ),
         Operation(
             "levels_list",
             "mesh.features.voting.levels:levels_list",
             (_UNDER,),
             effect="read",
-            help="Fields that are not written as usual, and who decides about them.",
+            help="List the fields with a non-default level, and their voters.",
             answer=_LEVELS,
         ),
     ),
     groups=(
-        ("voters", "Who decides about exclusive tasks."),
-        ("levels", "How sure a field's value is to be before it stands."),
+        ("voters", "Manage the nodes that vote on exclusive tasks."),
+        ("levels", "Show or set the consistency level of fields."),
     ),
 )

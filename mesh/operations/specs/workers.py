@@ -10,7 +10,7 @@ from mesh.operations.specs import tasks
 _READY: Final = next(each for each in tasks.FAMILY.operations if each.name == "ready")
 _PROCESS: Final = next(each for each in _READY.arguments if each.name == "process")
 _TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
-_MISSING: Final = (3, "no such Worknode")
+_MISSING: Final = (3, "no such item")
 
 FAMILY: Final = Family(
     "workers",
@@ -37,7 +37,7 @@ FAMILY: Final = Family(
             answer="`task` or null, and `empty`; with a task also `exclusive` and `releases` (how "
             "often it was released before)",
             needs="CLAIM",
-            errors=(_MISSING, (6, "no capability covers it")),
+            errors=(_MISSING, (6, "permission denied")),
         ),
         Operation(
             "worker_recall",
@@ -73,7 +73,7 @@ FAMILY: Final = Family(
             is_command=False,
             help="Release a task whose command was interrupted.",
             text="An exclusive task may be half done, so it waits for a person's answer.",
-            answer="the Worknode with `claim`, `result` and `alternates`",
+            answer="the item with `claim`, `result` and `alternates`",
             needs="CLAIM",
             errors=(_MISSING, (4, "the caller does not hold it")),
         ),

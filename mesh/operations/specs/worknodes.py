@@ -1,4 +1,4 @@
-"""Rows: operations on Worknodes."""
+"""Operation specs for creating, reading and changing items."""
 
 from __future__ import annotations
 
@@ -7,36 +7,48 @@ from typing import Final
 from mesh.core.event_types import EVENT_TYPES
 from mesh.operations.spec import Argument, Family, Operation
 
-#: Worknodes of one answer; some 30 MB of JSON. More than that is for an export.
+#: Items in one response, about 30 MB of JSON. Use an export for more.
 WORKNODES_MAX: Final = 20_000
-#: Entries of one `history`; a busy Worknode has thousands.
+#: Entries in one `history` response. A busy item has thousands.
 ENTRIES_MAX: Final = 10_000
 
-_MISSING: Final = (3, "no such Worknode")
-_DENIED: Final = (6, "no capability covers it")
+_MISSING: Final = (3, "no such item")
+_DENIED: Final = (6, "permission denied")
 
-_NODE: Final = Argument("node", required=True, place="NODE", help="The Worknode.")
+_NODE: Final = Argument("node", required=True, place="ITEM", help="The item.")
 _NODES: Final = _NODE._replace(is_several=True)
 _BELOW: Final = Argument(
     "under", option="--under/--parent", value="ITEM", help="Only this subtree."
 )
-_PAST: Final = Argument("past", value="NODE", help="Only what comes behind this one.")
+_PAST: Final = Argument("past", value="ITEM", help="Continue the listing after this item.")
 _LIMIT: Final = Argument(
-    "limit", "int", default=WORKNODES_MAX, least=0, most=WORKNODES_MAX, help="At most so many."
+    "limit",
+    "int",
+    default=WORKNODES_MAX,
+    least=0,
+    most=WORKNODES_MAX,
+    help="The maximum number of results.",
 )
 _SET: Final = Argument(
-    "set", "pairs", default=(), value="FIELD=VALUE", file="description", help="Repeatable."
+    "set",
+    "pairs",
+    default=(),
+    value="FIELD=VALUE",
+    file="description",
+    help="Set a field. Repeatable.",
 )
 _UNDER_OPTIONS: Final = "--under/--parent"
 #: Options that are short for `--set` and `--add`; `mesh.operations.shorthands` expands them.
 _FIELDS: Final = (
-    Argument("priority", option="-p/--priority", value="0-4", help="0 is the highest."),
-    Argument("due", value="WHEN", help="friday, 24/12/2026, in 3 days, tomorrow 17:00."),
-    Argument("description", option="-d/--description/--body", value="TEXT", help="In Markdown."),
-    Argument("type", option="-t/--type", help="A category, such as bug, feature or epic."),
     Argument(
-        "label", "texts", default=(), option="-l/--label/--add-label", help="Add it; repeatable."
+        "priority", option="-p/--priority", value="0-4", help="The priority; 0 is the highest."
     ),
+    Argument(
+        "due", value="WHEN", help="The due date: friday, 24/12/2026, in 3 days, tomorrow 17:00."
+    ),
+    Argument("description", option="-d/--description/--body", value="TEXT", help="Markdown text."),
+    Argument("type", option="-t/--type", help="A category, such as bug, feature or epic."),
+    Argument("label", "texts", default=(), option="-l/--label/--add-label", help="Add a label."),
     Argument(
         "assignee",
         "texts",
@@ -50,15 +62,15 @@ _FIELDS: Final = (
     ),
 )
 BRIEF: Final = Argument(
-    "brief", "flag", default=False, help="Few fields, 20 rows, and a count of the rest."
+    "brief", "flag", default=False, help="Show few fields and 20 rows, and count the rest."
 )
 
 _CREATE: Final = Operation(
     "create",
     "mesh.features.tree.handlers:create",
     (
-        Argument("title", required=True, place="TITLE", help="What it is called."),
-        Argument("kind", default="task", help="What it is."),
+        Argument("title", required=True, place="TITLE", help="The title."),
+        Argument("kind", default="task", help="The kind of item; see `mesh kind list`."),
         Argument(
             "under", option=_UNDER_OPTIONS, value="ITEM", help="Its parent. Default: the root."
         ),
@@ -70,21 +82,25 @@ _CREATE: Final = Operation(
             default=(),
             option="--after/--depends-on",
             value="TASK",
-            help="Depends on this; repeatable.",
+            help="A task that must be done first. Repeatable.",
         ),
-        Argument("key", help="The same parent and key name the same Worknode, on every node."),
+        Argument(
+            "key",
+            help="An idempotency key: the same parent and key give the same item on every node.",
+        ),
         Argument(
             "exclusive",
             "flag",
             default=False,
-            help="Never held twice, not even while machines are parted: voters decide.",
+            help="Have voters decide its claims, so that it never has two holders, even in a "
+            "partition.",
         ),
     ),
     effect="write",
     help="Create a task or another item.",
     text="Example: `mesh create 'Fix the login' -t bug -p 1 -l web -d 'Steps: …'`. With --key, "
     "an existing item is returned unchanged. `mesh batch` creates many at once.",
-    answer="the Worknode, with `existed`: whether that key was there already",
+    answer="the item, with `existed`: whether the key was already in use",
     needs="CREATE",
     errors=(_MISSING, _DENIED),
     may="work",
@@ -97,31 +113,31 @@ _SHOW: Final = Operation(
     (_NODES,),
     effect="read",
     help="Show an item with all its fields.",
-    text="NODE is an id, a prefix of one, or a path of names.",
-    answer="the Worknode; a task with `claim`, `result`, `alternates`, `why` it cannot be started, "
-    "`waits_for`, `decided_by` if it is exclusive, `took_s` or, by the tasks beside it, "
-    "`expected_s`, and with `attempts`, `failure`, `questions` and `escalations`. `usage` of "
-    "the subtree, the `budgets` that apply, and `levels` of fields that are not written as usual",
+    text="ITEM is an id, an id prefix, or a path of names. Example: `mesh show 4ozx`.",
+    answer="the item. A task has `claim`, `result`, `alternates`, `why` it cannot start, "
+    "`waits_for`, `decided_by` if it is exclusive, `took_s` or `expected_s` (estimated from its "
+    "siblings), `attempts`, `failure`, `questions` and `escalations`. Also the subtree's `usage`, "
+    "the `budgets` that apply, and any non-default `levels`",
     errors=(_MISSING,),
     may="read",
     subtree=("node",),
 )
 
-#: How Worknodes are chosen from many.
+#: The filters and output options of a listing.
 LISTED: Final = (
     _BELOW,
     Argument("kind", help="Only of this kind."),
     Argument("status", help="Only with this status."),
     Argument("text", is_typed=False, help="Only with this in the title or description."),
-    Argument("mine", "flag", default=False, help="Only what the caller holds or is assigned to."),
-    Argument("archived", "flag", default=False, help="What was archived, instead."),
+    Argument("mine", "flag", default=False, help="Only items claimed by or assigned to you."),
+    Argument("archived", "flag", default=False, help="List archived items instead."),
     Argument(
         "astray",
         "flag",
         default=False,
-        help="What came into a folder after that had been archived, instead.",
+        help="List orphans instead: items added to a folder after it was archived.",
     ),
-    Argument("where", value="EXPR", help="Only where this is so: 'due < now + 2d and …'."),
+    Argument("where", value="EXPR", help="Only items that match: 'due < now + 2d and …'."),
     Argument("priority", option="-p/--priority", value="0-4", help="Only of this priority."),
     Argument("assignee", option="-a/--assignee", value="WHO", help="Only assigned to WHO."),
     Argument("label", option="-l/--label", help="Only with this label."),
@@ -129,8 +145,8 @@ LISTED: Final = (
     Argument("description", value="TEXT", help="Only with TEXT in the description."),
     Argument("stage", help="Only tasks in this stage, such as ready or review."),
     BRIEF,
-    Argument("sort", value="FIELD", help="In this order; --sort=-FIELD: the greatest first."),
-    Argument("fields", value="F,…", help="Only these fields."),
+    Argument("sort", value="FIELD", help="Sort by FIELD; --sort=-FIELD sorts descending."),
+    Argument("fields", value="F,…", help="Show only these fields."),
     _PAST,
     _LIMIT,
 )
@@ -141,10 +157,10 @@ _LIST: Final = Operation(
     LISTED,
     effect="read",
     help="List items, optionally filtered.",
-    text="They come in the order of the tree, unless --sort says otherwise. Conditions are in "
-    "docs/guides/queries.md.",
-    answer="a list of Worknodes; with --fields of `id, short` and these",
-    errors=(_MISSING, (5, "what --past names does not stand there now")),
+    text="Items are in tree order unless you use --sort. Example: `mesh list --stage ready -l "
+    "web`. For the syntax of --where, see docs/guides/queries.md.",
+    answer="a list of items; with --fields, of `id, short` and those fields",
+    errors=(_MISSING, (5, "the item named by --past is not in the results")),
     may="read",
     subtree=("under", "past"),
 )
@@ -153,13 +169,13 @@ _TREE: Final = Operation(
     "tree",
     "mesh.features.query.listing:tree",
     (
-        Argument("node", place="NODE", help="Where it begins. Default: the root."),
-        Argument("depth", "int", least=0, most=256, help="At most so many levels."),
+        Argument("node", place="ITEM", help="The subtree to show. Default: the root."),
+        Argument("depth", "int", least=0, most=256, help="Show at most N levels."),
         _LIMIT,
     ),
     effect="read",
-    help="Worknodes below one, as a tree.",
-    answer="a list of Worknodes, parents first, each with its `depth`",
+    help="Show a subtree as an outline.",
+    answer="a list of items, parents first, each with its `depth`",
     errors=(_MISSING,),
     may="read",
     subtree=("node",),
@@ -169,13 +185,13 @@ _SEARCH: Final = Operation(
     "search",
     "mesh.features.query.listing:list_",
     (
-        Argument("text", required=True, place="TEXT", help="What to look for.", is_words=True),
+        Argument("text", required=True, place="TEXT", help="The search text.", is_words=True),
         *(argument for argument in _LIST.arguments if argument.name != "text"),
     ),
     effect="read",
-    help="Worknodes that contain a text.",
-    text="TEXT may be in any field, whatever the case of letters. The best come first.",
-    answer="a list of Worknodes",
+    help="Search items for a text, best match first.",
+    text="All fields are searched, ignoring case. Example: `mesh search login timeout`.",
+    answer="a list of items",
     errors=_LIST.errors,
     sent_as="list",
     may="read",
@@ -190,17 +206,15 @@ UPDATE: Final = Operation(
         Argument("title", help="A new title."),
         Argument("status", option="-s/--status", help="A new status."),
         *_FIELDS,
-        Argument("remove_label", "texts", default=(), value="LABEL", help="Repeatable."),
-        Argument("remove_assignee", "texts", default=(), value="WHO", help="Repeatable."),
+        Argument("remove_label", "texts", default=(), value="LABEL", help="Remove a label."),
+        Argument("remove_assignee", "texts", default=(), value="WHO", help="Remove an assignee."),
         Argument("append", value="TEXT", help="Add a paragraph to the description."),
         Argument("under", option=_UNDER_OPTIONS, value="ITEM", help="Move it below this item."),
         _SET,
+        Argument("add", "pairs", default=(), value="SET=VALUE", help="Add to a set or a counter."),
+        Argument("remove", "pairs", default=(), value="SET=VALUE", help="Remove from a set."),
         Argument(
-            "add", "pairs", default=(), value="SET=VALUE", help="A member, or a counter's amount."
-        ),
-        Argument("remove", "pairs", default=(), value="SET=VALUE", help="A member; repeatable."),
-        Argument(
-            "local", "flag", default=False, help="Coalesce with later ones before it spreads."
+            "local", "flag", default=False, help="Coalesce with later writes before replicating."
         ),
         Argument(
             "expect",
@@ -208,22 +222,21 @@ UPDATE: Final = Operation(
             default=(),
             option="--if",
             value="FIELD=VALUE",
-            help="Only if it is so: of a field about which voters decide.",
+            help="Write only if FIELD has this value. For fields that voters decide.",
         ),
     ),
     effect="write",
     help="Change an item's fields.",
-    text="Example: `mesh update 4ozx -p 0 -l urgent`. An empty VALUE unsets a field. "
-    "--local writes are durable and visible here at once, and are coalesced for some seconds "
-    "before they spread: for progress that is reported often. `mesh levels` says which fields "
-    "voters decide about.",
-    answer="the Worknode",
+    text="Example: `mesh update 4ozx -p 0 -l urgent`. An empty VALUE unsets a field. Use --local "
+    "for frequent updates: they are durable and visible here at once, and are coalesced for a few "
+    "seconds before replication. `mesh levels` lists the fields that voters decide.",
+    answer="the item",
     needs="WRITE",
     errors=(
         _MISSING,
-        (4, "somebody else has changed a field about which voters decide"),
+        (4, "another writer changed a field that voters decide"),
         _DENIED,
-        (7, "no majority of them is there"),
+        (7, "no majority of the voters is reachable"),
     ),
     may="work",
     subtree=("node", "under"),
@@ -232,12 +245,12 @@ UPDATE: Final = Operation(
 _COMMENT: Final = Operation(
     "comment",
     "mesh.features.tree.handlers:comment",
-    (_NODE, Argument("text", place="TEXT", file="text", help="What to say.")),
+    (_NODE, Argument("text", place="TEXT", file="text", help="The comment.")),
     effect="write",
     acts=True,
-    help="Say something about a Worknode, for all to read.",
-    text="`mesh show` has the comments.",
-    answer="the Worknode",
+    help="Add a comment to an item.",
+    text="`mesh show` displays the comments. Example: `mesh comment 4ozx 'Also fails on ARM'`.",
+    answer="the item",
     needs="COMMENT",
     errors=(_MISSING, _DENIED),
     may="work",
@@ -254,11 +267,11 @@ _MOVE: Final = Operation(
         ),
     ),
     effect="write",
-    help="Put a Worknode under another.",
-    text="All below it goes with it.",
-    answer="the Worknode",
+    help="Move an item and its subtree to another parent.",
+    text="Example: `mesh move 4ozx --under website`.",
+    answer="the item",
     needs="WRITE",
-    errors=(_MISSING, (5, "it is the root, or the move would make a circle"), _DENIED),
+    errors=(_MISSING, (5, "it is the root, or the move would create a cycle"), _DENIED),
     may="work",
     subtree=("node", "under"),
 )
@@ -268,9 +281,9 @@ ARCHIVE: Final = Operation(
     "mesh.features.tree.handlers:archive",
     (_NODES,),
     effect="write",
-    help="Take a Worknode out of the tree; it is kept.",
-    text="All below it goes with it. `mesh unarchive` restores it.",
-    answer="the Worknode",
+    help="Archive an item and its subtree.",
+    text="Nothing is erased. `mesh unarchive` restores it.",
+    answer="the item",
     needs="ARCHIVE",
     errors=(_MISSING, (5, "it is the root"), _DENIED),
     may="work",
@@ -283,13 +296,13 @@ _HISTORY: Final = Operation(
     (
         _NODE,
         Argument(
-            "limit", "int", default=100, least=1, most=ENTRIES_MAX, help="The last so many entries."
+            "limit", "int", default=100, least=1, most=ENTRIES_MAX, help="Show the last N entries."
         ),
     ),
     effect="read",
-    help="Everything that was written to a Worknode.",
-    text="It comes from the signed log: also what another write has overtaken, and what does not "
-    "count, with the reason.",
+    help="Show every write to an item.",
+    text="The history comes from the signed log. It includes overwritten values, and rejected "
+    "writes with the reason.",
     answer="a list of `at, by, session, session_name, entry, counts, reason, did, field, value`, "
     "and `text` of results",
     errors=(_MISSING,),
@@ -301,13 +314,14 @@ _ORDER: Final = Operation(
     "order",
     "mesh.features.access.causal_order:order",
     (
-        Argument("first", required=True, place="FIRST", help="A Worknode, or an entry's id."),
-        Argument("second", required=True, place="SECOND", help="Likewise."),
+        Argument("first", required=True, place="FIRST", help="An item or an entry id."),
+        Argument("second", required=True, place="SECOND", help="An item or an entry id."),
     ),
     effect="read",
-    help="Which of two writes had seen the other.",
-    text="Of a Worknode it is the last write. No clock plays a part: `before` means that whoever "
-    "wrote the second had the first already, `concurrent` that neither knew of the other.",
+    help="Show the causal order of two writes.",
+    text="An item means its latest write. Clocks play no part: `before` means that the author of "
+    "the second write had received the first, and `concurrent` that neither had received the "
+    "other.",
     answer="`order` (before, after, same, concurrent), `first` and `second`: `entry, at, by`",
     errors=(_MISSING,),
     may="read",
@@ -317,19 +331,19 @@ _EXPORT: Final = Operation(
     "export",
     "mesh.features.query.export:export",
     (
-        Argument("node", place="NODE", help="This one and all below it. Default: everything."),
+        Argument("node", place="ITEM", help="The subtree to export. Default: everything."),
         Argument(
             "format",
             default="jsonl",
             choices=("jsonl", "csv", "md"),
-            help="JSON lines, a table for spreadsheets, or an outline in Markdown.",
+            help="JSON lines, CSV for spreadsheets, or a Markdown outline.",
         ),
     ),
     effect="read",
     is_by_hand=True,
-    help="Print all that there is, for other programs.",
-    text="A line of JSON is what `mesh show --json` says of one. No title becomes a formula in a "
-    "spreadsheet, or markup in an outline.",
+    help="Export items as JSON lines, CSV or Markdown.",
+    text="Each JSON line matches `mesh show --json`. Text is escaped, so that it cannot become a "
+    "spreadsheet formula or Markdown markup.",
     answer="`count, text`",
     errors=(_MISSING,),
     may="read",
@@ -339,8 +353,8 @@ _WATCH: Final = Operation(
     "watch",
     "mesh.features.events.watch:watch",
     (
-        Argument("node", place="NODE", help="Only what happens there and below."),
-        Argument("cursor", "int", least=0, help="Go on after this event."),
+        Argument("node", place="ITEM", help="Only events in this subtree."),
+        Argument("cursor", "int", least=0, help="Resume after this event."),
         Argument(
             "types",
             "texts",
@@ -348,26 +362,26 @@ _WATCH: Final = Operation(
             choices=EVENT_TYPES,
             option="--type",
             value="T",
-            help="Only of this type; repeatable.",
+            help="Only events of this type. Repeatable.",
         ),
-        Argument("limit", "int", least=1, help="End after so many."),
+        Argument("limit", "int", least=1, help="Exit after N events."),
         Argument(
             "outside",
             "flag",
             default=False,
-            help="Of swarms below only what their membranes let pass.",
+            help="Filter the events of nested swarms through their membranes.",
         ),
         Argument(
             "marks",
             "flag",
             default=False,
             is_typed=False,
-            help="Say at first, and when nothing happens, how far it is: `type` is `mark`.",
+            help="Send the cursor as a `mark` event at the start and while idle.",
         ),
     ),
     is_stream=True,
-    help="What happens, as it happens.",
-    text="At NODE and below, or everywhere, until interrupted.",
+    help="Print events as they happen.",
+    text="Watches ITEM's subtree, or the whole mesh, until interrupted.",
     answer="a stream of `type, cursor, at, hlc, by, session, node, short, title, data`",
     errors=(_MISSING, (5, "the node is not running"), (7, "the node has stopped")),
     may="read",
@@ -376,7 +390,7 @@ _WATCH: Final = Operation(
 
 FAMILY: Final = Family(
     "worknodes",
-    "Worknodes",
+    "Items",
     (
         _CREATE,
         _SHOW,

@@ -111,14 +111,14 @@ def test_a_session_is_told_all_in_the_form_of_its_agent(running: Machine, tool: 
     assert told(agent.use) == ""
     for beside in agent.left_alone:
         assert told(agent.stop, **beside) == ""
-    assert f'Still held by this session, so that nobody else takes it: {task} "Print it"' in (
+    assert f'This session still has claims, so no one else can take: {task} "Print it"' in (
         told(agent.stop)
     )
     assert told(agent.stop) == ""
     if agent.used:
         assert told(agent.used).endswith('"buy some"')
     running.ok("--session", "boss", "update", task, "--set", "status=cancelled")
-    assert f'The claim on {task} "Print it" is over: cancelled.' in told(agent.use)
+    assert f'Your claim on {task} "Print it" has ended: cancelled.' in told(agent.use)
     assert told(agent.use) == ""
     assert told(agent.end) == ""
 

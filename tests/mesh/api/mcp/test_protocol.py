@@ -119,7 +119,7 @@ async def test_long_lists_come_in_pages(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         ids = [await mesh.new(f"t{n}") for n in range(5)]
         first = await call(mesh, "ready", limit=2)
-        assert first.splitlines()[-1] == f"There is more: after={ids[1][:8]}"
+        assert first.splitlines()[-1] == f"More results: after={ids[1][:8]}"
         rest = await call(mesh, "ready", limit=9, after=ids[1][:8])
         assert [line.split()[1] for line in rest.splitlines()] == ["t2", "t3", "t4"]
 

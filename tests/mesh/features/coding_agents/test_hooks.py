@@ -48,8 +48,8 @@ async def test_who_has_lost_a_claim_is_halted_once(tmp_path: Path) -> None:
         await mesh.do("update", "boss", node=task, set=[["status", "cancelled"]])
         assert await say(mesh, "Stop") == "", "it is kept for the next use of a tool"
         assert await say(mesh, "PreToolUse") == (
-            f'The claim on {task[:8]} "Fix the login" is over: cancelled. '
-            "`mesh ready` lists what is free."
+            f'Your claim on {task[:8]} "Fix the login" has ended: cancelled. '
+            "`mesh ready` lists the available tasks."
         )
         assert await say(mesh, "PreToolUse") == ""
 
@@ -70,7 +70,7 @@ async def test_at_the_stop_it_is_reminded_once(tmp_path: Path) -> None:
         task = await mesh.new("x")
         await mesh.do("claim", node=task)
         assert await say(mesh, "Stop", again=True) == ""
-        assert f"Still held by this session, so that nobody else takes it: {task[:8]}" in (
+        assert f"This session still has claims, so no one else can take: {task[:8]}" in (
             await say(mesh, "Stop")
         )
         assert await say(mesh, "Stop") == ""
@@ -104,7 +104,7 @@ async def test_of_many_tasks_some_are_named(tmp_path: Path) -> None:
         for task in tasks:
             await mesh.do("update", "boss", node=task, set=[["status", "cancelled"]])
         refusal = await say(mesh, "PreToolUse")
-        assert "So are 22 more. " in refusal and len(refusal) < CHARACTERS_MAX
+        assert "22 more claims have ended. " in refusal and len(refusal) < CHARACTERS_MAX
 
 
 async def test_messages_come_once_and_refuse_nothing(tmp_path: Path) -> None:
@@ -137,7 +137,7 @@ async def test_a_session_is_known_by_each_of_its_names(tmp_path: Path) -> None:
         await say(mesh, "BeforeTool", "@gemini=77", others=["@node:1:2"])
         await mesh.do("update", "boss", node=task, set=[["status", "cancelled"]])
         said = await say(mesh, "BeforeTool", "@gemini=77", others=["@node:1:2"])
-        assert "is over: cancelled" in said, "also when it holds nothing any more"
+        assert "has ended: cancelled" in said, "also when it holds nothing any more"
 
 
 def test_every_agent_has_its_forms() -> None:

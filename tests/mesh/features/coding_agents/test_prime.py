@@ -66,5 +66,5 @@ async def test_however_much_there_is_the_text_is_short(tmp_path: Path, letter: s
         text = text_of(await mesh.do("prime"))
         assert tokens(text) <= TOKENS_MAX and len(text) <= CHARACTERS_MAX
         assert text.endswith(COMMANDS)
-        assert "You hold:" in text
+        assert "Claimed by you:" in text
         assert "\n#" not in text and "\u202e" not in text, "it is data, and no heading of ours"

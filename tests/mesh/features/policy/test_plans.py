@@ -74,7 +74,7 @@ async def test_the_hook_refuses_each_time_and_who_plans_hears_of_it_once(tmp_pat
         assert not (await mesh.do("hook", "ada", **asked, paths=["docs/a.md"]))["halts"]
         (told,) = (await mesh.do("prime", "boss"))["broken"]
         assert told.startswith("ada at") and "src/a.py" in told
-        assert "Against the plan" in text_of(await mesh.do("prime", "boss"))
+        assert "Violations of plans" in text_of(await mesh.do("prime", "boss"))
         (alert,) = await mesh.do("list", kind="alert")
         await mesh.do("update", node=alert["id"], set=[["status", "over"]])
         assert (await mesh.do("prime", "boss"))["broken"] == []
