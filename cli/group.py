@@ -107,7 +107,7 @@ def _sections() -> dict[str, dict[str, str]]:
                 word = row.words[0]
                 line = GROUPS.get(word, row.help)
                 found.setdefault(family.title, {}).setdefault(word, line)
-    return found
+    return {title: section for title, section in found.items() if section}
 
 
 COMMANDS: Final[Mapping[str, Mapping[str, str]]] = _sections()
