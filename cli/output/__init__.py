@@ -1,7 +1,7 @@
 """
-Answers as text for people: for each family of operations a module, in it a function for each.
+Text rendering of results: a module for each group of operations, a function for each operation.
 
-It is the only part of a command that is written by hand.
+For most commands, this is the only hand-written part.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from mesh.operations.specs import FAMILIES
 
 
 def renderer_of(operation: Operation) -> Callable[[Any], str]:
-    """The function that turns data of *operation* into text: of a stream, each of its items."""
+    """Return the function that renders the result of *operation*, or each item of its stream."""
     (family,) = (family.name for family in FAMILIES if operation in family.operations)
     module = import_module(f"cli.output.{family}")
-    # `list` is Python's own.
+    # A trailing underscore avoids builtins and keywords, as in `list_`.
     found = getattr(module, operation.name, None) or getattr(module, f"{operation.name}_")
     assert callable(found)
     return found  # type: ignore[no-any-return] # the tests call each

@@ -1,4 +1,4 @@
-"""What people are shown of escalations."""
+"""Text output for escalations."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cli.output.render import done, known, one_line, short, span
 
 
 def escalate(data: dict[str, Any]) -> str:
-    return done("people are called:", data)
+    return done("escalated", data)
 
 
 def escalation_end(data: dict[str, Any]) -> str:
@@ -16,12 +16,12 @@ def escalation_end(data: dict[str, Any]) -> str:
 
 
 def escalation_show(data: dict[str, Any]) -> str:
-    """The path in one line, then what is open."""
-    stations = [
+    """Render the escalation path on one line, then the open escalations."""
+    contacts = [
         one_line(one["whom"]) + (f" after {span(one['after_s'])}" if one["after_s"] else "")
         for one in data["path"]
     ]
-    lines = [" → ".join(stations) or "nobody is called: mesh escalation set WHOM… @PERSON"]
+    lines = [" → ".join(contacts) or "no contacts are set: mesh escalation set WHOM… @PERSON"]
     for one in data["open"]:
         called = ", ".join(map(known, one["called"])) or "nobody yet"
         lines.append(

@@ -1,4 +1,4 @@
-"""What people are shown of gates."""
+"""Text output for gates."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import Any, Final
 
 from cli.output.render import done, one_line, short
 
-_ASKS: Final = {
-    "run": "`{}` ends well",
+_REQUIREMENTS: Final = {
+    "run": "`{}` succeeds",
     "coverage": "{} % of the lines are covered",
-    "report": "as {} says",
+    "report": "according to {}",
     "complexity": "complexity at most {}",
     "lines": "functions of at most {} lines",
     "documented": "public functions are documented",
@@ -19,9 +19,11 @@ _ASKS: Final = {
 
 
 def gate_add(data: dict[str, Any]) -> str:
-    """Its name and what it asks for."""
-    asks = [text.format(one_line(data[key])) for key, text in _ASKS.items() if data.get(key)]
-    return f"{one_line(data['name'])}  of {one_line(data['of'])}: {', '.join(asks)}"
+    """Render a gate's name and requirements."""
+    requirements = [
+        text.format(one_line(data[key])) for key, text in _REQUIREMENTS.items() if data.get(key)
+    ]
+    return f"{one_line(data['name'])}  of {one_line(data['of'])}: {', '.join(requirements)}"
 
 
 def gate_remove(data: dict[str, Any]) -> str:
@@ -35,9 +37,8 @@ def gate_list(data: dict[str, Any]) -> str:
 
 
 def gate_check(data: dict[str, Any]) -> str:
-    """What does not hold, one by one."""
     if not data["findings"]:
-        return f"✓ all gates hold  {one_line(data['title'])}"
+        return f"✓ all gates pass  {one_line(data['title'])}"
     lines = "\n".join(f"- {one_line(one)}" for one in data["findings"])
     return f"{len(data['findings'])} findings  {one_line(data['title'])}\n{lines}"
 

@@ -1,4 +1,4 @@
-"""What people are shown of how a node does."""
+"""Text output for metrics and health checks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cli.output.render import known, one_line, table
 
 
 def stats(data: dict[str, Any]) -> str:
-    """One screen, or the lines that were asked for."""
+    """Render a one-screen summary, or the lines of the requested format."""
     if "lines" in data:
         return str(data["lines"]).rstrip("\n")
     node, mesh, store, disk = (data[part] for part in ("node", "mesh", "storage", "disk"))
@@ -20,7 +20,7 @@ def stats(data: dict[str, Any]) -> str:
     lines = [
         (
             f"node      up {_span(node['uptime_s'])}, {size(node['memory_bytes'])} of memory, "
-            f"{node['cpu_s']:.0f} s of processor, {node['processes']} processes"
+            f"{node['cpu_s']:.0f} s of CPU, {node['processes']} processes"
         ),
         (
             f"mesh      {mesh['connected']} of {mesh['peers']} peers connected, "
@@ -53,7 +53,7 @@ def _span(seconds: float) -> str:
 
 
 def health(data: list[dict[str, Any]]) -> str:
-    """A line for each check, and what to do."""
+    """Render each check, with a remedy for each problem."""
     lines = []
     for check in data:
         lines.append(f"{'ok ' if check['ok'] else 'BAD'}  {check['check']}")

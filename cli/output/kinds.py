@@ -1,4 +1,4 @@
-"""What people are shown of kinds."""
+"""Text output for kinds."""
 
 from __future__ import annotations
 
@@ -8,16 +8,14 @@ from cli.output.render import one_line, table
 
 
 def kind_list(found: list[dict[str, Any]]) -> str:
-    """A table."""
     rows = [
         (kind["name"], kind["help"], ", ".join(field["name"] for field in kind["fields"]))
         for kind in found
     ]
-    return table(rows, ("KIND", "WHAT", "FIELDS OF ITS OWN"))
+    return table(rows, ("KIND", "DESCRIPTION", "OWN FIELDS"))
 
 
 def kind_add(kind: dict[str, Any]) -> str:
-    """What it has, and how to go on."""
-    fields = ", ".join(field["name"] for field in kind["fields"]) or "those of every kind"
+    fields = ", ".join(field["name"] for field in kind["fields"]) or "only the common ones"
     name = one_line(kind["name"])
     return f"✓ kind {name}, fields: {one_line(fields)}\n  next: mesh create TITLE --kind {name}"

@@ -1,4 +1,4 @@
-"""What people are shown of membranes."""
+"""Text output for membranes."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from cli.output.render import one_line
 
 
 def membrane_set(data: dict[str, Any]) -> str:
-    """What passes, then how it is changed, and what is taken in."""
+    """Render the events that pass, how they are changed, and those accepted from `emit`."""
     where = f" where {data['where']}" if data["where"] else ""
     lines = [f"{data['of']}  version {data['version']}: {', '.join(data['pass'])}{where}"]
-    lines += [f"  {name} is told as {new}" for name, new in data["rename"].items()]
-    lines += [f"  {name} stays inside" for name in data["drop"]]
+    lines += [f"  {name} is renamed to {new}" for name, new in data["rename"].items()]
+    lines += [f"  {name} is dropped" for name in data["drop"]]
     for name, fields in data["accept"].items():
-        lines.append(f"  takes {name}{f' with {chr(44).join(fields)}' if fields else ''}")
+        lines.append(f"  accepts {name}{f' with {chr(44).join(fields)}' if fields else ''}")
     return "\n".join(map(one_line, lines))
 
 
@@ -23,4 +23,4 @@ def membrane_remove(data: dict[str, Any]) -> str:
 
 
 def membrane_show(data: list[dict[str, Any]]) -> str:
-    return "\n".join(map(membrane_set, data)) or "no membrane: all events are told"
+    return "\n".join(map(membrane_set, data)) or "no membrane: all events pass"

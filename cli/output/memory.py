@@ -1,4 +1,4 @@
-"""What people and agents are shown of what is remembered."""
+"""Text output for shared memory and messages."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ def remember(data: dict[str, Any]) -> str:
 
 
 def recall(found: list[dict[str, Any]]) -> str:
-    """Each with what it says."""
     return "\n".join(map(_remembered, found)) or "nothing found"
 
 
@@ -35,25 +34,25 @@ error_find = recall
 
 
 def error_add(data: dict[str, Any]) -> str:
-    """Also what solved errors like it."""
-    return "\n".join([done("kept", data), *known_fixes(data["known"])])
+    """Render the confirmation, and the fixes of similar errors."""
+    return "\n".join([done("recorded", data), *known_fixes(data["known"])])
 
 
 def known_fixes(found: list[dict[str, Any]]) -> list[str]:
-    """What solved the same error before; a node of an earlier version does not say it."""
+    """Render the known fixes of an error. Older nodes do not send any."""
     return [f"  solved before: {one_line(one['fix'])}  ({short(one)})" for one in found]
 
 
 def _remembered(one: dict[str, Any]) -> str:
     lines = [f"{short(one)}  {one_line(one['title'])}  [{one['status'] or 'note'}]"]
-    said = (
+    labels = (
         ("choice", "choice"),
         ("because", "rationale"),
         ("solved by", "fix"),
         ("cause", "root_cause"),
         ("", "body"),
     )
-    for word, name in said:
+    for word, name in labels:
         if text := one.get(name):
             shown = f"{word} {text}".strip()
             lines += (f"  {line}" for line in shown.splitlines())
@@ -61,15 +60,14 @@ def _remembered(one: dict[str, Any]) -> str:
 
 
 def tell(data: dict[str, Any]) -> str:
-    return f"✓ told {one_line(', '.join(data['to']))}"
+    return f"✓ sent to {one_line(', '.join(data['to']))}"
 
 
 def emit(data: dict[str, Any]) -> str:
-    return done("told everybody", data)
+    return done("emitted", data)
 
 
 def inbox(found: list[dict[str, Any]]) -> str:
-    """One after the other; of those that were sent, who has read them."""
     return "\n".join(map(_message, found)) or "no messages"
 
 

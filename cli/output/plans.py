@@ -1,4 +1,4 @@
-"""What people are shown of plans."""
+"""Text output for plans."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cli.output.render import one_line, short
 
 
 def plan_add(data: dict[str, Any]) -> str:
-    """The phases with a mark at the one that it is in, then agents."""
+    """Render the phases, marking the current one, then the rules for agents."""
     lines = [f"{short(data)}  {one_line(data['title'])}  of {one_line(data['of'])}"]
     if data["phase"] is None:
         lines[0] += "  (ended)"
@@ -28,7 +28,7 @@ plan_phase = plan_add
 
 
 def plan_show(data: list[dict[str, Any]]) -> str:
-    return "\n".join(map(plan_add, data)) or "no plan holds: every file may be changed"
+    return "\n".join(map(plan_add, data)) or "no plan applies: any file may be changed"
 
 
 def plan_check(data: list[dict[str, Any]]) -> str:

@@ -1,4 +1,4 @@
-"""What people are shown of processes."""
+"""Text output for processes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from cli.output.render import UNKNOWN, known, one_line, table
 
 
 def spawn(data: dict[str, Any]) -> str:
-    """Which process it is, and how to see what it does."""
     pid = "" if data["pid"] is None else f"  (process {data['pid']})"
     return f"✓ {data['name']} is {data['status']}{pid}"
 
@@ -25,7 +24,6 @@ def logs(data: dict[str, Any]) -> str:
 
 
 def ps(data: list[dict[str, Any]]) -> str:
-    """One line for each."""
     rows = [
         (
             one["name"],
@@ -40,21 +38,21 @@ def ps(data: list[dict[str, Any]]) -> str:
         for one in data
     ]
     header = ("NAME", "NODE", "PID", "STATE", "STARTED", "MEMORY", "CPU", "COMMAND")
-    return table(rows, header) or "no process runs"
+    return table(rows, header) or "no processes are running"
 
 
 def _state(one: dict[str, Any]) -> str:
-    """With the reason of an end; a process that does not answer is none that runs well."""
+    """Render a process's status, with its failed health check or the reason it ended."""
     status = str(one["status"])
     if one["healthy"] is False:
-        return f"{status}, does not answer"
+        return f"{status}, not responding"
     if one["exit_code"]:
         status += f" ({one['exit_code']})"
     return f"{status}: {one_line(one['reason'])}" if one["reason"] else status
 
 
 def size(count: int | None) -> str:
-    """Bytes as people read them."""
+    """Format a byte count with a binary unit."""
     if count is None:
         return UNKNOWN
     for unit, power in (("GiB", 30), ("MiB", 20), ("KiB", 10)):

@@ -1,4 +1,4 @@
-"""What people are shown of questions about many Worknodes."""
+"""Text output for reports, saved views and SQL."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from cli.output.budgets import usage_line
 from cli.output.render import known, one_line, span, table
 from cli.output.worknodes import list_
 
-#: Characters of the longest bar.
+#: The length of the longest bar, in characters.
 _BAR: Final = 30
 _DUPLICATES_SHOWN: Final = 20
 
 
 def report(data: dict[str, Any]) -> str:
-    """Statuses as bars, then who has finished how much."""
+    """Render a bar for each stage, then the finished tasks by author."""
     percent = "" if data["percent"] is None else f", {data['percent']} % done"
     tasks = f"{data['tasks']} task{'' if data['tasks'] == 1 else 's'}"
     lines = [
@@ -44,22 +44,19 @@ def report(data: dict[str, Any]) -> str:
 
 
 def view_save(data: dict[str, Any]) -> str:
-    """How it is asked again."""
-    return f"✓ kept: mesh view show {shlex.quote(one_line(data['name']))}"
+    return f"✓ saved: mesh view show {shlex.quote(one_line(data['name']))}"
 
 
 def view_list(data: list[dict[str, Any]]) -> str:
-    """What each asks."""
     rows = [[known(one[name]) for name in ("name", "where", "sort", "fields")] for one in data]
-    return table(rows, ("NAME", "WHERE", "SORT", "FIELDS")) or "no questions are kept"
+    return table(rows, ("NAME", "WHERE", "SORT", "FIELDS")) or "no saved views"
 
 
 view_show = list_
 
 
 def sql(data: dict[str, Any]) -> str:
-    """A table, or where the file is."""
     if "file" in data:
-        return f"✓ {data['file']}: {data['worknodes']} Worknodes"
+        return f"✓ {data['file']}: {data['worknodes']} items"
     rows = [[known(cell) for cell in row] for row in data["rows"]]
     return table(rows, data["columns"]) or "no rows"

@@ -1,4 +1,4 @@
-"""What people are shown of the operations on the queue."""
+"""Text output for dependencies, assignment and requeueing."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def handoff(data: dict[str, Any]) -> str:
 
 
 def redrive(data: list[dict[str, Any]]) -> str:
-    return "\n".join(done("offered again", one) for one in data) or "nothing has failed"
+    return "\n".join(done("requeued", one) for one in data) or "nothing has failed"
 
 
 def wait(data: dict[str, Any]) -> str:
@@ -25,7 +25,7 @@ def wait(data: dict[str, Any]) -> str:
 
 
 def dep_add(data: dict[str, Any]) -> str:
-    """What it waits for now."""
+    """Render the task with what it now waits for."""
     return f"{done('changed', data)}  {data['why'] or 'can be started'}"
 
 
@@ -33,7 +33,7 @@ dep_remove = dep_waive = dep_add
 
 
 def dep_tree(data: list[dict[str, Any]]) -> str:
-    """Indented by depth; a mark for what is done."""
+    """Render the dependencies indented by depth, marking those that are done."""
     lines = []
     for one in data:
         mark = " " if one["is_open"] else "✓"
@@ -46,13 +46,13 @@ def dep_tree(data: list[dict[str, Any]]) -> str:
 
 
 def artifacts(data: list[dict[str, Any]]) -> str:
-    """Each with its text, below the task that it came of."""
+    """Render each artifact's text below the task that produced it."""
     lines = []
     for one in data:
         of, branch = one["task"], f", branch {one['branch']}" if one["branch"] else ""
         lines.append(f"{short(of)} {one_line(of['title'])}: {one['kind']} by {one['by']}{branch}")
         lines += [f"    {line}" for line in _artifact_text(one).splitlines()]
-    return "\n".join(lines) or "nothing was left"
+    return "\n".join(lines) or "no results or files"
 
 
 def _artifact_text(artifact: dict[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""Pieces of which answers for people are made."""
+"""Helpers for text output: tables, truncation, names and durations."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ def pad(text: str, width: int) -> str:
 
 
 def one_line(value: object) -> str:
-    """*value* without ends of lines: after one, anybody's name could pass for a line of ours."""
+    """Return *value* without newlines, so that a user's text cannot pass for a line of output."""
     return str(value).replace("\n", " ")
 
 
 def peer_name(peer: dict[str, Any]) -> str:
-    """How a peer is called: its name, else the beginning of its key, else its address."""
+    """Return a peer's name, or else its id prefix, or else its address."""
     key = (peer["node_id"] or "")[:8]
     if peer["name"]:
         name = one_line(peer["name"])
@@ -45,7 +45,7 @@ def peer_name(peer: dict[str, Any]) -> str:
 
 
 def table(rows: Iterable[Sequence[object]], header: Sequence[str]) -> str:
-    """Columns, as wide as their widest cell, cut at the terminal's edge."""
+    """Format a table whose columns fit their widest cells, truncated to the terminal's width."""
     cells = [[one_line(cell) for cell in row] for row in rows]
     if not cells:
         return ""
@@ -59,7 +59,7 @@ def table(rows: Iterable[Sequence[object]], header: Sequence[str]) -> str:
 
 
 def fits(rows: Sequence[Sequence[str]], header: Sequence[str]) -> bool:
-    """Whether a `table` of these loses nothing at the terminal's edge."""
+    """Whether `table` would print these rows without truncation."""
     widths = _widths([header, *rows])
     return sum(widths) + 2 * (len(widths) - 1) <= _terminal_width()
 
@@ -69,7 +69,7 @@ def _widths(rows: Sequence[Sequence[str]]) -> list[int]:
 
 
 def _terminal_width() -> int:
-    # As `shutil.get_terminal_size`, which loads all that unpacks archives.
+    # Like `shutil.get_terminal_size`, but importing shutil loads the archive modules.
     if (columns := os.environ.get("COLUMNS", "")).isdecimal() and int(columns):
         return int(columns)
     try:
@@ -81,7 +81,7 @@ def _terminal_width() -> int:
 
 
 def known(value: object, unit: str = "") -> str:
-    """*value*, or a dash for what was not measured."""
+    """Format *value* with its unit, or a dash if it is unknown."""
     return UNKNOWN if value is None or value == "" else f"{one_line(value)}{unit}"
 
 
@@ -103,13 +103,13 @@ def cut(text: str, most: int = _TITLE_CHARACTERS) -> str:
 
 
 def lasted(seconds: float) -> str:
-    """A time that has passed, in the greatest unit of which it has two: `3 days`, `45 min`."""
+    """Format an elapsed time in the largest unit that fits twice: `3 days`, `45 min`."""
     size, unit = next(((s, u) for s, u in _UNITS if seconds >= 2 * s), _UNITS[-1])
     return f"{max(0.0, seconds) / size:.0f} {unit}"
 
 
 def span(seconds: int) -> str:
-    """Seconds as people type them: `1h 30m`."""
+    """Format a duration as it is typed: `1h 30m`."""
     parts = []
     for unit, size in _SPAN_UNITS:
         count, seconds = divmod(seconds, size)
@@ -118,7 +118,7 @@ def span(seconds: int) -> str:
 
 
 def seconds_since(at: str) -> float:
-    """How long ago a time was that the mesh has said."""
+    """Return the seconds since an ISO timestamp."""
     from datetime import datetime  # noqa: PLC0415 - most answers need none
 
     moment = datetime.fromisoformat(at)
@@ -126,10 +126,10 @@ def seconds_since(at: str) -> float:
 
 
 def short(worknode: dict[str, Any]) -> str:
-    """Its id as people type it."""
+    """Return an item's short id."""
     return str(worknode.get("short") or worknode["id"][:8])
 
 
 def done(verb: str, worknode: dict[str, Any]) -> str:
-    """The line after a write that is durable."""
+    """Format the confirmation of a durable write."""
     return f"✓ {verb} {short(worknode)}  {one_line(worknode['title'])}"

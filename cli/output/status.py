@@ -1,8 +1,8 @@
 """
-`mesh status` for people: one screen, of the terminal's size, 24 lines of 80 if there is none.
+Text output for `mesh status`, which fits one screen (80 by 24 without a terminal).
 
-From the top: who this is, what it holds and what waits; the peers, those in trouble first; and at
-the end, next to where the eye is, what is wrong and what to do.
+From the top: the node's identity, data and pending work; the peers, those with problems first; and
+last, nearest to the prompt, the problems and their remedies.
 """
 
 from __future__ import annotations
@@ -19,44 +19,44 @@ from cli.output.processes import size
 from cli.output.render import UNKNOWN, known, one_line, peer_name, table
 
 _SIZE: Final = (80, 24)
-#: On a smaller terminal it is more than a screen.
+#: On a smaller terminal, the output overflows.
 _COLUMNS_MIN: Final = 40
 _LINES_MIN: Final = 24
-#: Of what is wrong and of its remedy; `mesh doctor` has the whole.
+#: Lines for a problem and for its remedy; `mesh doctor` prints them in full.
 _FOUND_LINES_MAX: Final = 3
 _REMEDY_LINES_MAX: Final = 2
-#: Around the table of peers.
+#: Blank lines around the peer table.
 _BLANK_LINES: Final = 2
-#: Lines of the table of peers that what is wrong does not push out.
+#: Lines reserved for the peer table, however many problems there are.
 _PEERS_MIN: Final = 4
 _NAME_CHARACTERS: Final = 24
-#: Addresses that are being tried for the first time.
+#: Addresses shown while they are dialled for the first time.
 _TRIES_MAX: Final = 2
-#: Of what a disk is full.
+#: Categories shown in the disk usage.
 _PARTS_MAX: Final = 3
-#: The last revocations, and their times to the minute.
+#: Recent revocations shown, and the length of a timestamp cut to the minute.
 _REVOCATIONS_MAX: Final = 2
 _MINUTE_CHARACTERS: Final = 16
 _INDENT: Final = " " * 7
-#: Of who was put out. Nobody stands above a founder, so nobody takes in what one wrote.
-_IF_OUT: Final = "what it writes now counts nowhere; "
-_ADOPT: Final = "was any of it right: mesh adopt {}; "
-_MAY_RETURN: Final = "may it come back: mesh invite"
+#: Hints about revoked nodes. No node is above the founder, so its writes cannot be adopted.
+_IF_OUT: Final = "its new writes are rejected; "
+_ADOPT: Final = "to restore writes: mesh adopt {}; "
+_MAY_RETURN: Final = "to readmit it: mesh invite"
 
-#: What may wait, and what it is for people.
+#: The counters of pending work, with their descriptions.
 _WAITING: Final = (
-    ("pending", "local writes to be sealed"),
+    ("pending", "local writes not yet in the log"),
     ("deferred", "entries ahead of a gap in their log"),
-    ("waiting", "entries of authors not introduced yet"),
+    ("waiting", "entries from unknown authors"),
     ("parked", "entries stamped in the future"),
-    ("undecided", "operations on Worknodes not known yet"),
-    ("lent", "entries that were lent, to be checked"),
+    ("undecided", "operations on items not yet received"),
+    ("lent", "bootstrap entries to be verified"),
     ("unsent", "own entries that no peer has yet"),
 )
 
 
 def status(data: dict[str, Any]) -> str:
-    """One screen, without the line of the prompt."""
+    """Render the status on one screen, leaving a line for the prompt."""
     columns, lines = shutil.get_terminal_size(_SIZE)
     columns, lines = max(columns, _COLUMNS_MIN), max(lines, _LINES_MIN) - 1
     head = list(_head(data, columns))
@@ -84,7 +84,7 @@ def _head(data: dict[str, Any], columns: int) -> Iterator[str]:
     running = f"up at {', '.join(data['listen'] or [])}" if data["running"] else "not running"
     yield f"node   {known(data['name'])} ({data['node_id'][:8]})  {running}"
     yield f"mesh   {known(data['mesh_name'])} ({data['mesh_id'][:8]})"
-    worknodes = count(data["worknodes"], "Worknode", "Worknodes")
+    worknodes = count(data["worknodes"], "item", "items")
     yield f"holds  {worknodes} in {count(data['entries'], 'entry', 'entries')}"
     if disk := data.get("disk"):
         yield from _wrap("disk   ", _disk(disk), columns, 1)
@@ -95,20 +95,20 @@ def _head(data: dict[str, Any], columns: int) -> Iterator[str]:
     if duplicates := data.get("duplicates"):
         yield f"twice  {count(duplicates, 'task', 'tasks')} worked on more than once: mesh report"
     if data.get("provisional"):
-        yield "joins  provisional, until the pin of who invited it is here"
+        yield "joins  provisional, until the inviter's confirmation arrives"
     if old := data.get("outdated"):
         names = ", ".join(map(peer_name, old))
         yield from _wrap("older  ", f"to see claims and revocations, upgrade {names}", columns, 1)
     if asking := data.get("requests"):
-        yield from _wrap("asks   ", _asking(asking), columns, _REMEDY_LINES_MAX)
-    # Who was put out itself reads that as what is wrong.
+        yield from _wrap("asks   ", _join_requests(asking), columns, _REMEDY_LINES_MAX)
+    # A revoked node reports its own revocation as a problem instead.
     out = [] if data.get("revoked") else list(data.get("revocations") or ())[:_REVOCATIONS_MAX]
     if out:
         called = {each["node_id"]: each["name"] for each in (*(data["peers"] or ()), data)}
         for each in out:
-            told = each | {"by_name": called.get(each["by"]) or each["by_name"]}
-            yield from _wrap("out    ", _put_out(told), columns, _REMEDY_LINES_MAX)
-        yield from _wrap(f"{_INDENT}→ ", _if_out(out), columns, _REMEDY_LINES_MAX)
+            described = each | {"by_name": called.get(each["by"]) or each["by_name"]}
+            yield from _wrap("out    ", _revocation(described), columns, _REMEDY_LINES_MAX)
+        yield from _wrap(f"{_INDENT}→ ", _revocation_hint(out), columns, _REMEDY_LINES_MAX)
     clock = diagnostics.clock(data)
     if clock is not None and clock.ok:
         yield f"clock  {clock.found}"
@@ -117,8 +117,8 @@ def _head(data: dict[str, Any], columns: int) -> Iterator[str]:
         yield from _wrap("away   ", _these(data, "peers", gone), columns, _REMEDY_LINES_MAX)
 
 
-def _if_out(out: list[dict[str, Any]]) -> str:
-    """What can be done about those who were put out."""
+def _revocation_hint(out: list[dict[str, Any]]) -> str:
+    """Return the hint for revoked nodes."""
     below = [each for each in out if not each.get("was_founder")]
     is_one_of_some = len(below) == 1 < len(out)
     who = below[0]["node_id"][:8] if is_one_of_some else "NAME"
@@ -126,26 +126,26 @@ def _if_out(out: list[dict[str, Any]]) -> str:
 
 
 def _disk(disk: dict[str, Any]) -> str:
-    """What it takes, the greatest first, and how fast that grows."""
+    """Render disk usage and growth, largest categories first."""
     parts = sorted(disk["by"].items(), key=lambda part: -part[1])
     named = ", ".join(f"{what} {size(taken)}" for what, taken in parts[:_PARTS_MAX] if taken)
     grows = "" if disk["a_day"] is None else f", grows {size(disk['a_day'])} a day"
     return f"{size(disk['bytes'])}{grows}: {named}"
 
 
-def _asking(requests: list[dict[str, Any]]) -> str:
-    """Who in this network wants to be let in, and how that is done."""
+def _join_requests(requests: list[dict[str, Any]]) -> str:
+    """Render pending join requests and the command that approves one."""
     first, *more = requests
     name = one_line(first["name"])
     others = f", and {len(more)} more" if more else ""
     return (
-        f"{name} at {first['address']} wants to join{others}; if you know who that is: "
-        f"mesh approve {shlex.quote(name)}"
+        f"{name} at {first['address']} wants to join{others}; if you recognize it: mesh approve "
+        f"{shlex.quote(name)}"
     )
 
 
-def _put_out(revocation: dict[str, Any]) -> str:
-    """Whose rights were taken back, by whom, when and why."""
+def _revocation(revocation: dict[str, Any]) -> str:
+    """Render who was revoked, by whom, when and why."""
     who = peer_name({**revocation, "address": ""})
     by = peer_name({"node_id": revocation["by"], "name": revocation["by_name"], "address": ""})
     why = f": {one_line(revocation['reason'])}" if revocation["reason"] else ""
@@ -156,7 +156,7 @@ def _wrong(data: dict[str, Any]) -> Iterator[Finding]:
     if not data["running"]:
         yield Finding("node", False, "the node is not running", "start it: mesh up")
     yield from (finding for finding in diagnostics.of_node(data) if not finding.ok)
-    # Nodes of the first version do not say it.
+    # Nodes of the first release do not send this key.
     if (
         "free_bytes" in data
         and not (space := diagnostics.space(data["home"], data["free_bytes"])).ok
@@ -174,8 +174,8 @@ def _wrong(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _these(data: dict[str, Any], what: str, some: list[dict[str, Any]]) -> str:
-    told = ", ".join(peer_name(peer) + diagnostics.why_away(peer) for peer in some)
-    return f"{len(some)} of {len(data['peers'])} {what}: {told}"
+    described = ", ".join(peer_name(peer) + diagnostics.why_away(peer) for peer in some)
+    return f"{len(some)} of {len(data['peers'])} {what}: {described}"
 
 
 def _wrapped(finding: Finding, columns: int) -> list[str]:
@@ -195,7 +195,7 @@ def _wrap(label: str, text: str, columns: int, lines: int) -> list[str]:
 
 
 def _fit(blocks: list[list[str]], room: int) -> list[str]:
-    """The first of *blocks* for which there is room, and how many more there are."""
+    """Return the leading *blocks* that fit in *room* lines, and a count of the rest."""
     shown: list[str] = []
     for number, block in enumerate(blocks):
         is_last = number == len(blocks) - 1
@@ -206,7 +206,7 @@ def _fit(blocks: list[list[str]], room: int) -> list[str]:
 
 
 def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
-    """A table of at most *room* lines, those in trouble first."""
+    """Render a table of at most *room* lines, peers with problems first."""
     places = {"connected": 1, "spare": 2}
     ordered = sorted(found, key=lambda peer: (places.get(peer["state"], 0), bool(peer["in_sync"])))
     lines = peers([_short(peer) for peer in ordered]).split("\n")
@@ -219,13 +219,12 @@ def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
 
 
 def _short(peer: dict[str, Any]) -> dict[str, Any]:
-    # Why a peer is away stands below, where there is room for it.
+    # The reason for a peer's absence is printed separately, where there is room.
     name = peer["name"]
     return peer | {"name": name and name[:_NAME_CHARACTERS], "last_error": None}
 
 
 def peers(found: list[dict[str, Any]]) -> str:
-    """A table of peers."""
     rows = [
         (
             peer_name(peer),

@@ -1,17 +1,17 @@
-"""What people are shown of the operations on work."""
+"""Text output for claiming and finishing tasks."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from cli.output.memory import known_fixes
-from cli.output.render import done as said
+from cli.output.render import done as confirmation
 from cli.output.render import known, lasted, one_line, seconds_since, short, table
 from cli.output.worknodes import list_
 
 
 def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
-    """The task that was taken, else a table."""
+    """Render the claimed task, or a table of tasks."""
     if data is None:
         return "nothing is ready"
     if isinstance(data, dict):
@@ -30,38 +30,41 @@ def steal(data: dict[str, Any] | None) -> str:
 
 
 def claim(data: dict[str, Any]) -> str:
-    return said("claimed", data)
+    return confirmation("claimed", data)
 
 
 def renew(data: dict[str, Any]) -> str:
     held = data["claim"]
     if held is None:
-        return f"{short(data)} is held by nobody"
+        return f"{short(data)} is not claimed"
     whose = "you hold" if held["won"] else f"{one_line(held['name'])} holds"
     return f"{whose} {short(data)} since {held['since']}"
 
 
 def release(data: dict[str, Any]) -> str:
-    return said("gave back", data)
+    return confirmation("released", data)
 
 
 def progress(data: dict[str, Any]) -> str:
-    return f"{said('noted', data)}  {known(data['fields'].get('progress'), ' %')}"
+    return f"{confirmation('noted', data)}  {known(data['fields'].get('progress'), ' %')}"
 
 
 def done(data: dict[str, Any]) -> str:
-    """Whether the result stands, and what comes next."""
+    """Render the outcome, any earlier result, and the next task."""
     is_double = data["alternates"] and (data["claim"] or {}).get("told") != "completed"
-    lines = [said("completed", data)]
+    lines = [confirmation("completed", data)]
     if "checked_by" in data:
-        lines = [said("delivered", data), f"  in review: see check {short(data['checked_by'])}"]
+        lines = [
+            confirmation("delivered", data),
+            f"  in review: see check {short(data['checked_by'])}",
+        ]
     elif data.get("stage") == "review":
-        lines = [said("delivered", data), f"  in review: mesh review {short(data)}"]
+        lines = [confirmation("delivered", data), f"  in review: mesh review {short(data)}"]
     elif data.get("stage") == "landing":
-        lines = [said("delivered", data), "  it is completed when it has landed"]
+        lines = [confirmation("delivered", data), "  it is completed when it has landed"]
     if is_double:
         lines.append(
-            f"  it was done before by {one_line(data['result']['by'])}: yours is kept, too"
+            f"  {one_line(data['result']['by'])} completed it first; your result is kept too"
         )
     if "next" in data:
         lines.append("nothing more is ready" if data["next"] is None else claim(data["next"]))
@@ -69,8 +72,8 @@ def done(data: dict[str, Any]) -> str:
 
 
 def fail(data: dict[str, Any]) -> str:
-    """Also what solved the same error before."""
-    line = f"{said('failed', data)}  [{one_line(data['status'])}]"
+    """Render the failure, and any known fixes for it."""
+    line = f"{confirmation('failed', data)}  [{one_line(data['status'])}]"
     return "\n".join([line, *known_fixes(data.get("known", []))])
 
 
@@ -79,7 +82,6 @@ def backlog(data: dict[str, int]) -> str:
 
 
 def agents(data: list[dict[str, Any]]) -> str:
-    """One line for each."""
     rows = [
         (
             known(one["name"]),
@@ -91,11 +93,10 @@ def agents(data: list[dict[str, Any]]) -> str:
         )
         for one in data
     ]
-    return table(rows, ("AGENT", "NODE", "STATE", "DONE", "FOR", "TASK")) or "nobody works"
+    return table(rows, ("AGENT", "NODE", "STATE", "DONE", "FOR", "TASK")) or "no agent is working"
 
 
 def regions(data: list[dict[str, Any]]) -> str:
-    """One line for each."""
     keys = ("nodes", "agents", "ready", "running", "idle")
     rows = [
         (

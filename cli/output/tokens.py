@@ -1,4 +1,4 @@
-"""What people are shown of tokens."""
+"""Text output for HTTP tokens."""
 
 from __future__ import annotations
 
@@ -9,12 +9,11 @@ from mesh.core.sessions import label
 
 
 def token_create(token: dict[str, Any]) -> str:
-    """The token, for a pipe as well as for eyes."""
+    """Render the bare token, so that it can be piped."""
     return str(token["token"])
 
 
 def token_list(found: list[dict[str, Any]]) -> str:
-    """A table."""
     rows = [
         (one["name"], label(one["session"]), ", ".join(one["may"]), one["expires_at"])
         for one in found
@@ -23,5 +22,4 @@ def token_list(found: list[dict[str, Any]]) -> str:
 
 
 def token_revoke(token: dict[str, Any]) -> str:
-    """What was taken back."""
-    return f"✓ {one_line(token['name'])} lets nobody in any more"
+    return f"✓ revoked {one_line(token['name'])}"

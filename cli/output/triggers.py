@@ -1,4 +1,4 @@
-"""What people are shown of triggers."""
+"""Text output for triggers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from cli.output.render import known, one_line, short, span, table
 
 
 def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
-    """With the next firing, which shows whether the zone is the right one."""
+    """Render the trigger with its next firing, which reveals a wrong time zone."""
     if isinstance(data, list):
         return "\n".join(map(trigger_add, data))
     existed = "already exists, " if data.get("existed") else ""
@@ -29,7 +29,6 @@ def _next(data: dict[str, Any]) -> str:
 
 
 def trigger_list(data: list[dict[str, Any]]) -> str:
-    """One line for each."""
     rows = [
         (
             short(one),
@@ -52,8 +51,7 @@ def _when(one: dict[str, Any]) -> str:
 
 
 def trigger_test(data: dict[str, Any]) -> str:
-    """What would come of it."""
-    head = f"{short(data)}  {one_line(data['title'])}: nothing is done now"
+    head = f"{short(data)}  {one_line(data['title'])}: dry run"
     lines = [
         f"  {one['at'][:16]}Z  {'; '.join(map(one_line, one['makes']))}" for one in data["firings"]
     ]

@@ -1,4 +1,4 @@
-"""What people are shown of voters."""
+"""Text output for voters and consistency levels."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from cli.output.render import one_line, table
 
 
 def voters_list(data: dict[str, Any]) -> str:
-    """Each voter, and whether a majority is there."""
+    """Render each voter, and whether a majority is reachable."""
     if not data["voters"]:
-        return "\n".join(["nobody votes here: mesh voters add NODE", *_stuck(data)])
+        return "\n".join(["no voters are configured: mesh voters add NODE", *_stuck(data)])
     rows = [
         (
             f"{one_line(one['name'])} ({one['node_id'][:8]})",
@@ -21,18 +21,16 @@ def voters_list(data: dict[str, Any]) -> str:
         for one in data["voters"]
     ]
     if not data["can_decide"]:
-        last = (
-            "no majority is here: exclusive tasks and decided fields wait, everything else goes on"
-        )
+        last = "no majority is reachable: only exclusive tasks and consensus fields have to wait"
     elif data["term"] is None:
-        last = "can decide; nobody has asked lately"
+        last = "can decide; no recent requests"
     else:
         last = f"can decide; term {data['term']}"
     if stay := data.get("stay"):
         tasks = count(stay, "open task stays with its", "open tasks stay with their")
         last += (
-            f"\n{tasks} earlier voters, as long as somebody is at work there or too few of those"
-            " voters are here: say it again later"
+            f"\n{tasks} earlier voters while claimed, or while too few of those voters are "
+            "reachable: repeat the command later"
         )
     for field in data.get("fields", ()):
         last += f"\n{_again(field)}"
@@ -82,9 +80,9 @@ def voters_recover(data: dict[str, Any]) -> str:
 
 
 def levels_list(found: list[dict[str, Any]]) -> str:
-    """Each field, and whether its voters are there."""
+    """Render each field's level, and whether its voters are reachable."""
     if not found:
-        return "all fields are written as usual: mesh levels set FIELD LEVEL"
+        return "all fields have the default level: mesh levels set FIELD LEVEL"
     rows = [(one["field"], one["level"], _deciders(one)) for one in found]
     lines = [table(rows, ("FIELD", "LEVEL", "DECIDED BY"))]
     lines += [_again(one) for one in found if not one["as_named"]]
@@ -92,16 +90,16 @@ def levels_list(found: list[dict[str, Any]]) -> str:
 
 
 def _again(level: dict[str, Any]) -> str:
-    """How a field gets the voters that are named now."""
+    """Return the hint for moving a field to the current voters."""
     command = f"mesh levels set {one_line(level['field'])} {level['level']}"
-    return f"others are named as voters by now; to let them decide: {command}"
+    return f"the voters have changed; to use the new ones: {command}"
 
 
 def _deciders(level: dict[str, Any]) -> str:
     if not level["decided_by"]:
         return ""
     names = ", ".join(level["decided_by"])
-    return names if level["can_decide"] else f"{names}: no majority is here"
+    return names if level["can_decide"] else f"{names}: no majority is reachable"
 
 
 levels_set = levels_list

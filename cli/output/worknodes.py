@@ -1,4 +1,4 @@
-"""What people are shown of the operations on Worknodes."""
+"""Text output for items: details, listings, history and events."""
 
 from __future__ import annotations
 
@@ -13,30 +13,30 @@ from mesh.core.limits import SKEW_MS_MAX
 
 _EVENT_CHARACTERS: Final = 30
 _ID_CHARACTERS: Final = 8
-#: Of a time: `2026-11-20T13:29:08`.
+#: The length of a timestamp cut to the second: `2026-11-20T13:29:08`.
 _SECONDS_CHARACTERS: Final = 19
-#: Fields that are spans of time, in seconds.
+#: Fields that hold a duration in seconds.
 SPANS: Final = frozenset({"actual", "estimate", "expires_after", "max_duration", "span"})
-#: Fields that are days and times, which people mean by the clock beside them.
+#: Fields that hold a time, which is shown in the local time zone.
 _MOMENTS: Final = frozenset({"due", "not_before"})
 _REVIEW_FIELDS: Final = frozenset({"delivered", "attested", "reviewed", "override"})
 
 
 def create(data: dict[str, Any]) -> str:
-    return done("exists already:" if data["existed"] else "created", data) + _unseen(data)
+    return done("exists already:" if data["existed"] else "created", data) + _future_warning(data)
 
 
 def update(data: dict[str, Any]) -> str:
-    return done("updated", data) + _unseen(data)
+    return done("updated", data) + _future_warning(data)
 
 
-def _unseen(data: dict[str, Any]) -> str:
-    """A line where others hold the write back, since this log was once ahead of all clocks."""
+def _future_warning(data: dict[str, Any]) -> str:
+    """Return a warning if peers will defer the write because its timestamp is in the future."""
     at = str(data["updated"]["at"])
     soon = time.gmtime(time.time() + SKEW_MS_MAX / 1000)
     if not at[:1].isdecimal() or at <= time.strftime("%Y-%m-%dT%H:%M:%S", soon):
         return ""
-    return f"\n  stamped {at}, so others see it only then; mesh doctor says what to do"
+    return f"\n  its timestamp is {at}, so other nodes apply it only then; see mesh doctor"
 
 
 def comment(data: dict[str, Any]) -> str:
@@ -52,7 +52,7 @@ def archive(data: dict[str, Any]) -> str:
 
 
 def show(found: dict[str, Any]) -> str:
-    """Everything of one."""
+    """Render one item in full."""
     created, updated = found["created"], found["updated"]
     lines = [
         one_line(found["title"] or "(no title)"),
@@ -66,33 +66,33 @@ def show(found: dict[str, Any]) -> str:
         f"  updated   {known(updated['at'])} by {known(updated['by'])}",
         f"  children  {found['children']}",
     ]
-    lines += _course(found) + history_lines(found)
+    lines += _task_state(found) + history_lines(found)
     for name, value in found["fields"].items():
         if name not in {"title", "status", "priority"}:
-            lines += _field(one_line(name), _as_people_say(name, value))
+            lines += _field(one_line(name), _readable(name, value))
     for name, level in found.get("levels", {}).items():
         lines.append(f"  {one_line(name)} is {how_written(level)}")
     return "\n".join(lines)
 
 
 def how_written(level: dict[str, Any]) -> str:
-    """What a field's level means for who writes it."""
+    """Describe what a field's consistency level means for writers."""
     if level["now"] == "local":
-        text = "seen here at once, by others some seconds later"
+        text = "visible here at once, and elsewhere after a few seconds"
     elif level["now"] == "eventual":
-        text = "written as usual"
+        text = "written without coordination"
     else:
         text = f"decided by a majority of {one_line(', '.join(level['decided_by']))}"
-        text += "" if level["can_decide"] else ", which is not there now"
+        text += "" if level["can_decide"] else ", which is unreachable now"
     return f"{text}: {level['why']}" if level["level"] == "auto" else text
 
 
-def _course(found: dict[str, Any]) -> list[str]:
-    """Of a task: who holds it or has done it, or why it cannot be started."""
+def _task_state(found: dict[str, Any]) -> list[str]:
+    """Render who has claimed or completed a task, or why it cannot start."""
     lines, claim, result = [], found.get("claim"), found.get("result")
     if claim is not None and claim["lease"] != "over":
-        # A node of an earlier version does not say it.
-        away = ", whose machine is not heard" if claim.get("away") else ""
+        # Older nodes do not send this key.
+        away = ", whose machine is unreachable" if claim.get("away") else ""
         lines.append(f"  held by   {one_line(claim['name'])} since {claim['since']}{away}")
     if result is not None:
         lines.append(f"  done by   {one_line(result['by'])} in {span(found['took_s'] or 0)}")
@@ -105,7 +105,7 @@ def _course(found: dict[str, Any]) -> list[str]:
     if found.get("decided_by") is not None:
         lines.append(f"  decided   by a majority of {one_line(', '.join(found['decided_by']))}")
     if found.get("expected_s") is not None:
-        lines.append(f"  takes     {span(found['expected_s'])}, by the tasks beside it")
+        lines.append(f"  takes     {span(found['expected_s'])}, estimated from its siblings")
     return lines
 
 
@@ -115,8 +115,8 @@ def _result(name: str, result: dict[str, Any]) -> list[str]:
     return _field(name, result["text"]) if result["text"] else []
 
 
-def _as_people_say(name: str, value: Any) -> Any:
-    """A span as it is typed, a time by the clock of this machine, an object without its marks."""
+def _readable(name: str, value: Any) -> Any:
+    """Format a duration as it is typed, a time in the local zone, or an object as key: value."""
     if name in SPANS and isinstance(value, int):
         return span(value)
     if name in _MOMENTS and isinstance(value, str):
@@ -156,12 +156,11 @@ def _item(item: Any) -> str:
     return str(item).replace("\n", "\n      ")
 
 
-#: What the node says of each if it is not asked for more.
 #: Stages that the status does not reveal; a listing shows them in its place.
 _NOTABLE: Final = frozenset({"review", "landing", "needs_answer", "paused"})
 _LINE: Final = frozenset({"kind", "path", "priority", "status", "title"})
-#: Kinds of which each day of work leaves more than it has tasks.
-_BESIDE: Final = frozenset({"agent", "alert", "artefact", "message", "result"})
+#: Kinds that accumulate faster than tasks do, and would crowd a listing.
+_AUXILIARY: Final = frozenset({"agent", "alert", "artefact", "message", "result"})
 
 
 def brief(found: dict[str, Any]) -> str:
@@ -175,21 +174,21 @@ def brief(found: dict[str, Any]) -> str:
 
 
 def list_(found: list[dict[str, Any]] | dict[str, Any]) -> str:
-    """A table. What a mesh keeps beside the work is counted, unless there is nothing else."""
+    """Render a table. Auxiliary items are only counted, unless there is nothing else."""
     if isinstance(found, dict):
         return brief(found)
     if found and not found[0].keys() >= _LINE:
         return _columns(found)
-    beside = Counter(item["kind"] for item in found if item["kind"] in _BESIDE)
-    if not beside or beside.total() == len(found):
+    auxiliary = Counter(item["kind"] for item in found if item["kind"] in _AUXILIARY)
+    if not auxiliary or auxiliary.total() == len(found):
         return rows(found)
-    work = rows([item for item in found if item["kind"] not in _BESIDE])
-    counts = ", ".join(f"{count} of kind {kind}" for kind, count in sorted(beside.items()))
-    return f"{work}\nand {counts}: mesh list --kind {min(beside)}"
+    work = rows([item for item in found if item["kind"] not in _AUXILIARY])
+    counts = ", ".join(f"{count} of kind {kind}" for kind, count in sorted(auxiliary.items()))
+    return f"{work}\nand {counts}: mesh list --kind {min(auxiliary)}"
 
 
 def rows(found: list[dict[str, Any]]) -> str:
-    """A line for each; where it is too narrow for their places, the titles have the room."""
+    """Render a row per item, dropping the parent column if the terminal is too narrow."""
     header = ("ID", "P", "STATUS", "KIND", "TITLE", "UNDER")
     lines = [
         (
@@ -208,7 +207,7 @@ def rows(found: list[dict[str, Any]]) -> str:
 
 
 def _columns(found: list[dict[str, Any]]) -> str:
-    """Only what was asked for."""
+    """Render only the requested fields."""
     names = [name for name in found[0] if name not in {"id", "short"}]
     rows = [(short(one), *(_word(name, one[name]) for name in names)) for one in found]
     return table(rows, ("ID", *(name.upper() for name in names)))
@@ -219,16 +218,15 @@ def _word(name: str, value: Any) -> str:
         return ", ".join(
             str(item.get("text") if isinstance(item, dict) else item) for item in value
         )
-    return known(_as_people_say(name, value))
+    return known(_readable(name, value))
 
 
 def search(found: list[dict[str, Any]]) -> str:
-    """All of it: who looks for a text wants to know wherever it stands."""
+    """Render every match, including the auxiliary items that `list` only counts."""
     return _columns(found) if found and not found[0].keys() >= _LINE else rows(found)
 
 
 def tree(found: list[dict[str, Any]]) -> str:
-    """Indented by depth."""
     lines = []
     for item in found:
         status_ = f"  [{one_line(item['status'])}]" if item["status"] else ""
@@ -238,7 +236,7 @@ def tree(found: list[dict[str, Any]]) -> str:
 
 
 def history(rows: list[dict[str, Any]]) -> str:
-    """One line for each write; what was written at once stands together where it is narrow."""
+    """Render a row per write, grouped by time and author if the terminal is narrow."""
     header = ("AT", "BY", "DID", "FIELD", "VALUE", "")
     shown = [
         (
@@ -250,25 +248,25 @@ def history(rows: list[dict[str, Any]]) -> str:
             "" if row["counts"] and not row["reason"] else f"({row['reason'] or 'parked'})",
         )
         for row in rows
-        if not _is_inner(row["field"] or "")
+        if not _is_internal(row["field"] or "")
     ]
     if fits(shown, header):
         return table(shown, header) or "nothing was written"
     lines = []
     for (at, by), together in groupby(shown, key=lambda row: row[:2]):
         lines.append(f"{at}  {one_line(by)}")
-        # Without a header of its own, and indented.
+        # Indented, without a header.
         lines.append(table((("", *row[2:]) for row in together), ("",) * 5).removeprefix("\n"))
     return "\n".join(lines)
 
 
-def _is_inner(field: str) -> bool:
-    """Whether the mesh keeps it for itself, with or without a namespace before it: `_decided`."""
+def _is_internal(field: str) -> bool:
+    """Whether a field is internal, such as `_decided`, with or without a namespace."""
     return any(part.startswith("_") for part in field.split(":")[:2])
 
 
 def _written(value: Any, result: str | None) -> str:
-    """A value on one line; of a comment its words, and of an attempt what came of it."""
+    """Format a written value on one line: a comment's text, or an attempt's result."""
     if result:
         value = f"{value}: {result}"
     if isinstance(value, dict) and "text" in value:
@@ -277,35 +275,34 @@ def _written(value: Any, result: str | None) -> str:
 
 
 def watch(found: dict[str, Any]) -> str:
-    """One line of `watch`: when, which, what of it, and who."""
+    """Render one event: its time, item, change and author."""
     if found["type"] == "reset":
-        return "… events are missing here; read the state anew"
+        return "… events were missed; read the state again"
     verb = one_line(found["type"]).removeprefix("node.")
     what = found.get("data") or ""
     if isinstance(what, list):
-        what = ", ".join(str(one) for one in what if not _is_inner(str(one)))
+        what = ", ".join(str(one) for one in what if not _is_internal(str(one)))
     elif verb in {"moved", "archived"}:
         what = f"to {str(what)[:_ID_CHARACTERS]}"
     which = found.get("short") or (found.get("node") or "")[:_ID_CHARACTERS]
     title = cut(one_line(found.get("title") or ""), _EVENT_CHARACTERS)
-    # To the second, so that the line fits a terminal.
+    # Cut to the second, so that the line fits a terminal.
     at = str(found["at"])[:_SECONDS_CHARACTERS]
     who = author(known(found["by"]), found.get("session"))
     return f"{at}  {which}  {verb} {one_line(what)}  {title}  ({who})"
 
 
 def author(member: str, session: str | None) -> str:
-    """Who did it: the session, where it has a name, and its node."""
+    """Format an author: the session's name, if it has one, and its node."""
     return f"{one_line(session)} at {one_line(member)}" if session else one_line(member)
 
 
 def order(data: dict[str, Any]) -> str:
-    """A sentence, with who and when."""
     words = {
-        "before": "the first was known to whoever wrote the second",
-        "after": "the second was known to whoever wrote the first",
-        "same": "they are one write",
-        "concurrent": "neither knew of the other",
+        "before": "the author of the second write had received the first",
+        "after": "the author of the first write had received the second",
+        "same": "they are the same write",
+        "concurrent": "neither author had received the other's write",
     }
     lines = [f"{data['order']}: {words[data['order']]}"]
     lines += [f"  {one['at']}  {one['by']}" for one in (data["first"], data["second"])]

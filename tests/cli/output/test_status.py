@@ -81,7 +81,7 @@ def test_a_way_to_the_first_member_is_no_trouble_once_one_is_met() -> None:
 def test_status_says_who_is_not_a_whole_member_yet() -> None:
     assert "provisional" in screen.status(STATUS | {"member": True, "provisional": True})
     text = screen.status(STATUS | {"member": False, "provisional": None})
-    assert "WRONG  no member has let this node in yet" in text
+    assert "WRONG  no member has admitted this node yet" in text
     whole = screen.status(STATUS | {"member": True, "provisional": False})
     assert "member" not in whole and "provisional" not in whole
 
@@ -101,8 +101,8 @@ def test_what_is_wrong_comes_with_a_remedy_and_nothing_is_said_to_be_nothing() -
     text = screen.status(STATUS | {"forks": [fork], "writing": "the disk is full", "parked": 2})
     assert "waits  2 entries stamped in the future" in text
     assert "WRONG  writing: the disk is full\n       → free space" in text
-    told = "two machines have written as eve (abababab), one of them a copy of the other's home"
-    assert f"{told}, or a thief: 3 entries do not count" in words(text)
+    told = "two machines have written as eve (abababab), from a copied home"
+    assert f"{told} or a stolen key: 3 entries are invalid" in words(text)
     assert "nothing" not in text
 
 
@@ -133,10 +133,10 @@ def test_who_was_put_out_is_named_with_what_can_be_done() -> None:
     text = words(screen.status(STATUS | {"revocations": [out] * 5}))
     told = "out carl (abababab), revoked by anna (cdcdcdcd) 2026-12-24T18:00: stolen laptop"
     assert text.count(told) == 2
-    assert "counts nowhere" in text and "mesh adopt NAME" in text and "mesh invite" in text
+    assert "are rejected" in text and "mesh adopt NAME" in text and "mesh invite" in text
     founder = out | {"node_id": "ef" * 32, "by_name": "the recovery code", "was_founder": True}
     text = words(screen.status(STATUS | {"revocations": [founder]}))
-    assert "counts nowhere" in text and "mesh adopt" not in text and "mesh invite" in text
+    assert "are rejected" in text and "mesh adopt" not in text and "mesh invite" in text
     text = words(screen.status(STATUS | {"revocations": [founder, out]}))
     assert "mesh adopt abababab;" in text
 
@@ -145,13 +145,13 @@ def test_another_s_fork_is_wrong_while_that_key_is_connected() -> None:
     eve = peer("eve")
     fork = {"node_id": eve["node_id"], "name": "eve", "lane": 1, "seq": 7, "void": 3}
     text = words(screen.status(STATUS | {"peers": [eve], "forks": [fork]}))
-    assert text.endswith("stop both, then `mesh doctor` on each says how it gets a key of its own")
+    assert text.endswith("stop both copies; `mesh doctor` on each explains how to get a new key")
     # Its home has a new key by now, or says itself what is wrong when it is back.
     old = STATUS | {"peers": [eve | {"state": "waiting"}, peer("new")], "forks": [fork]}
     assert screen.status(old).endswith("wrong  nothing")
     every = [*diagnostics.of_node(old), *diagnostics.of_network(old)]
     assert all(found.ok for found in every)
-    assert any("entries do not count; that key is not connected" in f.found for f in every)
+    assert any("entries are invalid; that key is not connected" in f.found for f in every)
 
 
 def test_a_node_that_is_not_running_is_told_how_to_start() -> None:
@@ -213,7 +213,9 @@ def test_what_a_peer_says_of_itself_is_not_taken_for_this_node_s() -> None:
         ]
     }
     text = words(screen.status(there))
-    assert f'1 of 2 peers away: old (6f6c6400) says: "{old}" → look there: mesh doctor' in text
+    assert (
+        f'1 of 2 peers away: old (6f6c6400) says: "{old}" → run mesh doctor on that machine' in text
+    )
     assert text.count("WRONG") == 1
     here = STATUS | {"blocked": old, "peers": [peer("other", state="waiting", last_error=old)]}
     assert screen.status(here).count("WRONG") == 1
@@ -282,4 +284,4 @@ def test_what_waits_for_a_birth_is_wrong_only_where_a_log_has_forked() -> None:
     waits = STATUS | {"undecided": 2}
     assert all(found.ok for found in diagnostics.of_node(waits))
     (found,) = (f for f in diagnostics.of_node(waits | {"forks": [fork]}) if f.check == "births")
-    assert not found.ok and found.found.startswith("2 operations wait for a Worknode")
+    assert not found.ok and found.found.startswith("2 operations wait for an item")
