@@ -1,1 +1,1 @@
-"""One module for each group of commands; each is loaded when one of its commands is run."""
+"""Hand-written commands, one module per group. Each is imported only when its command runs."""

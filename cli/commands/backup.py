@@ -1,4 +1,4 @@
-"""`mesh backup` and `mesh restore`: a home as one file, and back."""
+"""`mesh backup` and `mesh restore`."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ BACKUP_S_MAX: Final = 3_600.0
 
 
 @by_hand("backup")
-def backup(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    # The node runs in another folder than the one in which this was typed.
+def backup(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    # The node's working directory differs from the caller's.
     for name in ("file", "passphrase_file"):
-        if given.get(name):
-            given[name] = str(Path(given[name]).expanduser().absolute())
-    data = app.call(operation.name, given, timeout_s=BACKUP_S_MAX)
+        if args.get(name):
+            args[name] = str(Path(args[name]).expanduser().absolute())
+    data = app.call(operation.name, args, timeout_s=BACKUP_S_MAX)
     files = f"{data['files']} files, " if data.get("files") else ""
-    told = f"{data['entries']} entries, {files}{size(data['bytes'])}, checked"
-    app.done(data, f"✓ {data['file']}: {told}; it has the node's key, so keep it private")
+    summary = f"{data['entries']} entries, {files}{size(data['bytes'])}, checked"
+    app.done(data, f"✓ {data['file']}: {summary}; it contains the node's key, so keep it private")
     return 0
 
 
@@ -37,15 +37,15 @@ def backup(app: App, operation: Operation, given: dict[str, Any]) -> int:
     "--passphrase-file",
     type=click.Path(path_type=Path),
     metavar="PATH",
-    help="A file with the passphrase, if it has one.",
+    help="The file with the passphrase, for an encrypted backup.",
 )
 def restore(app: App, file: Path, passphrase_file: Path | None) -> None:
     """
-    Make a home of the back-up FILE: at --home, where no node may be yet.
+    Restore the backup FILE into --home, which must not contain a node yet.
 
-    It takes the place of the home that was backed up, which must never run again. What that has
-    written since comes back from the members, and until each has said what it holds the restored
-    home reads, and does not write. To have a second node beside the original, join anew.
+    The restored home replaces the original, which must never run again. Writes made since the
+    backup come back from the other members, and the node is read-only until each of them has
+    reported what it has. For a second node alongside the original, use `mesh join`.
     """
     from mesh.node.clock import wall_ms  # noqa: PLC0415 - the node, only when needed
     from mesh.node.restore import restore_home  # noqa: PLC0415 - as above
@@ -63,8 +63,8 @@ def restore(app: App, file: Path, passphrase_file: Path | None) -> None:
     lines = [
         f"✓ node {data['node_id'][:8]} as it was at {data['made_at']}: {done.entries} entries",
         f"  home: {done.home}",
-        "  next: see that the original never runs again, then mesh up",
+        "  next: make sure that the original never runs again, then mesh up",
     ]
     if done.waits:
-        lines.append("  it writes as soon as all members have said what they hold of its log")
+        lines.append("  it is read-only until all members have reported what they have of its log")
     app.done(data, "\n".join(lines))

@@ -1,4 +1,4 @@
-"""`mesh bridge`: another tool's agents and those of the mesh at one list of tasks."""
+"""`mesh bridge`: share one task list between the mesh's agents and another tool's."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ def bridge() -> None:
 
 @command("claude-flow")
 @click.argument("path", type=click.Path(path_type=Path, exists=True))
-@click.option("--under", metavar="NODE", help="Where its tasks go. Default: the root.")
+@click.option("--under", metavar="ITEM", help="Parent of its tasks. Default: the root.")
 @click.option(
     "--share",
     type=click.IntRange(0, 100),
     metavar="PERCENT",
-    help="Of the free tasks, so many are offered to agents of the mesh. Kept in the mesh.",
+    help="The share of unclaimed tasks offered to the mesh's agents. Stored in the mesh.",
 )
-@click.option("--once", is_flag=True, help="Carry what is new, and end.")
-def claude_flow(app: App, path: Path, **how: Any) -> None:
+@click.option("--once", is_flag=True, help="Synchronize once and exit.")
+def claude_flow(app: App, path: Path, **options: Any) -> None:
     """
-    Keep Claude Flow's project at PATH and the mesh in step, until interrupted.
+    Synchronize the Claude Flow project at PATH with the mesh, until interrupted.
 
-    Each task is offered on one side, and done by one agent. It may be ended and started again at
-    any time: meanwhile both sides go on with what they have.
+    Each task is offered on one side only, and done by one agent. You can stop and restart the
+    bridge at any time; meanwhile both sides continue with the tasks that they have.
     """
     import trio  # noqa: PLC0415 - `--help` needs none
 
@@ -58,35 +58,37 @@ def claude_flow(app: App, path: Path, **how: Any) -> None:
         with trio.CancelScope() as scope:
             async with Helpers() as helpers:
                 helpers.group.start_soon(end_with, scope)
-                await carry()
+                await synchronize()
 
-    async def carry() -> None:
+    async def synchronize() -> None:
         async with connect(session=SESSION, home=app.home.path) as mesh:
-            made = Bridge(
+            running = Bridge(
                 mesh,
                 Source(path),
                 say=lambda text: app.line({"said": text}, text),
-                under=how["under"],
-                share=how["share"],
+                under=options["under"],
+                share=options["share"],
                 counts=counts,
             )
-            await (made.step() if how["once"] else made.run())
+            await (running.step() if options["once"] else running.run())
 
-    with _alone(app, path):
+    with _exclusive(app, path):
         trio.run(run)
     app.done(counts, f"{counts['there']} done by agents there, {counts['here']} by agents here")
 
 
 @contextmanager
-def _alone(app: App, path: Path) -> Iterator[None]:
-    """Two bridges over one river would each undo what the other does."""
+def _exclusive(app: App, path: Path) -> Iterator[None]:
+    """Lock the project, because two bridges would undo each other's changes."""
     name = hashlib.blake2b(str(path.resolve()).encode(), digest_size=8).hexdigest()
     place = app.home.open(app.home.path).path / f"bridge-{name}.lock"
     with place.open("w") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise Conflict(f"a bridge to {path} runs already", hint="one is enough") from None
+            raise Conflict(
+                f"a bridge to {path} is already running", hint="use that one, or stop it first"
+            ) from None
         yield
 
 

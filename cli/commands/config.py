@@ -1,4 +1,4 @@
-"""`mesh config`: how a node starts, as it stands in its home."""
+"""`mesh config`: the node's settings."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from cli.parsing.options import command, global_options
 from mesh.core.errors import LocalError
 
 
-@click.group("config", short_help="How the node starts: what holds, and where it is said.")
+@click.group("config", short_help="Show or change the node's settings.")
 @global_options
 def config() -> None:
-    """Look at and change `config.toml` in the home. Most holds from the next start on."""
+    """Show or change `config.toml` in the home. Most changes apply from the next start."""
 
 
 @command("get")
 @click.argument("name", required=False)
 def get(app: App, name: str | None) -> None:
-    """Say what holds, and whether environment, file or profile says so. Without NAME: of all."""
+    """Show a setting, or all settings with their sources: environment, file or profile."""
     home = app.home.open(app.home.path).path
     if name is not None:
         settings.setting_of(name)
@@ -32,8 +32,8 @@ def get(app: App, name: str | None) -> None:
     sources = (("environment", settings.environment()), ("file", kept), ("profile", profile))
     found: list[dict[str, Any]] = []
     for each, setting in settings.SETTINGS.items():
-        said = next(((by, known[each]) for by, known in sources if each in known), None)
-        by, value = said or ("default", setting.default)
+        chosen = next(((by, known[each]) for by, known in sources if each in known), None)
+        by, value = chosen or ("default", setting.default)
         found.append({"name": each, "value": settings.shown(value), "from": by})
     if name is not None:
         (one,) = (each for each in found if each["name"] == name)
@@ -50,44 +50,44 @@ def get(app: App, name: str | None) -> None:
 @click.argument("name")
 @click.argument("value", nargs=-1)
 def set_(app: App, name: str, value: tuple[str, ...]) -> None:
-    """Write VALUE into the file, or several where it is a list. Without one: the default again."""
+    """Set a value, or several for a list. Without VALUE, restore the default."""
     home = app.home.open(app.home.path).path
     settings.setting_of(name)
-    said = {each: one for each, one in settings.load(home).items() if each != name}
+    chosen = {each: one for each, one in settings.load(home).items() if each != name}
     if value:
-        said[name] = settings.from_words(name, value)
+        chosen[name] = settings.from_words(name, value)
         if name == "backup_folder":
-            settings.refuse_missing(said[name])
+            settings.refuse_missing(chosen[name])
     try:
-        settings.write(home, said)
+        settings.write(home, chosen)
     except OSError as error:
         raise LocalError(
-            f"{home / settings.FILE}: {error.strerror}", hint="see that its disk has space"
+            f"{home / settings.FILE}: {error.strerror}", hint="check that its disk has space"
         ) from error
-    profile = settings.of_profile(said)
-    shown = settings.shown((profile | said).get(name, settings.SETTINGS[name].default))
-    source = "file" if name in said else "profile" if name in profile else "default"
+    profile = settings.of_profile(chosen)
+    shown = settings.shown((profile | chosen).get(name, settings.SETTINGS[name].default))
+    source = "file" if name in chosen else "profile" if name in profile else "default"
     is_live = settings.SETTINGS[name].is_live
-    when = "" if is_live else ", from the next start on: mesh down, mesh up"
+    when = "" if is_live else ", from the next start: mesh down, mesh up"
     text = f"✓ {name} = {_text(shown)}{when}"
     if name == "profile":
-        text = "\n  ".join((text, *_about_profile(said)))
+        text = "\n  ".join((text, *_about_profile(chosen)))
     app.done({"name": name, "value": shown, "from": source}, text)
 
 
-def _about_profile(said: dict[str, Any]) -> Iterator[str]:
-    for name, value in settings.of_profile(said).items():
-        stays = f", as the file says; for the profile's: mesh config set {name}"
-        holds = said.get(name, value)
-        yield f"{name} = {_text(settings.shown(holds))}{'' if holds == value else stays}"
-    yield from (f"next: {lack.hint}" for lack in settings.lacking(said))
-    if said.get("profile") == settings.PRODUCTION:
+def _about_profile(chosen: dict[str, Any]) -> Iterator[str]:
+    for name, value in settings.of_profile(chosen).items():
+        note = f", set in the file; to use the profile's value: mesh config set {name}"
+        effective = chosen.get(name, value)
+        yield f"{name} = {_text(settings.shown(effective))}{'' if effective == value else note}"
+    yield from (f"next: {lack.hint}" for lack in settings.lacking(chosen))
+    if chosen.get("profile") == settings.PRODUCTION:
         yield "to start it with the machine: mesh service install"
 
 
 @command("check")
 def check(app: App) -> int:
-    """Look whether a node could start with what is said. Exit 1 if not, with each reason."""
+    """Check that a node could start with these settings; if not, list why and exit with 1."""
     found = settings.check(app.home.open(app.home.path).path)
     data = [{"problem": error.message, "remedy": error.hint} for error in found]
     lines = [f"BAD  {error.message}\n     → {error.hint}" for error in found]

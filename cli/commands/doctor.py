@@ -1,4 +1,4 @@
-"""`mesh doctor`: what is wrong with this node, each with its remedy."""
+"""`mesh doctor`: diagnose this node's problems and repair its home."""
 
 from __future__ import annotations
 
@@ -30,12 +30,13 @@ from mesh.storage.home import Home
 from mesh.storage.wal import lost_commits
 
 _REPAIR: Final = (
-    "mesh down, then mesh doctor --repair: it keeps the old files, and what had spread comes back"
+    "mesh down, then mesh doctor --repair: it keeps the old files, and replicated data comes back "
+    "from peers"
 )
-#: What SQLite says of a file whose content is wrong.
+#: SQLite's error codes for a corrupt file.
 _DAMAGED: Final = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
 _STDIN: Final = "-"
-#: What is read of a file or of standard input; a ticket is shorter.
+#: The limit for reading a ticket from a file or standard input.
 _TICKET_CHARACTERS_MAX: Final = 64 * 1024
 _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
@@ -44,23 +45,23 @@ _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 @click.option(
     "--repair",
     is_flag=True,
-    help="Mend a damaged, restored or copied home; the old files are kept beside the new ones.",
+    help="Repair a damaged, restored or copied home. The old files are kept.",
 )
 @click.option(
     "--accept-absent",
     is_flag=True,
-    help="With --repair: write again on the word of one member, for good if others never return.",
+    help="With --repair: resume writing once one member has answered, if the others never return.",
 )
 @click.option(
     "--alone",
     is_flag=True,
-    help="With --repair: write again on nobody's word, for the last node that is left of a mesh.",
+    help="With --repair: resume writing without any member, on the last node of a mesh.",
 )
 @click.option(
     "--ticket",
     metavar="TICKET",
-    help="With --repair: give the home a new key, which this ticket of a member admits; what the "
-    "old key wrote and does not count is written again. - reads it from standard input.",
+    help="With --repair: give the home a new key, admitted by this ticket, and rewrite the old "
+    "key's invalid writes. - reads standard input.",
 )
 @click.option("--ticket-file", type=click.File("r"), help="Read that ticket from this file.")
 @click.pass_context
@@ -74,14 +75,17 @@ def doctor(
     ticket: str | None,
     ticket_file: Any,
 ) -> None:
-    """Look for what is wrong, and say the remedy. Exit 1 if there is something."""
+    """Diagnose problems and print a remedy for each. Exits with 1 if there are any."""
     home = app.home.open(app.home.path)
     tickets = {"--ticket": ticket, "--ticket-file": ticket_file}
     named = {"--accept-absent": accept_absent, "--alone": alone, **tickets}
-    for option in (name for name, given in named.items() if given and not repair):
-        raise UsageError(f"{option} is about a repair", hint="use it with `mesh doctor --repair`")
+    for option in (name for name, value in named.items() if value and not repair):
+        raise UsageError(f"{option} requires --repair", hint="use it with `mesh doctor --repair`")
     if alone and any(tickets.values()):
-        raise UsageError("a ticket comes from a member that is left", hint="leave out --alone")
+        raise UsageError(
+            "--alone cannot be used with a ticket, which shows that a member remains",
+            hint="omit --alone",
+        )
     if ticket == _STDIN or ticket_file is not None:
         source = sys.stdin if ticket_file is None else ticket_file
         ticket = read_text(source, characters_max=_TICKET_CHARACTERS_MAX)
@@ -123,16 +127,18 @@ def _repair(app: App, home: Home, *, accept_absent: bool, alone: bool) -> None:
     if not done.reason:
         app.done(data, "nothing to repair")
         return
-    lines = [f"was wrong  {done.reason}"]
+    lines = [f"problem    {done.reason}"]
     if done.aside is not None:
-        lines.append(f"old files  {done.aside} (delete them when all is back)")
-        lines.append(f"readable   {done.entries} entries; {done.unreadable} places were not")
+        lines.append(f"old files  {done.aside} (delete them once everything is back)")
+        lines.append(f"readable   {done.entries} entries; {done.unreadable} unreadable places")
     if done.kept:
-        lines.append(f"set aside  {done.kept} own entries that peers may lack; they come back last")
+        lines.append(
+            f"set aside  {done.kept} own entries that peers may lack; they are restored last"
+        )
     who = "a member has" if accept_absent else "all members have"
     lines.append(
-        "next       stop every other copy of this home, then `mesh up`: what peers hold comes "
-        f"back, and writing goes on when {who} said what they hold of this log"
+        "next       stop every other copy of this home, then `mesh up`: the data comes back from "
+        f"peers, and writing resumes when {who} reported what they have of this log"
         if done.waits and not alone
         else "next       `mesh up`"
     )
@@ -156,8 +162,8 @@ def _rekey(app: App, home: Home, ticket: str, *, accept_absent: bool) -> None:
     lines = [
         f"new key    {done.node_key.hex()}",
         f"old files  {done.aside} and {done.old_key.name} (never run a node on them)",
-        f"readable   {done.entries} entries; {done.unreadable} places were not",
-        f"set aside  {done.stranded} entries of the old key; what does not count is written again",
+        f"readable   {done.entries} entries; {done.unreadable} unreadable places",
+        f"set aside  {done.stranded} entries of the old key; invalid ones are rewritten",
         "next       stop every other copy of this home, then `mesh up`",
     ]
     app.done(data, "\n".join(lines))
@@ -170,7 +176,7 @@ def _home(home: Home) -> Iterator[Finding]:
         try:
             found = path.stat()
         except OSError as error:
-            remedy = "restore the home from a back-up, or join again in another --home"
+            remedy = "restore the home from a backup, or join again in another --home"
             yield Finding(name, False, f"{path}: {error.strerror}", remedy)
             continue
         mode, me = stat.S_IMODE(found.st_mode), os.geteuid()
@@ -191,8 +197,8 @@ def _home(home: Home) -> Iterator[Finding]:
         )
 
 
-def _take_back_loan(home: Home) -> None:
-    """A join that was killed has left a journal, which only who may write can roll back."""
+def _roll_back_bootstrap(home: Home) -> None:
+    """Roll back the journal of a killed join, which a read-only connection cannot do."""
     if Path(f"{home.database_path}-journal").exists():
         from mesh.storage import SqliteStore  # noqa: PLC0415 - only when needed
 
@@ -203,8 +209,8 @@ def _take_back_loan(home: Home) -> None:
 def _database(home: Home) -> Iterator[Finding]:
     remedy = _REPAIR
     if home.database_path.exists() and not os.access(home.database_path, os.R_OK):
-        # It may be as whole as ever, and a repair would put it aside.
-        found = f"{home.database_path.name} may not be read by this user"
+        # The database may be intact, so do not suggest a repair, which would set it aside.
+        found = f"{home.database_path.name} is not readable by this user"
         yield Finding("integrity", False, f"database: {found}", f"ls -l {home.path}")
         return
     try:
@@ -213,11 +219,11 @@ def _database(home: Home) -> Iterator[Finding]:
         yield Finding("integrity", False, f"database: {error.strerror}", remedy)
         return
     if lost:
-        # Not opened: SQLite would throw away what stands behind the damage.
+        # Do not open it: SQLite would discard everything after the damage.
         found = f"the write-ahead log is damaged before {lost} committed transactions"
         yield Finding("integrity", False, f"database: {found}", remedy)
         return
-    _take_back_loan(home)
+    _roll_back_bootstrap(home)
     try:
         connection = sqlite3.connect(
             f"{home.database_path.as_uri()}?mode=ro", uri=True, timeout=5.0
@@ -227,25 +233,25 @@ def _database(home: Home) -> Iterator[Finding]:
         finally:
             connection.close()
     except UnicodeDecodeError:
-        # The message of an error that quotes the damage.
+        # SQLite's error message quoted the damaged bytes.
         found = "malformed database schema"
     except sqlite3.Error as error:
         found = str(error)
-        # The lowest byte is the kind. Any other kind is the disk's refusal, and no damage.
+        # The low byte is the primary code. Other codes mean an I/O problem, not corruption.
         if getattr(error, "sqlite_errorcode", 0) & 0xFF not in _DAMAGED:
-            remedy = f"see that you may write in {home.path} and that its disk has space and works"
+            remedy = f"check that {home.path} is writable, and that its disk works and has space"
     yield Finding("integrity", found == "ok", f"database: {found}", remedy)
     if found != "ok":
         return
     try:
-        # Only the holder of the lock may look closer; a running node looks as it reads.
+        # Verifying entries needs the home's lock. A running node verifies them as it reads.
         with home.lock():
             from mesh.node.repair import why_damaged  # noqa: PLC0415 - only when needed
 
             damage = why_damaged(home) if home.database_path.exists() else ""
     except MeshError:
         return
-    found = damage or "hashes and signatures are those of their authors"
+    found = damage or "all hashes and signatures are valid"
     yield Finding("entries", not damage, found, remedy)
 
 
@@ -258,7 +264,7 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
     is_running = status["running"]
     if is_running:
         where = ", ".join(status["listen"]) or "nothing"
-        yield Finding("node", True, f"running, listens at {where}")
+        yield Finding("node", True, f"running, listening at {where}")
         version = status.get("version")
         found = f"the node is {version}, this command is {VERSION}"
         yield Finding("version", version == VERSION, found, "mesh down, then mesh up")
@@ -276,18 +282,18 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
 
 
 def _backups(home: Home) -> Iterator[Finding]:
-    """Whether those are made that the node is to make by itself."""
+    """Check that the scheduled backups are being made."""
     from cli.daemon import settings  # noqa: PLC0415 - beside its use
     from mesh.features.backup.schedule import LATE_S, newest_age_s  # noqa: PLC0415 - the node, only when needed
 
     try:
-        holds = settings.holding(settings.load(home.path))
+        effective = settings.holding(settings.load(home.path))
     except MeshError as error:
         yield Finding("settings", False, error.message, error.hint)
         return
-    for lack in settings.lacking(holds):
+    for lack in settings.lacking(effective):
         yield Finding("backups", False, lack.message, lack.hint)
-    if not (folder := holds.get("backup_folder")):
+    if not (folder := effective.get("backup_folder")):
         return
     try:
         age_s = newest_age_s(Path(folder), home)
@@ -298,7 +304,7 @@ def _backups(home: Home) -> Iterator[Finding]:
         return
     found = "none yet" if age_s is None else f"the last is {age_s / 3600:.1f} h old"
     is_late = age_s is None or age_s > LATE_S
-    remedy = f"see that the node runs, and `backup.failed` in {home.log_path}"
+    remedy = f"check that the node is running, and look for `backup.failed` in {home.log_path}"
     yield Finding("backups", not is_late, f"{folder}: {found}", remedy)
 
 

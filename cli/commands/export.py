@@ -9,7 +9,7 @@ from cli.app import App, printable
 from cli.parsing.from_spec import by_hand
 from mesh.operations.spec import Operation
 
-#: A hundred thousand Worknodes take a minute.
+#: Exporting 100,000 items takes about a minute.
 EXPORT_S_MAX: Final = 3_600.0
 
 

@@ -1,4 +1,4 @@
-"""`mesh health`: the checks, with an exit code for whoever starts containers and services."""
+"""`mesh health`: run the health checks, with an exit code for container and service managers."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from mesh.operations.spec import Operation
 
 
 @by_hand("health")
-def health(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    """Ask, and say by the exit code whether the node is of use."""
-    found = app.call(operation.name, given)
-    code = int(any(check["critical"] and not check["ok"] for check in found))
-    app.done(found, shown(found), code=code)
+def health(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Run the checks; exit with 1 if a critical one fails."""
+    checks = app.call(operation.name, args)
+    code = int(any(check["critical"] and not check["ok"] for check in checks))
+    app.done(checks, shown(checks), code=code)
     return code

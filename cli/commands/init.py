@@ -1,4 +1,4 @@
-"""`mesh init`: a new mesh."""
+"""`mesh init`: create a mesh."""
 
 from __future__ import annotations
 
@@ -14,19 +14,20 @@ from cli.parsing.options import command
 
 
 def host_name() -> str:
-    """What this machine calls itself, for a node that was given no name."""
+    """Return the short host name, which is the default name of a node."""
     return platform.node().partition(".")[0] or "node"
 
 
 @command("init")
-@click.option("--name", metavar="NAME", help="Of the mesh and of this node. Default: the host's.")
-@click.option("--node-name", metavar="NAME", help="Of this node, if it is to have another name.")
+@click.option("--name", metavar="NAME", help="The mesh's and this node's name. Default: host name.")
+@click.option("--node-name", metavar="NAME", help="A different name for this node.")
 @region_option
 def init(app: App, name: str | None, node_name: str | None, region: str | None) -> None:
     """
-    Make a new mesh, with this node as its root.
+    Create a mesh with this machine as its founder.
 
-    The identity and the mesh are in the home afterwards; `mesh up` starts the node.
+    This creates the node's key and database in the home; `mesh up` then starts the node. Example:
+    `mesh init --name acme`.
     """
     from mesh.node.setup import init_mesh  # noqa: PLC0415 - the formats and their keys
 

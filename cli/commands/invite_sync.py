@@ -1,4 +1,4 @@
-"""Commands on the mesh that do more than to ask and show: invite, sync."""
+"""`mesh invite` and `mesh sync`."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from mesh.core.errors import Unavailable
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 
-#: The answer to `sync --wait` may take so much longer than the wait itself.
+#: Time allowed for the response to `sync --wait`, beyond the wait itself.
 _SLACK_S: Final = 5.0
 
 
 @by_hand("invite")
-def invite(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    data = app.call(operation.name, given, is_write=True)
+def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    data = app.call(operation.name, args, is_write=True)
     app.done(data, "\n".join(data["tickets"]))
     if not app.is_json:
         app.note(f"valid until {data['expires_at']}, once each: mesh join TICKET")
@@ -26,14 +26,17 @@ def invite(app: App, operation: Operation, given: dict[str, Any]) -> int:
 
 
 @by_hand("sync")
-def sync(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    def told(progress: dict[str, Any]) -> None:
+def sync(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    def show_progress(progress: dict[str, Any]) -> None:
         app.progress(f"in sync with {progress['in_sync']} of {progress['peers']} peers")
 
-    is_waiting = "wait" in given
-    timeout_s = given.setdefault("timeout", SYNC_S_DEFAULT)
+    is_waiting = "wait" in args
+    timeout_s = args.setdefault("timeout", SYNC_S_DEFAULT)
     data = app.call(
-        operation.name, given, timeout_s=timeout_s + _SLACK_S, told=told if is_waiting else None
+        operation.name,
+        args,
+        timeout_s=timeout_s + _SLACK_S,
+        told=show_progress if is_waiting else None,
     )
     if is_waiting and not data["in_sync"]:
         raise _not_in_sync(data["peers"], timeout_s)
@@ -44,11 +47,11 @@ def sync(app: App, operation: Operation, given: dict[str, Any]) -> int:
 def _not_in_sync(peers: list[dict[str, Any]], timeout_s: float) -> Unavailable:
     if not peers:
         return Unavailable(
-            f"no peer is connected after {timeout_s:g} s; what is written here stays here for now",
-            hint="`mesh peers` says what stands in the way",
+            f"no peer is connected after {timeout_s:g} s; local writes have not been replicated",
+            hint="`mesh peers` shows why",
         )
     late = ", ".join(peer_name(peer) for peer in peers if not peer["in_sync"])
     return Unavailable(
-        f"not in sync with {late} after {timeout_s:g} s; it goes on in the background",
+        f"not in sync with {late} after {timeout_s:g} s; syncing continues in the background",
         hint="wait longer: --timeout",
     )

@@ -1,4 +1,4 @@
-"""`mesh join`: enter a mesh with a ticket, and wait for the first full copy."""
+"""`mesh join`: join a mesh with a ticket and wait for the first full copy."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ if TYPE_CHECKING:
 
 TIMEOUT_S_DEFAULT: Final = 60.0
 _POLL_S: Final = 0.1
-#: So long one member's refusal is not taken for that of all while others are being dialled.
+#: How long other members are still dialled after one member has refused.
 _REFUSED_S_MIN: Final = 4.0
-#: What a member says to a ticket that it does not accept (codes 1 to 4 of the goodbye).
+#: The goodbye codes with which a member rejects a ticket.
 _REFUSALS: Final = frozenset({1, 2, 3, 4})
-#: Errors of a node that could not listen. It does that first, so nobody has seen it or its ticket.
+#: Errors from binding the listener. That happens first, so no member has seen the node or ticket.
 _NOT_BEGUN: Final = frozenset({"address_in_use", "address_unusable"})
 _STDIN: Final = "-"
-#: So long a pipe is waited for: a program may have left one open that says nothing. A guess.
+#: How long to wait for a ticket on a pipe, which a parent process may have left open and silent.
 _PIPE_S: Final = 10.0
-#: What a node makes in its home. The key last but for the lock: with another one what stands in the
-#: database would be strange.
-_MADE: Final = (
+#: The files that a node creates, in deletion order. The key comes after the database, so that a new
+#: key is never paired with the old database.
+_NODE_FILES: Final = (
     "up.json",
     "config.toml",
     "tokens.json",
@@ -57,19 +57,19 @@ _MADE: Final = (
     "identity.key",
     "node.lock",
 )
-#: What is read of a file or of standard input: as many tickets as one command makes.
+#: The limit for a ticket file or standard input: the most tickets that one `invite` prints.
 _TICKET_CHARACTERS_MAX: Final = 4 * 1024 * 1024
-#: Where a ticket begins; in its middle the same letters follow others.
+#: The start of a ticket. The same letters could occur inside one, but not after a separator.
 _BEGINNING: Final = re.compile(r'(?:^|[\s"])(?=wnjoin)', re.IGNORECASE)
 
-#: What follows one in JSON, or in a file that has taken standard error as well.
+#: What follows a ticket in JSON, or in a file that also captured standard error.
 _END: Final = re.compile(r'"|\n\s*valid until')
 
 
 @command("join")
 @click.argument("ticket", required=False)
 @click.option("--ticket-file", type=click.File("r"), help="Read the ticket from this file.")
-@click.option("--name", metavar="NAME", help="Of this node. Default: the host's.")
+@click.option("--name", metavar="NAME", help="This node's name. Default: the host name.")
 @running_options
 @click.option(
     "--timeout",
@@ -77,7 +77,7 @@ _END: Final = re.compile(r'"|\n\s*valid until')
     default=TIMEOUT_S_DEFAULT,
     show_default=True,
     metavar="S",
-    help="How long to wait for the first full copy.",
+    help="Seconds to wait for the first full copy.",
 )
 def join(
     app: App,
@@ -96,15 +96,15 @@ def join(
     timeout: float,
 ) -> None:
     """
-    Enter a mesh with a TICKET, and copy it whole.
+    Join an existing mesh with a TICKET and copy its data.
 
-    The ticket may also come from standard input (TICKET is -), a file, or MESH_TICKET, so that it
-    stays out of the shell's history; of several one that is free is used. Without one the meshes of
-    this network are listed, and a member there lets this machine in (`mesh approve`) when both of
-    you see the same code. Returns when this node holds what a member holds; the node goes on
-    running in the background.
+    To keep the ticket out of your shell history, pass it on standard input (TICKET is -), in a
+    file, or in MESH_TICKET. If there are several, an unused one is chosen. Without a ticket, this
+    lists the meshes on the local network; a member then runs `mesh approve`, and you both compare a
+    code. The command returns once this node is in sync with a member, and the node keeps running in
+    the background.
     """
-    tickets = _several(_ticket(app, ticket, ticket_file, name or host_name()))
+    tickets = _split_tickets(_ticket(app, ticket, ticket_file, name or host_name()))
     options = options_of(
         app,
         listen=listen,
@@ -127,11 +127,11 @@ def join(
             return
 
 
-def _several(text: str) -> list[str]:
+def _split_tickets(text: str) -> list[str]:
     """
-    The tickets in *text*: lines of `mesh invite`, or its JSON.
+    Return the tickets in *text*, which is the text or JSON output of `mesh invite`.
 
-    In any order, so that machines that share a file seldom try the same one at once.
+    They are shuffled, so that machines that share a file rarely try the same one at once.
     """
     found = {_END.split(part)[0].strip() for part in _BEGINNING.split(text)[1:]}
     return random.sample(sorted(found), len(found)) or [text]
@@ -145,48 +145,50 @@ def _join(
 
     home = app.home
     was_there = home.exists
-    stood = _standing(home.path)
+    existing = _existing_files(home.path)
     try:
         made = prepare_join(home.path, ticket, name, time.time_ns() // 1_000_000)
     except (CapabilityError, Denied, Precondition):
         if not was_there:
-            undo(home, stood)
+            undo(home, existing)
         raise
     if made.replaced:
-        app.note(f"the mesh {made.replaced} that was made here is replaced: it was empty")
-        was_there, stood = False, frozenset()
+        app.note(f"replaced the empty mesh {made.replaced} that was created here")
+        was_there, existing = False, frozenset()
     try:
-        (_join_here if foreground else _join_behind)(app, options, timeout_s)
+        (_join_in_foreground if foreground else _join_in_background)(app, options, timeout_s)
     except MeshError as error:
         if not was_there and (isinstance(error, Denied) or error.code in _NOT_BEGUN):
-            undo(home, stood)
+            undo(home, existing)
         raise
 
 
-def _join_here(app: App, options: Options, timeout_s: float) -> None:
-    """The node takes the process; whoever waits for the copy is beside it."""
+def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
+    """Run the node in this process, while a thread waits for the copy."""
     watch = _Watch(app, timeout_s)
     watch.start()
     run_here(_Quiet(app), options)
     if watch.refusal is not None:
         raise watch.refusal
-    with watch.saying:
+    with watch.reporting:
         if watch.code is None:
-            raise LocalError("stopped before the first copy was whole", hint="go on: mesh up")
+            raise LocalError(
+                "stopped before the first copy was complete", hint="to continue: mesh up"
+            )
     if watch.code:
         raise click.exceptions.Exit(watch.code)
 
 
-def _join_behind(app: App, options: Options, timeout_s: float) -> None:
-    """The node gets a process of its own, which goes on whatever becomes of this one."""
+def _join_in_background(app: App, options: Options, timeout_s: float) -> None:
+    """Run the node in its own process, which outlives this command."""
     from cli.daemon import spawn  # noqa: PLC0415 - beside its use
 
-    goes_on = LocalError(
-        f"{interrupts.INTERRUPTED}; the node goes on joining in the background",
+    interrupted = LocalError(
+        f"{interrupts.INTERRUPTED}; the node continues joining in the background",
         hint="see `mesh status`, or stop it: mesh down",
     )
     try:
-        with interrupts.ending(interrupts.FAILED, *in_words(app, goes_on)):
+        with interrupts.ending(interrupts.FAILED, *in_words(app, interrupted)):
             spawn.start(options, app.progress)
             data = wait_for_copy(app, timeout_s)
     except Denied:
@@ -205,7 +207,7 @@ def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
         return ticket
     if not sys.stdin.isatty() or app.is_json:
         raise UsageError(
-            "no ticket, and nobody is here to compare a code instead",
+            "no ticket, and no terminal for comparing a code instead",
             hint="ask a member for the output of `mesh invite`, then: mesh join TICKET",
         )
     from cli.commands.approve import ticket_from_nearby  # noqa: PLC0415 - the network, when needed
@@ -214,7 +216,7 @@ def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
 
 
 def _piped() -> str:
-    """What `mesh invite | mesh join` hands over, though nobody has typed a `-`."""
+    """Return the ticket from `mesh invite | mesh join`, which needs no `-` argument."""
     with suppress(OSError, ValueError):  # There may be no standard input.
         mode = os.fstat(sys.stdin.fileno()).st_mode
         is_handed = stat.S_ISFIFO(mode) or stat.S_ISREG(mode)
@@ -225,16 +227,16 @@ def _piped() -> str:
 
 def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -> dict[str, Any]:
     """
-    Wait until a member has said that this node holds what it holds.
+    Wait until this node is in sync with a member.
 
     Args:
-        app: Of the command.
-        timeout_s: How long; whether it is so is asked once at least.
-        began_s: Since when, by the monotonic clock; by default, since now.
+        app: The command's state.
+        timeout_s: The time limit. The status is checked at least once.
+        began_s: The monotonic time from which the limit counts. Default: now.
 
     Raises:
-        Denied: The members do not accept the ticket.
-        Unavailable: Nobody could be reached in time; the node goes on trying.
+        Denied: The members reject the ticket.
+        Unavailable: The copy did not finish in time; the node keeps trying.
     """
     began_s = time.monotonic() if began_s is None else began_s
     while True:
@@ -247,7 +249,7 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
         if waited_s >= timeout_s:
             raise _not_in_time(status, timeout_s)
         app.progress(join_progress(status, waited_s))
-        # Mostly it is a matter of one more message.
+        # Poll quickly at first: usually only one message is outstanding.
         time.sleep(min(_POLL_S, waited_s / 10))
 
 
@@ -255,21 +257,24 @@ def _raise_refusal(status: dict[str, Any], waited_s: float) -> None:
     tried = (*status["peers"], *(status.get("dials") or ()))
     if any(each["state"] == "connected" for each in tried):
         return
-    # One member may be wrong, by its clock for one: the others are given the time of a dial.
+    # One member may be mistaken, for example by a wrong clock, so let the other dials finish.
     if waited_s < _REFUSED_S_MIN and any(each["state"] == "dialing" for each in tried):
         return
     for goodbye in status.get("goodbyes") or ():
         if goodbye["code"] in _REFUSALS:
             raise Denied(
-                f"a member refuses this node: {goodbye['text']}",
-                hint="a member makes new tickets: mesh invite",
+                f"a member refused this node: {goodbye['text']}",
+                hint="ask a member for a new ticket: mesh invite",
             )
 
 
 def _not_in_time(status: dict[str, Any], timeout_s: float) -> MeshError:
-    hint = "the node goes on trying in the background: see `mesh status`; another way: --peer"
+    hint = (
+        "the node keeps trying in the background: see `mesh status`, or name another address with "
+        "--peer"
+    )
     if any(peer["state"] == "connected" for peer in status["peers"]):
-        return Unavailable(f"the first copy is not whole after {timeout_s:g} s", hint=hint)
+        return Unavailable(f"the first copy is not complete after {timeout_s:g} s", hint=hint)
     tried = [
         f"{peer['address']} ({peer['last_error']})"
         for peer in (*status["peers"], *(status.get("dials") or ()))
@@ -282,8 +287,8 @@ def _not_in_time(status: dict[str, Any], timeout_s: float) -> MeshError:
 def _welcome(data: dict[str, Any]) -> str:
     return (
         f"✓ joined mesh {data['mesh_id'][:8]} as node {data['node_id'][:8]}: "
-        f"{data['worknodes']} Worknodes, {data['entries']} entries\n"
-        f"  state {data['state_hash'][:16]}, equal with a member"
+        f"{data['worknodes']} items, {data['entries']} entries\n"
+        f"  state {data['state_hash'][:16]}, in sync with a member"
     )
 
 
@@ -294,32 +299,32 @@ def _stop(app: App) -> None:
     spawn.wait_until_stopped(app.home)
 
 
-def _standing(path: Path) -> frozenset[str]:
-    return frozenset(name for name in _MADE if os.path.lexists(path / name))
+def _existing_files(path: Path) -> frozenset[str]:
+    return frozenset(name for name in _NODE_FILES if os.path.lexists(path / name))
 
 
-def undo(home: Home, stood: frozenset[str] = frozenset()) -> None:
-    """Take away what a node has made here, but for what *stood*: the place is free again."""
+def undo(home: Home, existing: frozenset[str] = frozenset()) -> None:
+    """Delete the files that a node created in *home*, except those in *existing*."""
     path = home.path
-    if made := [name for name in _MADE if name in _standing(path) - stood]:
+    if made := [name for name in _NODE_FILES if name in _existing_files(path) - existing]:
         try:
             lock = home.lock()
         except HomeInUse:
-            # Somebody else goes on from here meanwhile.
+            # Another process has started using the home.
             return
         with lock, interrupts.held():
             for name in made:
                 (path / name).unlink(missing_ok=True)
-    # The next try would make a plain folder in the place of an encrypted one.
+    # Keep an encrypted folder: the next attempt would recreate it unencrypted.
     whole = [path] if fscrypt.state(path) == fscrypt.OFF else []
     for folder in (path / "run", path / "processes", *whole):
-        # It may be absent, and what somebody else keeps in it stays.
+        # Ignore a folder that is missing or contains other files.
         with suppress(OSError):
             folder.rmdir()
 
 
 class _Quiet(App):
-    """In the foreground the result is the copy, not that the process runs."""
+    """Suppresses the node's "up" message: the result of `join` is the copy."""
 
     def __init__(self, app: App) -> None:
         super().__init__()
@@ -330,12 +335,12 @@ class _Quiet(App):
 
 class _Watch(threading.Thread):
     """
-    Waits for the copy while the node has the main thread.
+    Waits for the copy while the node runs in the main thread.
 
     Attributes:
-        refusal: Why the members do not let this node in; the node is asked to stop then.
-        saying: Held while what came of it is being said.
-        code: The exit code of that, once it has been said.
+        refusal: Why the members refused this node, which is then asked to stop.
+        reporting: Held while the outcome is being printed.
+        code: The exit code, once the outcome has been printed.
     """
 
     def __init__(self, app: App, timeout_s: float) -> None:
@@ -343,7 +348,7 @@ class _Watch(threading.Thread):
         self._app = app
         self._timeout_s = timeout_s
         self.refusal: Denied | None = None
-        self.saying = threading.Lock()
+        self.reporting = threading.Lock()
         self.code: int | None = None
 
     def run(self) -> None:
@@ -357,18 +362,18 @@ class _Watch(threading.Thread):
             data = wait_for_copy(self._app, self._timeout_s, began_s=began_s)
         except Denied as refusal:
             self.refusal = refusal
-            # It may be on its way down already.
+            # The node may already be stopping.
             with suppress(MeshError):
                 self._app.call("down")
         except Unavailable as error:
-            # The node goes on trying.
-            with self.saying:
+            # The node keeps trying.
+            with self.reporting:
                 print_error(self._app, error)
                 self.code = error.exit_code
         except MeshError:
-            # The node stops, and the command says so.
+            # The node is stopping, and the main thread reports why.
             return
         else:
-            with self.saying:
+            with self.reporting:
                 self._app.done(data, _welcome(data))
                 self.code = 0

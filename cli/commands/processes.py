@@ -1,4 +1,4 @@
-"""`mesh spawn` and `mesh logs`: what this command adds to the operations."""
+"""`mesh spawn` and `mesh logs`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from cli.worker.programs import find_program
 from mesh.core.errors import UsageError
 from mesh.operations.spec import Operation
 
-#: How often a log that is followed is looked at.
+#: The polling interval of `logs --follow`.
 _FOLLOW_S: Final = 0.3
-#: What a program needs to find its way about; all else is named by --env.
+#: Variables that every process inherits; others need --env.
 _PASSED: Final = frozenset(
     ["HOME", "LANG", "LANGUAGE", "LOGNAME", "PATH", "SHELL", "TERM", "TMPDIR", "TZ", "USER"]
 )
@@ -25,31 +25,31 @@ _PASSED_PREFIXES: Final = ("LC_", "XDG_")
 
 
 @by_hand("spawn")
-def spawn(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    """Find the program as the caller would, and say where he is."""
-    program, *words = given["command"]
-    given["command"] = [str(Path(find_program(program)).absolute()), *words]
-    given["folder"] = str(Path.cwd())
+def spawn(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Resolve the program on the caller's PATH, and pass on the caller's folder and variables."""
+    program, *words = args["command"]
+    args["command"] = [str(Path(find_program(program)).absolute()), *words]
+    args["folder"] = str(Path.cwd())
     own = (name for name in os.environ if name in _PASSED or name.startswith(_PASSED_PREFIXES))
-    given["env"] = [f"{name}={os.environ[name]}" for name in own] + [
-        each if "=" in each else f"{each}={_own(each)}" for each in given.get("env", ())
+    args["env"] = [f"{name}={os.environ[name]}" for name in own] + [
+        each if "=" in each else f"{each}={_variable(each)}" for each in args.get("env", ())
     ]
-    data = app.call(operation.name, given)
+    data = app.call(operation.name, args)
     app.done(data, shown(data))
     return 0
 
 
-def _own(name: str) -> str:
+def _variable(name: str) -> str:
     if name not in os.environ:
-        raise UsageError(f"you have no variable {name!r:.80}", hint="write NAME=VALUE")
+        raise UsageError(f"the environment variable {name!r:.80} is not set", hint="use NAME=VALUE")
     return os.environ[name]
 
 
 @by_hand("logs")
-def logs(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    """Show what has been written and, if it is wanted, what comes."""
-    is_followed = given.pop("follow", False)
-    found = app.call(operation.name, given)
+def logs(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Print the output so far and, with --follow, new output."""
+    is_followed = args.pop("follow", False)
+    found = app.call(operation.name, args)
     if not is_followed:
         app.done(found, found["text"].rstrip("\n"))
         return 0
@@ -62,4 +62,4 @@ def logs(app: App, operation: Operation, given: dict[str, Any]) -> int:
             if not found["text"]:
                 time.sleep(_FOLLOW_S)
             position = {"after": found["place"], "attempt": found.get("attempt")}
-            found = app.call(operation.name, {**given, **position})
+            found = app.call(operation.name, {**args, **position})

@@ -1,4 +1,4 @@
-"""`mesh setup`: how a coding agent comes to know of the mesh, in the files that it reads."""
+"""`mesh setup`: add the mesh to a coding agent's configuration files."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from mesh.storage.errors import HomeMissing
 
 _NEXT = {
     "codex": "next: start codex here, and trust the hooks in /hooks",
-    "opencode": "next: start opencode anew",
+    "opencode": "next: restart opencode",
 }
 
 
 @command("setup")
 @click.argument("agent", type=click.Choice(TOOLS), metavar="|".join(TOOLS))
-@click.option("--check", is_flag=True, help="Only say whether it is set up. Exit 1 if it is not.")
-@click.option("--mcp", is_flag=True, help="Offer the mesh as tools, too, by `mesh mcp`.")
-@click.option("--remove", is_flag=True, help="Take out what this command has written.")
+@click.option("--check", is_flag=True, help="Only check the setup. Exits with 1 if incomplete.")
+@click.option("--mcp", is_flag=True, help="Also register the MCP server, `mesh mcp`.")
+@click.option("--remove", is_flag=True, help="Remove what this command added.")
 def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     """
     Connect a coding agent to the mesh, in the project of this folder.
@@ -38,12 +38,12 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     subcommands outside their sandboxes, but none that start programs. Other settings are kept.
     """
     if check and remove:
-        raise UsageError("--check changes nothing", hint="leave out --check or --remove")
+        raise UsageError("--check and --remove cannot be combined", hint="omit one of them")
     folder = _project(Path.cwd())
     call = mesh_command(app)
     parts = parts_of(agent, folder, call)
     if remove and any(is_set_up(other, folder) for other in TOOLS if other != agent):
-        # The line for all of them stays.
+        # Keep the instruction line that all agents share.
         parts = parts[1:]
     if mcp or remove:
         parts.append(server_of(agent, folder, call))
@@ -65,25 +65,25 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     with suppress(HomeMissing):
         hook_activity.set_up(app.home.open(app.home.path).path, agent, folder, is_there=not remove)
     names = ", ".join(files) or "nothing to change"
-    lines = [f"✓ {agent} {'is told no more' if remove else 'is told of the mesh'}: {names}"]
+    lines = [f"✓ {agent} {'is disconnected' if remove else 'is connected to the mesh'}: {names}"]
     lines += [f"  {_NEXT[agent]}"] if agent in _NEXT and not remove else []
     app.done(data, "\n".join(lines))
     return 0
 
 
 def _changes(parts: list[Part], *, remove: bool) -> list[tuple[Part, str]]:
-    """The files that are not as they should be, with what they should be. Nothing is written."""
+    """Return the files that need to change, with their new contents. Writes nothing."""
     found = {part.path: _read(part.path) for part in parts}
     before = dict(found)
     for part in parts:
-        # Hooks and tools may stand in one file.
+        # Hooks and MCP servers may share a file.
         found[part.path] = (part.drop if remove else part.add)(found[part.path])
     last = {part.path: part for part in parts}
     return [(last[path], text) for path, text in found.items() if text != before[path]]
 
 
 def _project(here: Path) -> Path:
-    """The top of the git work tree, or the folder itself."""
+    """Return the root of the git work tree, or else the folder itself."""
     return next((place for place in (here, *here.parents) if (place / ".git").exists()), here)
 
 
@@ -97,8 +97,8 @@ def _read(path: Path) -> str:
 
 
 def _write(part: Part, text: str) -> None:
-    """Put *text* in the place of the file, whole or not at all; an empty one goes away."""
-    # Through a link: the file that it leads to is the agent's.
+    """Replace the file with *text* atomically, or delete it if *text* is empty."""
+    # Follow a symbolic link, so that the link itself is kept.
     path = part.path.resolve()
     if not text:
         path.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""`mesh sim`: the mesh's own protocol in virtual time, with faults."""
+"""`mesh sim`: run the mesh's protocol in virtual time, with injected faults."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from simulations.shrink import command_of
 @command("sim", epilog=simulation.NAMES)
 @simulation.options
 @click.pass_context
-def sim(context: click.Context, /, app: App, **given: object) -> None:
+def sim(context: click.Context, /, app: App, **options: object) -> None:
     """
-    What happens to a mesh under faults: its own protocol, in virtual time.
+    Simulate a mesh under faults, running the real protocol in virtual time.
 
-    A run depends on nothing but the program and the seed. Exit code 1: a promise was broken, and
-    the line that runs it again is printed.
+    A run is determined by the program and the seed. If a guarantee is violated, the command that
+    reproduces it is printed and the exit code is 1.
     """
-    request = simulation.Request(**given)  # type: ignore[arg-type] # click has made them
+    request = simulation.Request(**options)  # type: ignore[arg-type] # click has converted them
     simulation.prepare_report(request)
     plans = simulation.plans_of(request)
     by_seed = {plan.seed: plan for plan in plans}
     results: list[Result] = []
     smallest: dict[int, Plan] = {}
     measured: list[Measured] = []
-    # The processes that it started are to end with it.
+    # Raise on a signal, so that the child processes are stopped too.
     with interrupts.raising():
         for result in simulation.run_all(request, plans, measured, app.progress):
             results.append(result)

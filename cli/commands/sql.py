@@ -1,4 +1,4 @@
-"""`mesh sql`: one question, or a file for other tools."""
+"""`mesh sql`: run a query, or save the tables to a file."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from cli.output.queries import sql as render
 from cli.parsing.from_spec import by_hand
 from mesh.operations.spec import Operation
 
-#: To copy a large tree takes a while.
+#: Copying a large tree takes a while.
 SQL_S_MAX: Final = 600.0
 
 
 @by_hand("sql")
-def sql(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    if "save" in given:
-        # The node runs in another folder than the one in which this was typed.
-        given["save"] = str(Path(given["save"]).expanduser().absolute())
-    data = app.call(operation.name, given, timeout_s=SQL_S_MAX)
+def sql(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    if "save" in args:
+        # The node's working directory differs from the caller's.
+        args["save"] = str(Path(args["save"]).expanduser().absolute())
+    data = app.call(operation.name, args, timeout_s=SQL_S_MAX)
     app.done(data, render(data))
     return 0

@@ -1,4 +1,4 @@
-"""`mesh status` and `mesh agents`, once or again and again."""
+"""`mesh status` and `mesh agents`, with `--watch`."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType
 from cli.repeating import INTERVAL_S_MIN, ask, repeat
 
-_WATCH = click.option("--watch", is_flag=True, help="Again and again, until interrupted.")
+_WATCH = click.option("--watch", is_flag=True, help="Refresh until interrupted.")
 _INTERVAL = click.option(
     "--interval",
     type=SecondsType(INTERVAL_S_MIN),
     default=2.0,
     show_default=True,
     metavar="S",
-    help="With --watch: how often.",
+    help="Seconds between refreshes with --watch.",
 )
 
 
@@ -28,7 +28,7 @@ _INTERVAL = click.option(
 @_WATCH
 @_INTERVAL
 def status(app: App, *, watch: bool, interval: float) -> None:
-    """What this node holds, and whom it is in touch with. Only what is measured is shown."""
+    """Show the state of this node and its peers."""
 
     def shown(data: Any) -> tuple[Any, str]:
         return data, screen.status(data)
@@ -43,7 +43,7 @@ def status(app: App, *, watch: bool, interval: float) -> None:
 @_WATCH
 @_INTERVAL
 def agents(app: App, *, watch: bool, interval: float) -> None:
-    """Who works on what since when, and how much there is to do."""
+    """Show what each agent is working on, and the size of the backlog."""
     if watch:
         repeat(app, interval, lambda: _agents(ask(app, "agents"), ask(app, "backlog")))
     else:
@@ -53,5 +53,5 @@ def agents(app: App, *, watch: bool, interval: float) -> None:
 def _agents(found: list[dict[str, Any]], left: dict[str, int]) -> tuple[Any, str]:
     lines = [tasks.backlog(left), "", tasks.agents(found)]
     if left["stuck"]:
-        lines += ["", "what is stuck waits for a person: mesh ready --explain"]
+        lines += ["", "stuck tasks need a person: mesh ready --explain"]
     return found, "\n".join(lines)

@@ -1,4 +1,4 @@
-"""`mesh up` and `mesh down`: the node's process."""
+"""`mesh up` and `mesh down`: start and stop the node."""
 
 from __future__ import annotations
 
@@ -21,34 +21,32 @@ from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 region_option: Final = click.option(
     "--region",
     type=RegionType(),
-    help="Where this node is: us-east. Its agents are offered the tasks of their region first.",
+    help="This node's region: us-east. Its agents are offered that region's tasks first.",
 )
 
 
 def running_options(function: Any) -> Any:
-    """The options of `up` that `join` has as well."""
+    """Add the options that `up` and `join` share."""
     for option in (
-        click.option("--foreground", is_flag=True, help="Stay in this terminal until interrupted."),
+        click.option("--foreground", is_flag=True, help="Run in this terminal until interrupted."),
         click.option(
             "--beat",
             type=SecondsType(BEAT_MS_MIN / 1000),
             metavar="S",
-            help=f"How often others are told that this node is alive. Default: {BEAT_MS / 1000:g}.",
+            help=f"The heartbeat interval, in seconds. Default: {BEAT_MS / 1000:g}.",
         ),
         region_option,
-        click.option(
-            "--reset", is_flag=True, help="Forget what was said of these at earlier starts."
-        ),
+        click.option("--reset", is_flag=True, help="Discard the saved values of these options."),
         click.option(
             "--mdns/--no-mdns",
             default=None,
-            help="Whether to look for members in the network. Default: yes.",
+            help="Discover members on the local network. Default: yes.",
         ),
         click.option(
             "--advertise",
             multiple=True,
             metavar="HOST:PORT",
-            help="What others are told to dial instead (behind NAT); `none` tells them nothing.",
+            help="The address that peers should dial (behind NAT); `none` advertises nothing.",
         ),
         click.option(
             "--peer",
@@ -56,15 +54,15 @@ def running_options(function: Any) -> Any:
             type=ADDRESS,
             multiple=True,
             metavar="HOST:PORT",
-            help="Where a member listens; may be repeated.",
+            help="The address of a member. Repeatable.",
         ),
         click.option(
             "--listen",
             type=LISTEN,
             multiple=True,
             metavar="HOST:PORT",
-            help="Where to listen; port 0 takes any. "
-            f"Default: {LISTEN_DEFAULT}, on every interface.",
+            help=f"The address to listen on; port 0 picks a free one. Default: {LISTEN_DEFAULT}, "
+            "on every interface.",
         ),
     ):
         function = option(function)
@@ -84,30 +82,30 @@ def options_of(
     http: tuple[Address, ...] | None = None,
     record: Path | None = None,
 ) -> Any:
-    """The node's `Options`: as typed, else of the environment, of earlier starts, defaults."""
+    """Return the node's `Options` from the flags, environment, saved settings and defaults."""
     from cli.daemon import settings  # noqa: PLC0415 - beside its use
     from cli.daemon.main import Options  # noqa: PLC0415 - as above
 
-    said: dict[str, Any] = {}
+    flags: dict[str, Any] = {}
     if advertise:
-        told = () if advertise == ("none",) else advertise
-        said["advertise"] = tuple(ADDRESS.convert(text, None, None) for text in told)
-    given = {"listen": listen, "peers": peers}
-    said |= {name: addresses for name, addresses in given.items() if addresses}
+        advertised = () if advertise == ("none",) else advertise
+        flags["advertise"] = tuple(ADDRESS.convert(text, None, None) for text in advertised)
+    lists = {"listen": listen, "peers": peers}
+    flags |= {name: addresses for name, addresses in lists.items() if addresses}
     plain = {"mdns": mdns, "beat_s": beat, "region": region}
-    said |= {name: one for name, one in plain.items() if one is not None}
+    flags |= {name: one for name, one in plain.items() if one is not None}
     if http is not None:
-        said["http"] = http
+        flags["http"] = http
     kept = settings.beside(app.home.path) if reset else settings.load(app.home.path)
     default: dict[str, Any] = {"listen": (LISTEN.convert(LISTEN_DEFAULT, None, None),)}
-    holds = default | settings.holding(kept) | said
-    for lack in settings.lacking(holds):
+    effective = default | settings.holding(kept) | flags
+    for lack in settings.lacking(effective):
         app.note(f"{lack.message}; {lack.hint}")
     return Options(
         home=str(app.home.path),
         record="" if record is None else str(record.absolute()),
-        said=None if settings.has(app.home.path, kept | said) else kept | said,
-        **{name: one for name, one in holds.items() if name in Options._fields},
+        said=None if settings.has(app.home.path, kept | flags) else kept | flags,
+        **{name: one for name, one in effective.items() if name in Options._fields},
     )
 
 
@@ -119,13 +117,13 @@ def options_of(
     is_flag=False,
     flag_value=HTTP_DEFAULT,
     metavar="[HOST:PORT]",
-    help=f"Let in programs with tokens, on this machine; `none` closes it. Port: {HTTP_DEFAULT}.",
+    help=f"Serve the HTTP API on this machine; `none` turns it off. Default port: {HTTP_DEFAULT}.",
 )
 @click.option(
     "--record",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Write all that the node is told into DIR, for a replay. As private as the home.",
+    help="Record the node's inputs in DIR for replay. Keep it as private as the home.",
 )
 def up(
     app: App,
@@ -144,8 +142,7 @@ def up(
     """
     Start the node in the background; `mesh down` stops it.
 
-    What is said of --listen, --peer, --advertise, --mdns, --http, --beat and --region holds for
-    later starts as well.
+    --listen, --peer, --advertise, --mdns, --http, --beat and --region are saved for later starts.
     """
     app.home.open(app.home.path)
     options = options_of(
@@ -165,23 +162,23 @@ def up(
         return
     from cli.daemon import spawn  # noqa: PLC0415 - beside its use
 
-    goes_on = LocalError(
-        f"{interrupts.INTERRUPTED}; the node goes on starting in the background",
+    interrupted = LocalError(
+        f"{interrupts.INTERRUPTED}; the node continues starting in the background",
         hint="see `mesh status`, or stop it: mesh down",
     )
-    with interrupts.ending(interrupts.FAILED, *in_words(app, goes_on)):
+    with interrupts.ending(interrupts.FAILED, *in_words(app, interrupted)):
         data = spawn.start(options, app.progress)
-    web = f"\n  programs come in at http://{data['http'][0]}" if data["http"] else ""
+    web = f"\n  HTTP API at http://{data['http'][0]}" if data["http"] else ""
     app.done(data, f"✓ node {data['node_id'][:8]} is up at {', '.join(data['listen'])}{web}")
     if options.http and not data["http"]:
         app.note(
-            "another program has the port of the page and of programs, so they cannot come in: "
-            "mesh down, then mesh up --http 127.0.0.1:PORT with another one"
+            "another program has the port, so the web UI and HTTP API are off: mesh down, then "
+            "mesh up --http 127.0.0.1:PORT with another port"
         )
 
 
 def run_here(app: App, options: Any) -> None:
-    """The node in this very process, until it is interrupted."""
+    """Run the node in this process until it is interrupted."""
     from cli.daemon import main as daemon  # noqa: PLC0415 - beside their use
     from cli.daemon import spawn  # noqa: PLC0415 - beside their use
 
@@ -193,13 +190,13 @@ def run_here(app: App, options: Any) -> None:
     app.home.keep(spawn.take(app.home))
     daemon.run(options, ready, app.progress)
     if sys.stdin.isatty():
-        # In a line of its own, behind the "^C" that the terminal shows.
+        # Start a new line after the terminal's "^C".
         app.note("\nthe node is stopped")
 
 
 @command("down")
 def down(app: App) -> None:
-    """Stop the node; what waits is written first, nothing is lost."""
+    """Stop the node. Pending writes are saved first."""
     from cli.client import socket as client  # noqa: PLC0415 - beside their use
     from cli.daemon import spawn  # noqa: PLC0415 - beside their use
 
@@ -207,7 +204,7 @@ def down(app: App) -> None:
     data: dict[str, Any] = {"was_running": False}
 
     def ask(_: float = 0.0) -> bool:
-        """Whether the node has been asked; one that starts can be, as soon as it is up."""
+        """Ask the node to stop, and return whether it answered. A starting node cannot yet."""
         nonlocal data
         socket_path = home.find_socket()
         if socket_path is not None:
@@ -220,15 +217,19 @@ def down(app: App) -> None:
         return
 
     def waits(since_s: float) -> None:
-        app.progress(f"the node writes down what it knows ({since_s:.0f} s)")
+        app.progress(f"the node is saving its state ({since_s:.0f} s)")
         if since_s > spawn.STOP_S_MAX:
-            app.note("the node is still closing: after much work it has much to write down")
+            app.note("the node is still stopping: it has a lot of state to save")
 
     if not data["was_running"] or not spawn.wait_until_stopped(home, spawn.CLOSING_S_MAX, waits):
         pid = home.lock_path.read_text().strip() or "(unknown)"
-        what = "has not stopped" if data["was_running"] else "has the home and cannot be asked"
+        what = (
+            "has not stopped"
+            if data["was_running"]
+            else "has locked the home and is not responding"
+        )
         raise Unknown(
             f"process {pid} {what}",
-            hint=f"wait, or end it: kill {pid}; what was acknowledged is safe",
+            hint=f"wait, or stop it: kill {pid}; acknowledged writes are safe",
         )
     app.done(data, "✓ the node is stopped")

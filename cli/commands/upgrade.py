@@ -1,4 +1,4 @@
-"""`mesh upgrade --check`, with an exit code for whoever upgrades many machines."""
+"""`mesh upgrade --check`, with an exit code for scripts that upgrade many machines."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from mesh.operations.spec import Operation
 
 
 @by_hand("upgrade")
-def upgrade(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    """Ask, and say by the exit code whether all of it works together."""
-    found = app.call(operation.name, given)
+def upgrade(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Check the members' versions; exit with 1 if any are incompatible."""
+    found = app.call(operation.name, args)
     code = int(any(member["problems"] for member in found["members"]))
     app.done(found, shown(found), code=code)
     return code

@@ -1,4 +1,4 @@
-"""`mesh wait`: until a Worknode has a status, or the time is over."""
+"""`mesh wait`: block until an item reaches a status or the timeout expires."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ _ENOUGH_S: Final = 0.05
 
 
 @by_hand("wait")
-def wait(app: App, operation: Operation, given: dict[str, Any]) -> int:
+def wait(app: App, operation: Operation, args: dict[str, Any]) -> int:
     from mesh.worknode.text import parse_duration  # noqa: PLC0415 - beside its use
 
-    limit = given.pop("timeout", None)
+    limit = args.pop("timeout", None)
     until = time.monotonic() + (inf if limit is None else parse_duration(limit))
     with interrupts.ending(130):
         while True:
             left = max(0.0, min(WAIT_S_MAX, until - time.monotonic()))
-            data = app.call(operation.name, {**given, "seconds": left}, timeout_s=2 * WAIT_S_MAX)
+            data = app.call(operation.name, {**args, "seconds": left}, timeout_s=2 * WAIT_S_MAX)
             if data["reached"]:
                 app.done(data, render(data))
                 return 0
             if time.monotonic() >= until - _ENOUGH_S:
                 raise Unavailable(
                     f"{short(data)} is still {known(data['status'])} after {limit}",
-                    hint="wait longer, or look: mesh show",
+                    hint="wait longer, or see why: mesh show",
                 )

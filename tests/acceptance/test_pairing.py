@@ -76,7 +76,7 @@ def test_two_people_compare_a_code_and_the_machine_is_in(network: Networks) -> N
     assert codes[0] == codes[1] and len(codes[0]) == 1
     joining.say("y")
     approving.say("y")
-    approving.until("✓ carl is let in")
+    approving.until("✓ admitted carl")
     joining.until("✓ joined mesh")
     assert (joining.end(), approving.end()) == (0, 0)
     wait_equal([a, b], within_s=ANSWER_S_MAX)

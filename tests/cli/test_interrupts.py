@@ -278,7 +278,7 @@ def test_while_the_node_starts_behind_it_that_is_said(founded: Machine) -> None:
     )
     run = execute(program)
     assert run.returncode == 1
-    assert run.stderr.startswith("mesh: interrupted; the node goes on starting in the background")
+    assert run.stderr.startswith("mesh: interrupted; the node continues starting in the background")
 
 
 def test_a_node_that_ends_at_its_start_is_said_to_have(

@@ -109,7 +109,7 @@ def test_doctor_does_not_take_a_closed_database_for_a_damaged_one(founded: Machi
     done = run(founded.home, ["--json", "doctor"])
     checks = {each["check"]: each for each in json.loads(done.stdout)["data"]}
     assert checks["integrity"]["ok"] is False
-    assert "may not be read by this user" in checks["integrity"]["found"]
+    assert "is not readable by this user" in checks["integrity"]["found"]
     assert "--repair" not in checks["integrity"]["remedy"]
 
 
@@ -119,4 +119,4 @@ def test_doctor_does_not_take_a_read_only_home_for_a_damaged_one(founded: Machin
     founded.home.chmod(0o700)
     checks = {each["check"]: each for each in json.loads(done.stdout)["data"]}
     assert checks["integrity"]["ok"] is False
-    assert f"you may write in {founded.home}" in checks["integrity"]["remedy"]
+    assert f"{founded.home} is writable" in checks["integrity"]["remedy"]

@@ -48,7 +48,7 @@ def test_a_stolen_founders_machine_gives_way(
     wait_for(lambda: titles(ben) == {"By Anna", "By Carl"})
     assert "mesh recover" in ben.fails(5, "revoke", "anna", "--yes")["hint"]
     assert "mistyped" in ben.fails(2, "recover", "--yes", stdin="abcd\n")["message"]
-    assert "say --yes" in ben.fails(2, "recover", code)["hint"]
+    assert "pass --yes" in ben.fails(2, "recover", code)["hint"]
     plan = ben.ok("recover", code, "--dry-run")
     assert ([each["name"] for each in plan["out"]], plan["entries"]) == (["anna"], 0)
     assert ben.ok("recover", "--yes", stdin=f"{code}\n")["done"]

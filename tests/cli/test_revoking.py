@@ -27,7 +27,7 @@ def test_a_node_is_put_out_by_one_command(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     node = carl.ok("create", "Before")["id"]
     carl.wait_for_sync()
-    assert "say --yes" in anna.fails(2, "revoke", "carl")["hint"]
+    assert "pass --yes" in anna.fails(2, "revoke", "carl")["hint"]
     shown = anna.ok("revoke", "Carl", "--dry-run")
     assert (shown["done"], shown["entries"]) == (False, 0)
     assert [each["name"] for each in shown["out"]] == ["carl"]
@@ -83,7 +83,7 @@ def test_honest_work_is_taken_back_in(two: tuple[Machine, Machine]) -> None:
     carl.wait_for_sync()
     assert anna.fails(5, "adopt", "carl", "--yes")["hint"]
     anna.ok("revoke", "carl", "--since", "1h", "--yes")
-    assert "say --yes" in anna.fails(2, "adopt", "carl")["hint"]
+    assert "pass --yes" in anna.fails(2, "adopt", "carl")["hint"]
     made = anna.ok("adopt", "carl", "--on", plan, "--yes")
     assert made["done"] and [each["id"] for each in made["named"]] == [plan]
     assert anna.ok("show", plan)["title"] == "By Carl"
@@ -96,7 +96,7 @@ def test_honest_work_is_taken_back_in(two: tuple[Machine, Machine]) -> None:
 def test_who_leaves_takes_nothing_with_it_and_leaves_no_key(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     node = carl.ok("create", "Mine")["id"]
-    assert "say --yes" in carl.fails(2, "leave")["hint"]
+    assert "pass --yes" in carl.fails(2, "leave")["hint"]
     shown = carl.run("leave", "--yes")
     assert (shown.returncode, shown.stdout) == (0, "✓ carl has left acme\n")
     assert "1 member keeps what was written here" in shown.stderr
