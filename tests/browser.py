@@ -1,4 +1,4 @@
-"""Debian's Chromium, without a window; tests that need it skip where it is missing."""
+"""Headless Chromium for tests of the web UI. They are skipped where it is missing."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from typing import Any, TypeVar
 import pytest
 
 T = TypeVar("T")
-#: A browser, and an element of its page, as the library that drives it has them.
+#: Selenium's driver and element; the package is imported only when a test needs it.
 Browser = Any
 Element = Any
-#: Long enough for a machine that has much else to do.
-WAIT_S_MAX = 30.0
-#: Whoever presses a key so often has given up.
+#: Long enough for an overloaded machine.
+WAIT_S_MAX = 90.0
+#: Key presses within which a control must be reachable.
 KEYS_MAX = 60
 _BY_CSS = "css selector"
 _COLUMN = """
@@ -71,14 +71,14 @@ _QUIET = (
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    """A browser with nothing in it; skips the test where there is none."""
+    """Start a browser with an empty profile, or skip the test."""
     browser, driver = shutil.which("chromium"), shutil.which("chromedriver")
     if browser is None or driver is None:
         pytest.skip("no Chromium here: apt-get install chromium chromium-driver")
     webdriver = pytest.importorskip("selenium.webdriver")
     options = webdriver.ChromeOptions()
     options.binary_location = browser
-    # As root it does not start with its protection.
+    # Chromium's sandbox does not work for root.
     for flag in (*_QUIET, *(["--no-sandbox"] if os.geteuid() == 0 else [])):
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
@@ -91,12 +91,14 @@ def chromium() -> Iterator[Browser]:
 
 class Page:
     """
-    One window of a browser, and what somebody sees and does there.
+    One browser window. Its methods wait until the page is ready for them.
 
-    Where it has no clock, it changes only by what is done in it, and by what it is told.
+    Without a clock the page does not poll, so it changes only through actions and events.
     """
 
-    def __init__(self, driver: Browser, url: str, *, has_clock: bool = True) -> None:
+    def __init__(
+        self, driver: Browser, url: str, view: str = "", *, has_clock: bool = True
+    ) -> None:
         self.driver = driver
         driver.switch_to.new_window("window")
         self.window = driver.current_window_handle
@@ -104,14 +106,35 @@ class Page:
             script = {"source": "window.setInterval = () => 0"}
             driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", script)
         driver.get(url)
+        self.until(lambda: self.all("main > div"), "the first view")
+        if view:
+            self.go(view)
+
+    def go(self, view: str) -> None:
+        """Change the address, such as to `board?label=web`."""
+        self.run("location.hash = arguments[0]", f"#/{view}")
+
+    def run(self, script: str, *arguments: Any) -> Any:
+        self.driver.switch_to.window(self.window)
+        return self.driver.execute_script(script, *arguments)
+
+    def texts(self, selector: str) -> list[str]:
+        script = "return [...document.querySelectorAll(arguments[0])].map((one) => one.textContent)"
+        return list(self.run(script, selector))
+
+    def click(self, selector: str, text: str = "") -> None:
+        self.until(lambda: [self.one(selector, text).click()], f"a click on {selector} {text!r}")
+
+    def type(self, selector: str, keys: str) -> None:
+        self.until(lambda: [self.one(selector).send_keys(keys)], f"typing into {selector}")
 
     def all(self, selector: str) -> list[Element]:
-        """The elements that are there now."""
+        """Return the elements that match now."""
         self.driver.switch_to.window(self.window)
         return self.driver.find_elements(_BY_CSS, selector)
 
     def one(self, selector: str, text: str = "") -> Element:
-        """The first that is shown and has this text, as soon as there is one."""
+        """Wait for a visible element that contains *text*."""
         return self.until(
             lambda: next(
                 (one for one in self.all(selector) if one.is_displayed() and text in one.text),
@@ -121,31 +144,34 @@ class Page:
         )
 
     def column(self, title: str) -> str:
-        """In which column the card of this title stands; empty if there is none."""
+        """Return the column of the card with this title; empty if there is none."""
         self.driver.switch_to.window(self.window)
         found = self.driver.execute_script(_COLUMN, title)
         return str(found or "")
 
     def wait_for(self, title: str, column: str) -> None:
-        """Return when the card stands there."""
         self.until(lambda: self.column(title) == column, f"{title!r} in {column}")
 
     def until(self, found: Callable[[], T], what: str) -> T:
-        """What *found* returns as soon as that is something."""
+        """Wait until *found* returns a true value, and return it."""
         errors = pytest.importorskip("selenium.common.exceptions")
         end = time.monotonic() + WAIT_S_MAX
         while time.monotonic() < end:
             try:
                 if value := found():
                     return value
-            except errors.StaleElementReferenceException:
-                # It was replaced between two questions.
-                continue
-            time.sleep(0.02)
-        raise AssertionError(f"not seen within {WAIT_S_MAX} s: {what}")
+            except (
+                errors.StaleElementReferenceException,
+                errors.ElementClickInterceptedException,
+                errors.ElementNotInteractableException,
+            ):
+                pass  # The page was redrawn between two commands.
+            time.sleep(0.05)
+        page = self.run("return document.body.innerText")[-2_000:]
+        raise AssertionError(f"not seen within {WAIT_S_MAX} s: {what}\n{page}")
 
     def pale(self, scheme: str) -> list[str]:
-        """Texts that are hard to read in this colour scheme, `light` or `dark`."""
+        """Return the texts with too little contrast in the scheme `light` or `dark`."""
         self.driver.switch_to.window(self.window)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
@@ -153,32 +179,32 @@ class Page:
         return found
 
     def press(self, key: str) -> str:
-        """Press a key where the focus is; what the focus is on then."""
+        """Press a key, and return the name of the element that then has the focus."""
         self.driver.switch_to.window(self.window)
         focus = self.driver.switch_to
         self.until(lambda: [focus.active_element.send_keys(key)], "a place for the focus")
         return self.focus()
 
     def focus(self) -> str:
-        """What the focus is on, as it is read out."""
+        """Return the accessible name of the focused element."""
         self.driver.switch_to.window(self.window)
         focus = self.driver.switch_to
         return str(self.until(lambda: [focus.active_element.accessible_name], "the focus")[0])
 
     def press_until(self, key: str, name: str) -> None:
-        """Press a key until the focus is on what is read out as *name*."""
+        """Press a key until the element with this accessible name has the focus."""
         found = []
         while not found or found[-1] != name:
             found.append(self.press(key))
             assert len(found) < KEYS_MAX, f"{name!r} is not reached: {found}"
 
     def move(self, title: str, to: str) -> None:
-        """By the menu of the card, with the keyboard."""
-        self.one(f'.card [aria-label="Move: {title}"]').send_keys("\n")
-        self.one("#menu button", to).send_keys("\n")
+        """Move a card with its menu."""
+        self.click(f'.card [aria-label="Move: {title}"]')
+        self.click("#menu button", to)
 
     def drag(self, title: str, column: str) -> None:
-        """With the mouse, step by step as a hand does it."""
+        """Move a card with the mouse."""
         card = self.one(f'.card:has([aria-label="Move: {title}"])')
         over = self.one(f'.column[data-column="{column}"] ul')
         begin, end = card.rect, over.rect

@@ -90,8 +90,28 @@ class BatchArgs(TypedDict):
 
 class BoardArgs(TypedDict):
     under: str | None
-    state: Literal["stuck", "waiting", "ready", "claimed", "ended"] | None
+    state: Literal["stuck", "waiting", "ready", "claimed", "review", "ended"] | None
     limit: int
+    review: bool
+    stage: (
+        Literal[
+            "waiting",
+            "ready",
+            "running",
+            "review",
+            "landing",
+            "done",
+            "needs_answer",
+            "paused",
+            "failed",
+            "cancelled",
+        ]
+        | None
+    )
+    priority: int | None
+    label: str | None
+    assignee: str | None
+    text: str | None
 
 
 class BriefArgs(TypedDict):
@@ -210,6 +230,12 @@ class DepTreeArgs(TypedDict):
 class DepWaiveArgs(TypedDict):
     node: str
     on: str
+
+
+class DependencyGraphArgs(TypedDict):
+    under: str | None
+    finished: bool
+    limit: int
 
 
 class DiffArgs(TypedDict):
@@ -627,6 +653,12 @@ class PauseArgs(TypedDict):
 
 class PeersArgs(TypedDict):
     pass
+
+
+class PeriodSummaryArgs(TypedDict):
+    under: str | None
+    since: str
+    steps: int
 
 
 class PlanAddArgs(TypedDict):

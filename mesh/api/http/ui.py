@@ -1,8 +1,7 @@
 """
-The live page: files that a browser loads, and the exchange of its code for a token.
+The web UI's static files, and the exchange of a sign-in code for a token.
 
-Nothing in them is anybody's data. The page is a program as any other: it asks the operations, and
-listens to the events.
+The files contain no data. The UI is an ordinary client: it calls operations and follows the events.
 """
 
 from __future__ import annotations
@@ -35,17 +34,17 @@ _TYPES: Final = {
 
 @cache
 def _files() -> dict[str, tuple[bytes, str]]:
-    """Read once: an upgrade may put others there while the node runs."""
+    """Read all files once, so that an upgrade under a running node cannot mix two versions."""
     return {
-        path.name: (path.read_bytes(), _TYPES[path.suffix])
-        for path in FILES.iterdir()
+        path.relative_to(FILES).as_posix(): (path.read_bytes(), _TYPES[path.suffix])
+        for path in FILES.rglob("*")
         if path.suffix in _TYPES
     }
 
 
 @frozen(eq=False)
 class Page:
-    """The page of one node."""
+    """The web UI's routes."""
 
     calls: Calls
 
@@ -53,7 +52,7 @@ class Page:
         _files()
         return [
             Route("/", self.show, methods=["GET"]),
-            Route("/page/{name}", self.show, methods=["GET"]),
+            Route("/page/{name:path}", self.show, methods=["GET"]),
             Route("/v1/page", answering(self.enter), methods=["POST"]),
         ]
 
@@ -64,10 +63,10 @@ class Page:
         return Response(found[0], media_type=found[1])
 
     async def enter(self, request: Request) -> Response:
-        """Who brings the code of `mesh ui` gets a token, and the code is used up."""
+        """Exchange the single-use code from `mesh ui` for a token."""
         code = request.scope.get(TOKEN)
         if code is None or code.may != (ENTER,):
-            raise Denied("that is no code for the page", hint="make one: mesh ui")
+            raise Denied("this is not a sign-in code", hint="create one: mesh ui")
         node = self.calls.node
         secret = enter(Tokens.of(node.home.path), code, node.now().wall_ms)
         return respond(success({"token": secret}), 200)

@@ -1,8 +1,9 @@
-"""The board: tasks by what is to become of them, the first of each column, for people who look."""
+"""The board: tasks grouped into columns, with a card for the first ones in each."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from heapq import nlargest, nsmallest
 from typing import Final, TypedDict
 
@@ -20,23 +21,26 @@ from mesh.features.agents.claim_views import (
     last_failure,
     who_holds,
 )
+from mesh.features.query.subtree_tasks import subtree_root, tasks_under
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Waits, column_of
 from mesh.worknode.reading import look
-from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
+from mesh.worknode.task import QUESTION, Row
 from mesh.worknode.task_state import FREE
 from mesh.worknode.text import Json, id_text, iso, to_json
 from mesh.worknode.view import WorknodeSummary
 
-#: Tasks that a card names of those for which it waits.
+#: Prerequisites that a card names.
 _NAMED_MAX: Final = 3
-#: After so many cards others get their turn.
+#: Cards that are built before other calls get a turn.
 _TURN_CARDS: Final = 50
-#: A task with the number by which it is sorted.
+#: A task with its sort key.
 _Placed = tuple[int, WorknodeId]
 
 
@@ -73,6 +77,8 @@ class Card(WaitDetails):
     is_silent: bool
     due: Json
     assignees: list[Json]
+    labels: list[str]
+    question: Json
     result: str | None
 
 
@@ -84,23 +90,30 @@ class Column(TypedDict):
 
 
 class Board(TypedDict):
-    """The tasks below a Worknode, by state."""
+    """The tasks below a Worknode by column, and whether that Worknode itself is paused."""
 
     under: WorknodeSummary
+    paused: bool
     columns: dict[str, Column]
 
 
 async def board(context: Context, args: BoardArgs) -> Board:
-    """Count all columns, and show the first cards of each, or of the one that is asked for."""
-    replica = context.node.replica
-    under = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    columns = _sorted_in(context.node.tasks, context.node.now().wall_ms, under)
+    """Count every column, and return the first cards of all of them or of the requested one."""
+    under, turns = subtree_root(context, args["under"]), Turns(context.node)
+    rows = await tasks_under(context, under)
+    for matches in _filters(context, args):
+        for task_id, row in list(rows.items()):
+            if not matches(task_id, row):
+                del rows[task_id]
+            await turns.next()
+    await context.node.settled()
+    has_review = args["review"] or args["state"] == "review"
+    columns = _columns(context.node.tasks, context.node.now().wall_ms, rows, has_review=has_review)
     found: dict[str, Column] = {}
     cards = 0
     for name, placed in columns.items():
         shown = []
         if args["state"] in {None, name}:
-            # What happened last comes first; what is to be done, in its order.
             first = nsmallest if name in {"ready", "waiting"} else nlargest
             for _, task_id in first(args["limit"], placed):
                 shown.append(_card(context, task_id, under))
@@ -109,25 +122,46 @@ async def board(context: Context, args: BoardArgs) -> Board:
                     await trio.lowlevel.checkpoint()
                     await context.node.settled()
         found[name] = {"count": len(placed), "tasks": shown}
-    return {"under": context.response(under), "columns": found}
+    own = context.node.tasks.row(under)
+    is_paused = own is not None and own.is_paused
+    return {"under": context.response(under), "paused": is_paused, "columns": found}
 
 
-def _sorted_in(backlog: Backlog, now_ms: int, under: WorknodeId) -> dict[str, list[_Placed]]:
-    """All tasks below *under*, as `backlog` counts them. Cost: O(Worknodes), some µs each."""
-    columns: dict[str, list[_Placed]] = {
-        name: [] for name in ("stuck", "waiting", "ready", "claimed", "ended")
-    }
+def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId, Row], bool]]:
+    """Yield a test for each filter in *args*, the cheapest first."""
+    node, now_ms = context.node, context.node.now().wall_ms
+
+    def has_member(name: str, wanted: str, task_id: WorknodeId, _: Row) -> bool:
+        members = look(node.replica, task_id).members(NS_PLAIN, name, SET)
+        return any(searchable(str(member)) == wanted for member in members)
+
+    if args["priority"] is not None:
+        yield lambda _, row: row.priority == args["priority"]
+    for name, value in (("labels", args["label"]), ("assignees", args["assignee"])):
+        if value:
+            yield partial(has_member, name, searchable(value))
+    if text := searchable(args["text"] or ""):
+        yield lambda task_id, _: text in searchable(title_of(node.replica, task_id))
+    if args["stage"]:
+        yield lambda task_id, _: node.tasks.stage(task_id, now_ms) == args["stage"]
+
+
+def _columns(
+    backlog: Backlog, now_ms: int, rows: Mapping[WorknodeId, Row], *, has_review: bool
+) -> dict[str, list[_Placed]]:
+    """Place each task in the column in which `backlog` counts it. Cost: a few µs per task."""
+    names = ("stuck", "waiting", "ready", "claimed", *(["review"] if has_review else []), "ended")
+    columns: dict[str, list[_Placed]] = {name: [] for name in names}
     ready = set(backlog.ready(now_ms))
-    is_below = _below(backlog, under)
-    for task_id, row in backlog.rows.items():
-        if not row.is_task or not is_below(row.parent):
-            continue
-        if not row.is_open:
+    for task_id, row in rows.items():
+        if task_id in ready:
+            columns["ready"].append((backlog.urgency(task_id), task_id))
+        elif not row.is_open:
             columns["ended"].append((row.ended_ms, task_id))
+        elif has_review and row.parked in {Stage.REVIEW, Stage.LANDING}:
+            columns["review"].append((row.ended_ms, task_id))
         elif row.holder is not None:
             columns["claimed"].append((milliseconds(row.holder.hlc), task_id))
-        elif task_id in ready:
-            columns["ready"].append((backlog.urgency(task_id), task_id))
         elif row.status in FREE and not backlog.has_expired(task_id, now_ms):
             columns["waiting"].append((backlog.urgency(task_id), task_id))
         else:
@@ -139,25 +173,7 @@ def _sorted_in(backlog: Backlog, now_ms: int, under: WorknodeId) -> dict[str, li
     return columns
 
 
-def _below(backlog: Backlog, under: WorknodeId) -> Callable[[WorknodeId | None], bool]:
-    """Whether a parent is *under* or stands below it; each is looked up once."""
-    known: dict[WorknodeId | None, bool] = {None: False, under: True}
-
-    def is_below(parent: WorknodeId | None) -> bool:
-        way = []
-        while parent not in known:
-            way.append(parent)
-            row = backlog.rows.get(parent) if parent is not None else None
-            parent = None if row is None else row.parent
-        for each in way:
-            known[each] = known[parent]
-        return known[parent]
-
-    return is_below
-
-
 def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
-    """What is seen of a task at one glance."""
     replica, backlog = context.node.replica, context.node.tasks
     row, course = backlog.rows[task_id], replica.store.course(task_id)
     holder, result = course.holder, course.result
@@ -182,13 +198,15 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         "is_silent": holder is not None and is_silent(context, task_id),
         "due": to_json(sight.register(NS_PLAIN, "due")),
         "assignees": [to_json(one) for one in sight.members(NS_PLAIN, "assignees", SET)],
+        "labels": sorted(map(str, sight.members(NS_PLAIN, "labels", SET))),
+        "question": to_json(sight.register(NS_PLAIN, QUESTION)),
         "result": None if result is None else account_in(replica, result),
         **_reason(context, task_id, waits),
     }
 
 
 def _reason(context: Context, task_id: WorknodeId, waits: Waits | None) -> WaitDetails:
-    """Why it cannot be started, the last error, and the first of those for which it waits."""
+    """Return why a task cannot start, its last error, and its first open prerequisites."""
     replica = context.node.replica
     on = () if waits is None else waits.on
     named: list[Blocker] = [

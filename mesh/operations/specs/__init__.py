@@ -30,6 +30,7 @@ from mesh.operations.specs import (
     tokens,
     triggers,
     voting,
+    web,
     workers,
     worknodes,
 )
@@ -41,6 +42,7 @@ FAMILIES: Final[tuple[Family, ...]] = (
     access.FAMILY,
     tasks.FAMILY,
     workers.FAMILY,
+    web.FAMILY,
     queue.FAMILY,
     review.FAMILY,
     questions.FAMILY,

@@ -7,9 +7,6 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 from mesh.operations.specs.worknodes import BRIEF, WORKNODES_MAX
 
-#: Cards of one column. A guess: nobody reads more, and a browser takes a second for them.
-CARDS_MAX: Final = 2_000
-
 _MISSING: Final = (3, "no such Worknode")
 _HELD: Final = (4, "somebody else holds it")
 _LOST: Final = (4, "the caller's claim is over")
@@ -238,28 +235,6 @@ _BACKLOG: Final = Operation(
     subtree=("under",),
 )
 
-_BOARD: Final = Operation(
-    "board",
-    "mesh.features.query.board:board",
-    (
-        _UNDER,
-        Argument(
-            "state",
-            choices=("stuck", "waiting", "ready", "claimed", "ended"),
-            help="Cards of this column alone; all are counted.",
-        ),
-        _LIMIT._replace(default=60, most=CARDS_MAX, help="At most so many cards of each column."),
-    ),
-    effect="read",
-    is_command=False,
-    help="All tasks by what is to become of them, for people who look.",
-    text="`stuck` needs a person, `waiting` waits for other tasks or a time. What is to be done "
-    "comes in its order, the rest with the latest first.",
-    answer="`under` and `columns`, each with its `count` and `tasks`",
-    errors=(_MISSING,),
-    may="read",
-)
-
 _STEAL: Final = Operation(
     "steal",
     "mesh.features.tasks.claims:steal",
@@ -309,7 +284,6 @@ FAMILY: Final = Family(
         _RENEW,
         _BACKLOG,
         _AGENTS,
-        _BOARD,
         _REGIONS,
         _STEAL,
     ),

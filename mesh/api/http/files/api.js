@@ -1,75 +1,72 @@
-// How the page speaks with its node: as any program, with a token of its own.
+// The node's HTTP API. The UI is an ordinary client with a token of its own.
 
-const STORE = 'mesh-token';
+const TOKEN_KEY = 'mesh-token';
+const RECONNECT_MS = 500;
 
-export class Refused extends Error {
+/** An error that the node has returned, as opposed to a network failure. */
+export class ApiError extends Error {
   constructor({ message, hint, code }, status) {
     super(message);
     Object.assign(this, { hint, code, status });
   }
 }
 
-/** The code behind `#` in the address of `mesh ui` is good once: change it for a token. */
-export async function enter() {
+/** Exchange the single-use code in the address from `mesh ui` for a token. */
+export async function signIn() {
   const code = location.hash.slice(1);
   if (!code.startsWith('mesh_')) return;
-  history.replaceState(null, '', '#/board');
-  try {
-    localStorage.setItem(STORE, (await post('/v1/page', {}, code)).token);
-  } catch (error) {
-    // Used up, as after going back in the browser; an earlier token may hold still.
-    if (!localStorage.getItem(STORE)) throw error;
-  }
+  history.replaceState(null, '', '#/overview');
+  const response = await request('/v1/page', { method: 'POST', body: '{}' }, code);
+  localStorage.setItem(TOKEN_KEY, (await response.json()).data.token);
 }
 
-export const ask = (operation, given = {}) => post(`/v1/op/${operation}`, given);
-
-async function post(path, given, token = localStorage.getItem(STORE)) {
-  const answer = await fetch(path, {
-    method: 'POST',
-    headers: { Authorization: `Bearer ${token}` },
-    body: JSON.stringify(given),
-  });
-  const { data, error } = await answer.json();
-  if (error) throw new Refused(error, answer.status);
-  return data;
+async function request(path, options, token = localStorage.getItem(TOKEN_KEY)) {
+  const response = await fetch(path, { ...options, headers: { Authorization: `Bearer ${token}` } });
+  if (!response.ok) throw new ApiError((await response.json()).error, response.status);
+  return response;
 }
+
+const post = async (path, body) => (await (await request(path, { method: 'POST', body })).json()).data;
+
+export const call = (operation, args = {}) => post(`/v1/op/${operation}`, JSON.stringify(args));
+
+export const download = async (file) => (await request(`/v1/files/${encodeURIComponent(file)}`)).blob();
+
+export const upload = (node, file) => post(`/v1/files?${new URLSearchParams({ node, name: file.name })}`, file);
 
 /**
- * Call `ring` whenever anything happens, for ever.
+ * Call `onChange` after every event, reconnecting as needed.
  *
- * A browser has six connections to a host, so one of its windows listens for all.
+ * A browser opens at most six connections to a host, so one window listens on behalf of all.
  */
-export function follow(ring) {
-  const others = new BroadcastChannel('mesh');
-  others.onmessage = ring;
-  const tell = () => {
-    ring();
-    others.postMessage('');
+export function follow(onChange) {
+  const windows = new BroadcastChannel('mesh');
+  windows.onmessage = onChange;
+  const notify = () => {
+    onChange();
+    windows.postMessage('');
   };
   navigator.locks.request('mesh-events', async () => {
     for (;;) {
-      await listen(tell).catch(() => {});
-      await new Promise((done) => setTimeout(done, 500));
+      await listen(notify).catch(() => {});
+      await new Promise((resolve) => setTimeout(resolve, RECONNECT_MS));
     }
   });
 }
 
-async function listen(tell) {
-  const headers = { Authorization: `Bearer ${localStorage.getItem(STORE)}` };
-  const answer = await fetch('/v1/events', { headers });
-  if (!answer.ok) return;
-  // Something may have happened before, and marks alone are no news.
-  tell();
-  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+async function listen(notify) {
+  const response = await request('/v1/events');
+  // Events may have been missed before the stream opened.
+  notify();
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   try {
     for (;;) {
       const { done, value } = await reader.read();
       if (done) return;
-      if (value.includes('data:')) tell();
+      if (value.includes('data:')) notify();
     }
   } finally {
-    // The node is away, and that is to be seen.
-    tell();
+    // The next refresh fails, and so shows that the node is gone.
+    notify();
   }
 }

@@ -1,188 +1,110 @@
-// The board: a column for each thing that can become of a task.
+// The board: tasks as cards in columns, moved by dragging or with a menu.
 
-import { ask } from './api.js';
-import { focusOn, h, lasting, time } from './dom.js';
-import { perform, route, to } from './loop.js';
-import { above, news } from './news.js';
+import { alertLine } from './alerts.js';
+import { COLUMNS, dueDate, fetchColumns, hasFailed, noMatches, noTasks, owner, reason, showMore } from './cards.js';
+import { button, closeMenu, focusOn, h, openMenu } from './dom.js';
+import { isFiltered, toolbar } from './filters.js';
+import { time } from './format.js';
+import { count, label, priorityBadge, stageIcon, taskLink } from './parts.js';
+import { perform, to } from './router.js';
+import { bulkBar } from './selection.js';
 
-export const COLUMNS = {
-  stuck: 'Needs you',
-  waiting: 'Waiting',
-  ready: 'Ready',
-  claimed: 'Working',
-  ended: 'Done',
-};
-const PRIORITIES = ['critical', 'high', '', 'low', 'some day'];
-const FIRST = 60;
-
-/** What is written to put a task into a column. */
+/** The menu entry, operation and arguments that put a task into a column. Only a delivery enters review. */
 const MOVES = {
-  stuck: ['update', { set: [['status', 'blocked']] }],
-  waiting: ['update', { set: [['status', 'pending'], ['not_before', 'in 1 day']] }],
-  ready: ['update', { set: [['status', 'pending'], ['not_before', null]] }],
-  claimed: ['claim', { person: true }],
-  ended: ['update', { set: [['status', 'completed']] }],
-};
-export const WORDS = {
-  stuck: 'Blocked',
-  waiting: 'Later: tomorrow',
-  ready: 'Ready for anybody',
-  claimed: 'I work on it',
-  ended: 'Done',
+  stuck: ['Blocked', 'update', { set: [['status', 'blocked']] }],
+  waiting: ['Defer until tomorrow', 'update', { set: [['status', 'pending'], ['not_before', 'in 1 day']] }],
+  ready: ['Ready', 'update', { set: [['status', 'pending'], ['not_before', null]] }],
+  claimed: ['Claim for myself', 'claim', { person: true }],
+  ended: ['Done', 'update', { set: [['status', 'completed']] }],
 };
 
-export async function board(now) {
-  const asked = { under: now.under, limit: FIRST };
-  const latest = news();
-  const [found, more] = await Promise.all([
-    ask('board', asked),
-    now.more ? ask('board', { ...asked, state: now.more, limit: Number(now.limit) }) : null,
-  ]);
-  const { columns, under } = found;
-  if (more) columns[now.more] = more.columns[now.more];
-  const calls = columns.stuck.count + latest.letters.length + latest.alerts.length;
-  document.title = `${calls ? `(${calls}) ` : ''}${under.title}`;
-  if (!now.under) document.getElementById('name').textContent = under.title;
+export async function board(address) {
+  const found = await fetchColumns(address);
+  const { columns } = found;
+  // A narrow screen shows one column at a time.
+  const shown = address.see ?? ['stuck', 'review', 'claimed', 'ready', 'waiting', 'ended'].find((name) => columns[name].count);
   return [
-    now.under && h('p.scope', {}, 'Only below ', h('b', {}, under.title), ' ',
-      h('a', { href: '#/board' }, 'Show all')),
-    above(latest),
-    ...cards(now, columns),
+    toolbar('Board', address, found),
+    alertLine(),
+    !found.total ? (isFiltered(address) ? noMatches() : noTasks()) : [
+      h('div.column-tabs', { 'data-key': 'tabs' }, Object.entries(COLUMNS).map(([name, [title]]) =>
+        h('a', { href: to({ see: name }), 'aria-current': shown === name && 'true' },
+          h('b', {}, columns[name].count.toLocaleString()), title))),
+      h('div.board', { 'data-key': 'board' }, Object.keys(COLUMNS).map((name) => column(name, columns[name], name === shown))),
+    ],
+    bulkBar(),
   ];
 }
 
-/** The columns; where there is no task at all, how to come by one. */
-function cards(now, columns) {
-  if (!now.under && Object.values(columns).every((one) => !one.count)) {
-    return [h('div.empty', {}, h('h2', {}, 'No tasks yet'),
-      h('p', {}, 'Make the first one here, or bring them in: ', h('code', {}, 'mesh import')),
-      h('p', {}, 'Agents take what is ready: ', h('code', {}, 'mesh work'), ' or ', h('code', {}, 'mesh setup claude')),
-      h('p', {}, h('button.main', { type: 'button', 'data-act': 'new' }, 'New task')))];
-  }
-  const see = now.see ?? (columns.stuck.count ? 'stuck' : columns.claimed.count ? 'claimed' : 'ready');
-  return [
-    h('div.tabs', {}, Object.entries(COLUMNS).map(([name, title]) =>
-      h('a', { href: to({ see: name }), 'aria-current': see === name && 'true' },
-        h('b', {}, columns[name].count.toLocaleString()), title))),
-    h('div.board', { 'data-see': see }, Object.entries(COLUMNS).map(([name, title]) =>
-      column(name, title, columns[name]))),
-  ];
+function column(name, found, isShown) {
+  const [title, stage] = COLUMNS[name];
+  return h('section.column', { 'data-column': name, 'data-shown': isShown, 'aria-label': title },
+    h('h3', {}, stageIcon(stage, { 'aria-hidden': 'true' }), title, count(found.count)),
+    h('ul', {}, found.tasks.map((task) => card(name, task)), showMore(name, found)));
 }
 
-function column(name, title, { count, tasks }) {
-  const more = count - tasks.length;
-  const failed = name === 'stuck' && tasks.filter(isOver).length;
-  return h('section.column', { 'data-column': name, 'aria-labelledby': `column-${name}` },
-    h('h2', { id: `column-${name}` }, title, ' ', h('span', {}, count.toLocaleString())),
-    h('ul', { tabindex: tasks.length ? '0' : null, 'aria-labelledby': `column-${name}` },
-      failed > 1 && h('li.more', {}, h('button.link', { type: 'button', 'data-act': 'again' }, 'Try all that failed again')),
-      tasks.map((task) => card(name, task)),
-      !count && h('li.none', {}, name === 'stuck' ? 'Nothing needs you' : 'Nothing here'),
-      more > 0 && h('li.more', {}, h('a', { href: to({ more: name, limit: Math.min(tasks.length * 4, 2000) }) },
-        `Show more of ${more.toLocaleString()}`))));
+function card(name, task) {
+  const progress = name === 'claimed' && task.progress;
+  const tags = [name !== 'ended' && priorityBadge(task.priority), ...task.labels.map(label)].filter(Boolean);
+  return h('li.card', { 'data-key': task.id, 'data-task': task.id, 'data-in': name, 'data-failed': hasFailed(task), draggable: 'true' },
+    h('p.meta', {}, stageIcon(task.stage), h('code', {}, task.short), task.parent && h('span.parent', {}, task.parent)),
+    taskLink(task),
+    reason(task),
+    tags.length > 0 && h('p.tags', {}, tags),
+    h('p.meta.wrap', {}, owner(task), dueDate(task), name !== 'ready' && name !== 'waiting' && time(task.at)),
+    typeof progress === 'number' && h('progress', { max: 100, value: progress, 'aria-label': 'Progress' }),
+    button('.ghost.dots', 'moveMenu', '⋯', {}, { 'aria-label': `Move: ${task.title}` }));
 }
 
-function card(column, task) {
-  const urgent = column !== 'ended' && PRIORITIES[task.priority];
-  const isWorking = column === 'claimed';
-  return h('li.card', { 'data-key': task.id, 'data-in': column, 'data-again': isOver(task), draggable: 'true' },
-    h('a.title', { href: to({ task: task.id }), draggable: 'false' }, task.title || task.short),
-    reason(column, task),
-    h('p.meta', {},
-      urgent && h('b', { class: task.priority < 2 ? 'urgent' : null }, urgent),
-      column !== 'ended' && task.due && due(task.due),
-      !task.who && task.assignees.length > 0 && h('span', {}, `for ${task.assignees.join(', ')}`),
-      task.who && h('span', { class: task.is_silent ? 'ask' : null }, task.is_silent ? `${task.who} is silent` : task.who),
-      column === 'ended' && task.status === 'cancelled' && h('span', {}, 'cancelled'),
-      h('span', {}, time(task.at)),
-      isWorking && task.progress != null && h('span', {}, `${task.progress}%`),
-      task.parent && h('span.parent', {}, task.parent)),
-    isWorking && task.progress != null && h('progress', { max: 100, value: task.progress, 'aria-hidden': 'true' }),
-    h('button.dots', { type: 'button', 'data-act': 'menu', 'aria-label': `Move: ${task.title}` }, '⋯'));
+async function move(element, target) {
+  const node = element.dataset.task;
+  const title = element.querySelector('.title').textContent;
+  const write = (name, undo) => {
+    const [text, operation, args] = MOVES[name];
+    const isRetry = name === 'ready' && 'failed' in element.dataset;
+    return perform(isRetry ? 'redrive' : operation, isRetry ? { node } : { ...args, node }, `${title}: ${text}`, undo);
+  };
+  const isMoved = await write(target, element.dataset.in === 'ready' && (() => write('ready')));
+  if (isMoved) setTimeout(() => document.activeElement === document.body && focusOn(node, 'moveMenu'), 300);
 }
 
-/** Whether nothing goes on by itself: it has failed for good, or nobody took it in time. */
-export const isOver = ({ status, why }) => status === 'failed' || status === 'expired' || why === 'is expired';
-
-function due(at) {
-  const s = (new Date(at) - Date.now()) / 1000;
-  return h('span', { class: s < 0 ? 'urgent' : null, title: new Date(at).toLocaleString() },
-    s < 0 ? `${lasting(-s)} overdue` : `due in ${lasting(s)}`);
-}
-
-/** Why it stands where it does, or what came of it. */
-function reason(column, task) {
-  if (column === 'ended') return task.result && h('p.soft', {}, task.result);
-  if (column === 'stuck') {
-    const text = task.failures ? `Failed ${task.failures === 1 ? 'once' : `${task.failures} times`}` : words(task.why);
-    return h('p.bad', {}, text, task.error && `: ${task.error}`);
-  }
-  if (column !== 'waiting') return null;
-  const rest = task.waits_count - task.waits_for.length;
-  if (!task.waits_count) return h('p.soft', {}, words(task.why));
-  return h('p.soft', {}, 'after ', task.waits_for.map((one) => one.title).join(', '), rest > 0 && ` and ${rest} more`);
-}
-
-const words = (why) => (why ?? '').replace(/^is (.)/, (_, first) => first.toUpperCase());
-
-// -- moving: by the menu, or by dragging -----------------------------------------------------------
-
-async function move(card, column) {
-  const { key } = card.dataset;
-  const title = card.querySelector('.title').textContent;
-  const [operation, given] = column === 'ready' && 'again' in card.dataset ? ['redrive', {}] : MOVES[column];
-  const undo = card.dataset.in === 'ready' && (() => perform('update', { node: key, ...MOVES.ready[1] }, `${title}: ${WORDS.ready}`));
-  const done = await perform(operation, { ...given, node: key }, `${title}: ${WORDS[column]}`, undo);
-  if (done) setTimeout(() => document.activeElement === document.body && focusOn(key, 'menu'), 300);
-}
-
-const menu = document.getElementById('menu');
 let chosen;
 
-export const acts = {
-  again: () => perform('redrive', { node: route().under }, 'All that failed is offered again'),
-  menu(button) {
-    chosen = button.closest('.card');
-    menu.replaceChildren(h('p', { id: 'menu-title' }, 'Move to'),
-      ...Object.entries(WORDS).map(([name, text]) =>
-        h('button', { type: 'button', 'data-act': 'move', 'data-to': name, disabled: chosen.dataset.in === name }, text)));
-    menu.showPopover();
-    const at = button.getBoundingClientRect();
-    menu.style.left = `${Math.max(8, at.right - menu.offsetWidth)}px`;
-    menu.style.top = `${Math.min(at.bottom + 4, innerHeight - menu.offsetHeight - 8)}px`;
-    menu.querySelector('button:enabled').focus();
+export const actions = {
+  moveMenu(anchor) {
+    chosen = anchor.closest('.card');
+    openMenu(anchor, 'Move to', Object.entries(MOVES).map(([name, [text]]) =>
+      button('.ghost', 'move', text, { to: name }, { disabled: chosen.dataset.in === name })));
   },
-  move(button) {
-    menu.hidePopover();
-    move(chosen, button.dataset.to);
+  move({ dataset }) {
+    closeMenu();
+    return move(chosen, dataset.to);
   },
 };
-
-menu.addEventListener('toggle', (event) => {
-  if (event.newState === 'closed' && chosen?.isConnected && document.activeElement === document.body) {
-    chosen.querySelector('.dots').focus();
-  }
-});
 
 let dragged;
-const over = (column) => {
-  for (const one of document.querySelectorAll('.column')) one.toggleAttribute('data-over', one === column);
-};
-document.addEventListener('dragstart', (event) => {
-  dragged = event.target.closest?.('.card');
+
+function dropTarget({ target }) {
+  const name = dragged && target.closest?.('.column')?.dataset.column;
+  return name in MOVES && name !== dragged.dataset.in ? name : null;
+}
+
+function markTarget(name) {
+  for (const element of document.querySelectorAll('.column')) element.toggleAttribute('data-over', element.dataset.column === name);
+}
+
+document.addEventListener('dragstart', ({ target }) => {
+  dragged = target.closest?.('.card');
 });
 document.addEventListener('dragover', (event) => {
-  const column = dragged && event.target.closest('.column');
-  over(column);
-  if (column) event.preventDefault();
+  markTarget(dropTarget(event));
+  if (dropTarget(event)) event.preventDefault();
 });
 document.addEventListener('drop', (event) => {
-  const column = event.target.closest('.column')?.dataset.column;
-  if (dragged && column && column !== dragged.dataset.in) move(dragged, column);
   event.preventDefault();
+  if (dropTarget(event)) move(dragged, dropTarget(event));
 });
 document.addEventListener('dragend', () => {
   dragged = null;
-  over(null);
+  markTarget(null);
 });
-

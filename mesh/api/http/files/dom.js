@@ -1,60 +1,99 @@
-// Elements from data, and the way from what stands there to what should. Text is only ever text.
+// Building and updating elements. Data only ever becomes text nodes and attribute values, never markup.
 
-/** An element: h('li.card', {id: 1}, 'text', child). What is null, false or '' is left out. */
-export function h(name, attributes, ...children) {
+const SVG = 'http://www.w3.org/2000/svg';
+/** If more cards than this appear at once, none is highlighted. */
+const HIGHLIGHTED_MAX = 12;
+const NOTICE_MS = 10_000;
+
+/** Create an element: h('li.card', {id: 1}, 'text', child). Null, false and '' are left out. */
+export const h = (name, attributes, ...children) =>
+  fill((tag) => document.createElement(tag), name, attributes, children);
+
+export const svg = (name, attributes, ...children) =>
+  fill((tag) => document.createElementNS(SVG, tag), name, attributes, children);
+
+function fill(create, name, attributes, children) {
   const [tag, ...classes] = name.split('.');
-  const element = document.createElement(tag);
-  if (classes.length) element.className = classes.join(' ');
+  const element = create(tag);
+  if (classes.length) element.setAttribute('class', classes.join(' '));
   for (const [key, value] of Object.entries(attributes ?? {})) {
     if (value !== false && value != null) element.setAttribute(key, value === true ? '' : value);
   }
-  element.append(...children.flat(9).filter((child) => child != null && child !== false && child !== ''));
+  for (const child of children.flat(Infinity)) {
+    if (child != null && child !== false && child !== '') element.append(child);
+  }
+  return element;
+}
+
+/** A button that runs the action `act`; `data` becomes its dataset. */
+export function button(name, act, label, data = {}, attributes = {}) {
+  const element = h(`button${name}`, { type: 'button', 'data-act': act, ...attributes }, label);
+  Object.assign(element.dataset, Object.fromEntries(Object.entries(data).filter(([, value]) => value != null)));
   return element;
 }
 
 /**
- * Make `place` hold `fresh`. What has a `data-key` stays itself wherever it goes, so that focus,
- * scrolling and open parts stay, too; a new one is marked for a moment.
+ * An element that manages its own content, such as a log. `mount` fills it once it is on the page,
+ * and `draw` leaves it alone for as long as `version` stays the same.
  */
-export function draw(place, fresh) {
-  const held = document.activeElement?.closest('[data-key]');
-  const mark = held && { key: held.dataset.key, act: document.activeElement.dataset.act };
+export function island(name, version, mount) {
+  return Object.assign(h(name, { 'data-island': true }), { version, mount });
+}
+
+let arrived = [];
+
+/**
+ * Update `place` to hold `content`. Elements with a `data-key` keep their identity, and so their
+ * focus, scroll position and typed text.
+ */
+export function draw(place, content) {
+  const focused = document.activeElement?.closest('[data-key]');
+  const mark = focused && { key: focused.dataset.key, act: document.activeElement.dataset.act };
   const isFirst = !place.hasChildNodes();
   arrived = [];
-  children(place, h('div', {}, fresh));
-  // A whole column that has come is no news.
-  if (!isFirst && arrived.length <= MARKED) arrived.forEach(glow);
+  morphChildren(place, h('div', {}, content));
+  for (const element of place.querySelectorAll('[data-island]')) {
+    const { mount } = element;
+    element.mount = null;
+    Promise.resolve(mount?.(element)).catch((error) => element.replaceChildren(h('p.none', {}, describe(error))));
+  }
+  if (!isFirst && arrived.length <= HIGHLIGHTED_MAX) arrived.forEach(highlight);
   if (mark && document.activeElement === document.body) focusOn(mark.key, mark.act);
 }
 
-/** Put the focus on the card of this key, wherever it is now. */
+/** Focus the card with this key, wherever it is now. */
 export function focusOn(key, act) {
   const card = document.querySelector(`[data-key="${CSS.escape(key)}"]`);
   (card?.querySelector(act ? `[data-act="${act}"]` : 'a') ?? card?.querySelector('a'))?.focus();
 }
 
-/** More new cards than these are not marked. */
-const MARKED = 12;
-let arrived = [];
-
-const kept = new Set(['open', 'data-over']);
+/** Attributes that the user changes, not the data. */
+const USER_STATE = new Set(['open', 'data-over']);
 
 function morph(old, fresh) {
-  if (old.isEqualNode(fresh)) return;
   if (old.nodeType !== Node.ELEMENT_NODE) {
-    old.data = fresh.data;
+    if (old.data !== fresh.data) old.data = fresh.data;
     return;
   }
+  if ('island' in old.dataset || 'island' in fresh.dataset) {
+    if (old.version !== fresh.version) old.replaceWith(fresh);
+    return;
+  }
+  const { value, checked } = fresh;
+  const hasNewValue = old.getAttribute('value') !== fresh.getAttribute('value');
   for (const { name } of [...old.attributes]) {
-    if (!fresh.hasAttribute(name) && !kept.has(name)) old.removeAttribute(name);
+    if (!fresh.hasAttribute(name) && !USER_STATE.has(name)) old.removeAttribute(name);
   }
-  for (const { name, value } of fresh.attributes) {
-    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  for (const attribute of fresh.attributes) {
+    if (old.getAttribute(attribute.name) !== attribute.value) old.setAttribute(attribute.name, attribute.value);
   }
-  children(old, fresh);
+  morphChildren(old, fresh);
+  if (old.type === 'checkbox') old.checked = checked;
+  else if (old.nodeName === 'SELECT' && old.value !== value) old.value = value;
+  else if (old.nodeName === 'INPUT' && hasNewValue && old !== document.activeElement) old.value = value;
 }
 
-function children(old, fresh) {
+function morphChildren(old, fresh) {
   const wanted = new Set([...fresh.children].map((child) => child.dataset.key));
   const known = new Map();
   for (const child of [...old.children]) {
@@ -62,81 +101,85 @@ function children(old, fresh) {
     if (key && !wanted.has(key)) child.remove();
     else if (key) known.set(key, child);
   }
-  let at = old.firstChild;
+  let cursor = old.firstChild;
   for (const next of [...fresh.childNodes]) {
     const key = next.dataset?.key;
-    const same = key ? known.get(key) : at?.nodeName === next.nodeName && !at.dataset?.key && at;
+    const same = key ? known.get(key) : cursor?.nodeName === next.nodeName && !cursor.dataset?.key && cursor;
     if (!same) {
-      old.insertBefore(next, at);
+      old.insertBefore(next, cursor);
       if (next.matches?.('.card')) arrived.push(next);
       continue;
     }
-    if (same === at) at = at.nextSibling;
-    else if (old.moveBefore) old.moveBefore(same, at);
-    else old.insertBefore(same, at);
+    if (same === cursor) cursor = cursor.nextSibling;
+    else if (old.moveBefore) old.moveBefore(same, cursor);
+    else old.insertBefore(same, cursor);
     morph(same, next);
   }
-  while (at) {
-    const next = at.nextSibling;
-    at.remove();
-    at = next;
+  while (cursor) {
+    const next = cursor.nextSibling;
+    cursor.remove();
+    cursor = next;
   }
 }
 
-function glow(element) {
+function highlight(element) {
   if (matchMedia('(prefers-reduced-motion: reduce)').matches) return;
-  element.animate([{ backgroundColor: 'var(--fresh)' }, {}], 1800);
+  element.animate([{ backgroundColor: 'var(--selected)' }, {}], 1800);
 }
 
-/** How long ago that was, in one or two words. */
-export function ago(at) {
-  const s = Math.max(0, (Date.now() - new Date(at)) / 1000);
-  return s < 5 ? 'now' : lasting(s);
+export const sleep = (ms = 0) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Offer `parts` as a download. The type keeps a browser from interpreting the content. */
+export function saveFile(name, parts) {
+  const url = URL.createObjectURL(new Blob(parts, { type: 'application/octet-stream' }));
+  h('a', { href: url, download: name }).click();
+  URL.revokeObjectURL(url);
 }
 
-/** A time in seconds, in its greatest unit. */
-export function lasting(s) {
-  if (s < 60) return `${Math.floor(s)} s`;
-  if (s < 3600) return `${Math.floor(s / 60)} min`;
-  return s < 86400 ? `${Math.floor(s / 3600)} h` : `${Math.floor(s / 86400)} d`;
+const menu = document.getElementById('menu');
+
+/** Show a popover below `anchor`. */
+export function openMenu(anchor, title, content) {
+  menu.replaceChildren(h('div', {}, h('p', { id: 'menu-title' }, title), content));
+  menu.showPopover();
+  const box = anchor.getBoundingClientRect();
+  menu.style.left = `${Math.max(8, box.right - menu.offsetWidth)}px`;
+  menu.style.top = `${Math.max(8, Math.min(box.bottom + 4, innerHeight - menu.offsetHeight - 8))}px`;
+  menu.querySelector('input, button:enabled')?.focus();
 }
 
-export const time = (at) => h('time', { datetime: at, title: new Date(at).toLocaleString() }, ago(at));
+export const closeMenu = () => menu.hidePopover();
 
-setInterval(() => {
-  for (const one of document.querySelectorAll('time')) {
-    const text = ago(one.dateTime);
-    if (one.textContent !== text) one.textContent = text;
-  }
-}, 1000);
+/** Ask for one line of text, and submit it to the action `act`. */
+export const openPrompt = (anchor, title, act, label) => openMenu(anchor, title, h('form.inline', { 'data-submit': act },
+  h('input', { name: 'text', required: true, maxlength: 100, autocomplete: 'off', 'aria-labelledby': 'menu-title' }),
+  h('button.primary', {}, label)));
 
-/** What a screen reader says, and others see for a moment; with a way back, if there is one. */
-export function say(text, undo) {
-  show('say', text);
+/** Confirm an action, briefly on screen and to screen readers. */
+export function notify(text, undo) {
+  toast('notice', text);
   if (!undo) return;
-  const button = h('button', { type: 'button' }, 'Undo');
-  button.onclick = () => {
-    show('say', '');
+  const control = h('button', { type: 'button' }, 'Undo');
+  control.onclick = () => {
+    toast('notice', '');
     undo();
   };
-  document.getElementById('say').append(' ', button);
+  document.getElementById('notice').append(' ', control);
 }
 
-/** An error of the mesh, with what to do. */
-export function wrong(error) {
-  show('wrong', [error.message, error.hint].filter(Boolean).join(': '));
-}
+export const describe = (error) => [error.message, error.hint].filter(Boolean).join(': ');
 
-const SHOWN_MS = 10_000;
-let until;
-function show(id, text) {
-  // What is behind an open dialog is neither seen nor read out.
+export const showError = (error) => toast('error', describe(error));
+
+let toastTimer;
+function toast(id, text) {
+  // Anything behind an open dialog is neither visible nor read out.
   const place = document.querySelector('dialog[open]') ?? document.body;
-  for (const other of ['say', 'wrong']) {
+  for (const other of ['notice', 'error']) {
     const line = document.getElementById(other);
     if (line.parentNode !== place) place.append(line);
     line.textContent = other === id ? text : '';
   }
-  clearTimeout(until);
-  until = setTimeout(() => show('say', ''), SHOWN_MS);
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => toast('notice', ''), NOTICE_MS);
 }

@@ -1,62 +1,99 @@
-// Where the page begins: views by address, and what the buttons do.
+// The entry point: it maps addresses to views, and clicks and forms to actions.
 
-import { agents } from './agents.js';
-import { enter, follow } from './api.js';
-import { acts as boardActs, board } from './board.js';
-import { draw, h } from './dom.js';
-import { acts as formActs } from './form.js';
-import { found } from './found.js';
-import { begin, ring, route, state } from './loop.js';
-import { acts as newsActs } from './news.js';
-import { acts as taskActs, closeSheet, showTask } from './task.js';
-import { acts as treeActs, tree } from './tree.js';
+import * as alerts from './alerts.js';
+import { follow, signIn } from './api.js';
+import * as attachments from './attachments.js';
+import * as board from './board.js';
+import * as decisions from './decisions.js';
+import { draw, h, showError } from './dom.js';
+import * as filters from './filters.js';
+import * as form from './form.js';
+import { graph } from './graph.js';
+import * as keyboard from './keyboard.js';
+import * as list from './list.js';
+import * as log from './log.js';
+import { mesh } from './mesh.js';
+import * as overview from './overview.js';
+import { empty } from './parts.js';
+import { changed, route, start } from './router.js';
+import * as search from './search.js';
+import * as selection from './selection.js';
+import * as sidebar from './sidebar.js';
+import * as task from './task.js';
+import * as tree from './tree.js';
 
-const VIEWS = { board, tree, agents, search: found };
-const ACTS = { ...boardActs, ...formActs, ...newsActs, ...taskActs, ...treeActs };
+const VIEWS = {
+  overview: overview.overview,
+  board: board.board,
+  list: list.list,
+  graph,
+  mesh,
+  agents: mesh,
+  tree: tree.tree,
+  search: search.search,
+};
+const ACTIONS = Object.assign({}, ...[
+  alerts, attachments, board, decisions, filters, form, keyboard, log, overview, search, selection, sidebar, task, tree,
+].map((module) => module.actions));
+
 const main = document.getElementById('main');
-let drawn;
+let drawnPlace;
 
-async function show(now) {
-  const view = VIEWS[now.view] ?? board;
+/** Draw the view and the task of an address; return whether the browser is signed in. */
+async function render(address) {
+  const view = Object.hasOwn(VIEWS, address.view) ? VIEWS[address.view] : VIEWS.overview;
+  const place = `${address.view} ${address.under} ${address.q}`;
+  if (place !== drawnPlace) selection.clear();
+  sidebar.drawSidebar(address);
   let content;
   try {
-    [content] = await Promise.all([view(now), showTask(now.task)]);
+    [content] = await Promise.all([view(address), task.showTask(address)]);
   } catch (error) {
-    if (error.status !== 401) throw error;
-    return closed();
+    if (error.status === 401) {
+      task.closeSheet();
+      drawnPlace = undefined;
+      draw(main, empty('You are not signed in', ['Run ', h('code', {}, 'mesh ui'), ' on the node’s machine to get a sign-in link.']));
+      return false;
+    }
+    if (error.status !== 404 && error.status !== 400) throw error;
+    content = empty('This view cannot be shown', error.message, h('a.link', { href: '#/overview' }, 'Go to the overview'));
   }
-  if (route().view !== now.view) return undefined;
-  const place = `${now.view} ${now.under} ${now.q}`;
-  if (place !== drawn) main.replaceChildren();
-  drawn = place;
+  if (route().view !== address.view) return true;
+  if (place !== drawnPlace) main.replaceChildren();
+  drawnPlace = place;
+  main.dataset.view = address.view;
   draw(main, content);
-  for (const link of document.querySelectorAll('nav a')) {
-    if (link.hash === `#/${now.view}`) link.setAttribute('aria-current', 'page');
-    else link.removeAttribute('aria-current');
-  }
-  return undefined;
+  selection.sync();
+  return true;
 }
 
-function closed() {
-  closeSheet();
-  drawn = undefined;
-  draw(main, h('div.empty', {},
-    h('h2', {}, 'This browser is not let in'),
-    h('p', {}, 'Say ', h('code', {}, 'mesh ui'), ' on the machine of the node: it opens this page anew.')));
-  setTimeout(() => state('Closed'));
+/** Run an action. A form stays disabled meanwhile, so that a double click does not submit it twice. */
+async function run(name, element) {
+  if (element.isRunning) return;
+  element.isRunning = true;
+  try {
+    await ACTIONS[name](element);
+  } catch (error) {
+    showError(error);
+  } finally {
+    element.isRunning = false;
+  }
 }
 
 document.getElementById('skip').onclick = () => main.focus();
-document.getElementById('search').onsubmit = (event) => {
+document.addEventListener('click', ({ target }) => {
+  const element = target.closest('[data-act]');
+  if (element) run(element.dataset.act, element);
+});
+document.addEventListener('change', ({ target }) => {
+  if (target.dataset.change) run(target.dataset.change, target);
+});
+document.addEventListener('submit', (event) => {
   event.preventDefault();
-  const q = event.target.q.value.trim();
-  location.hash = q ? `#/search?${new URLSearchParams({ q })}` : '#/board';
-};
-document.addEventListener('click', (event) => {
-  const button = event.target.closest('[data-act]');
-  if (button) ACTS[button.dataset.act](button);
+  run(event.target.dataset.submit, event.target);
 });
 
-await enter().catch(() => {});
-begin(show);
-follow(ring);
+// A used code fails, for example after going back. The token from its first use is then still valid.
+await signIn().catch(() => {});
+start(render);
+follow(changed);

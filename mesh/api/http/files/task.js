@@ -1,47 +1,69 @@
-// One Worknode: what it is, who holds it, what was tried, what it waits for, and all that was written.
+// The sheet that shows one task or other item, with the decision that it waits for.
 
-import { ask } from './api.js';
-import { WORDS, isOver } from './board.js';
-import { draw, h, say, time, wrong } from './dom.js';
+import { call } from './api.js';
+import { attachments, isAttachment } from './attachments.js';
+import { answerForm } from './decisions.js';
+import { changes, isEvidence } from './diff.js';
+import { button, draw, h, notify, showError } from './dom.js';
 import { openForm } from './form.js';
-import { perform, refresh, to } from './loop.js';
+import { compact, duration, money, plain, sentence, time } from './format.js';
+import { logView } from './log.js';
+import { markdown, output } from './markdown.js';
+import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
+import { perform, to, toTask } from './router.js';
+import { history, timeline } from './timeline.js';
 
 const sheet = document.getElementById('sheet');
 const inside = document.getElementById('inside');
-const HISTORY = 200;
+const RELATED_MAX = 50;
+/** A long text continues in further fields. */
 const BODY = /^body(_\d+)?$/;
 const INSTANT = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/;
-const NAMED = new Set(['title', 'description', 'status', 'priority', 'progress', 'comments', 'depends_on', 'waived', 'blocks']);
-const MOVES = { ready: 'pending', ended: 'completed', stuck: 'blocked', cancelled: 'cancelled' };
+/** Fields that have a place of their own, or that only record how the task is being processed. */
+const SHOWN_ELSEWHERE = new Set(['title', 'description', 'status', 'priority', 'comments', 'depends_on', 'waived', 'blocks',
+  'labels', 'delivered', 'attested', 'reviewed']);
 let shown;
 
-export async function showTask(id) {
-  if (sheet.dataset.form) return undefined;
-  if (!id) return closeSheet();
+export async function showTask({ task: node, tab, attempt }) {
+  if (sheet.dataset.form) return;
+  if (!node) {
+    closeSheet();
+    return;
+  }
   let task;
   try {
-    task = await ask('show', { node: id });
+    task = await call('show', { node });
   } catch (error) {
     if (error.status === 401 || !(error.status < 500)) throw error;
-    wrong(error);
-    location.hash = to({ task: null });
-    return undefined;
+    showError(error);
+    location.hash = toTask(null);
+    return;
   }
-  const others = [...(task.fields.depends_on ?? []), ...(task.needed_by ?? [])];
-  const [history, below, names] = await Promise.all([
-    ask('history', { node: id, limit: HISTORY }),
-    task.children ? ask('tree', { node: id, depth: 1, limit: 200 }) : [],
-    others.length ? ask('show', { node: others.slice(0, 100), answer: 'short' }) : [],
+  const showAll = (ids = []) => Promise.all(ids.slice(0, RELATED_MAX).map((id) => call('show', { node: id }).catch(() => ({ id }))));
+  const [needs, neededBy, children, files, reviews] = await Promise.all([
+    showAll(task.fields.depends_on),
+    showAll(task.needed_by),
+    task.children ? call('tree', { node, depth: 1, limit: RELATED_MAX + 1, answer: 'short' }) : [],
+    task.stage ? call('file_list', { node }) : [],
+    task.stage === 'review' ? call('review', { node }) : [],
   ]);
-  if (sheet.dataset.form) return undefined;
-  const isNew = shown !== id;
+  if (sheet.dataset.form) return;
+  const isNew = shown !== task.id;
   if (isNew) inside.replaceChildren();
-  shown = id;
-  draw(inside, content(task, history, below.slice(1), new Map(names.map((one) => [one.id, one]))));
+  shown = task.id;
+  draw(inside, h('article', {},
+    topBar(task),
+    h('div.main', {},
+      h('h2', { id: 'sheet-title', tabindex: '-1' }, task.title || task.short),
+      decision(task, reviews.find(({ id }) => id === task.id)),
+      tabs(task, files, tab, attempt)),
+    h('div.side', {}, properties(task), controls(task),
+      related('Depends on', needs, (other) => waiver(task, other)),
+      related('Blocks', neededBy),
+      related('Contains', children.slice(1).filter(({ id }) => !files.some((file) => file.id === id))))));
   if (!sheet.open) sheet.showModal();
-  // A screen reader begins with what it is.
+  // A screen reader starts with the title.
   if (isNew) sheet.querySelector('h2').focus();
-  return undefined;
 }
 
 export function closeSheet() {
@@ -51,141 +73,147 @@ export function closeSheet() {
 }
 
 sheet.addEventListener('close', () => {
-  delete sheet.dataset.form;
-  shown = undefined;
-  location.hash = to({ task: null });
+  // The event is queued, so the sheet may be showing something else by now.
+  if (sheet.open) return;
+  const wasShowing = shown;
+  closeSheet();
+  inside.replaceChildren();
+  if (wasShowing) location.hash = toTask(null);
 });
-sheet.addEventListener('click', (event) => {
-  if (event.target === sheet) sheet.close();
-});
+sheet.addEventListener('click', ({ target }) => target === sheet && !sheet.dataset.form && sheet.close());
 
-function content(task, history, below, names) {
-  const { fields } = task;
-  const isTask = 'claim' in task;
-  const needs = (fields.depends_on ?? []).map((id) => names.get(id) ?? { id, title: id });
-  const needed = (task.needed_by ?? []).map((id) => names.get(id) ?? { id, title: id });
-  const place = task.path.split('/').slice(0, -1).join('/');
-  const others = Object.entries(fields).filter(([name]) => !NAMED.has(name) && !BODY.test(name));
-  // A long text goes on in further fields.
-  const body = Object.keys(fields).filter((name) => BODY.test(name)).map((name) => fields[name]).join('');
-  return h('article', {},
-    h('div.top', {},
-      h('p.meta', {}, h('code', {}, task.short), ' ', task.kind,
-        task.parent && [' in ', h('a', { href: to({ task: task.parent }) }, place || '/')]),
-      h('button.close', { type: 'button', 'data-act': 'close', 'aria-label': 'Close' }, '✕')),
-    h('h2', { id: 'sheet-title', tabindex: '-1' }, task.title || task.short),
-    h('p.states', {}, h('span', { class: `state ${task.status ?? ''}` }, (task.status ?? '').replace('_', ' ')),
-      task.priority != null && h('span.meta', {}, `priority ${task.priority}`),
-      task.why && !needs.length && !task.archived && task.why !== `is ${task.status}` && h('span.meta', {}, task.why),
-      task.archived && h('span.ask', {}, 'archived')),
-    isTask && holder(task),
-    task.archived ? h('div.acts', {}, h('button', { type: 'button', 'data-act': 'restore' }, 'Bring back')) : h('div.acts', {},
-      isTask && buttons(task),
-      h('button', { type: 'button', 'data-act': 'edit' }, 'Edit'),
-      h('button', { type: 'button', 'data-act': 'below' }, 'Add below'),
-      task.children > 0 && h('a.button', { href: `#/board?under=${task.id}` }, 'Its board'),
-      task.parent && h('button', { type: 'button', 'data-act': 'archive' }, 'Archive')),
-    fields.description && h('p.text', {}, fields.description),
-    body && h('p.text', {}, body),
-    task.result && h('section', {}, h('h3', {}, 'Result'), results([task.result, ...task.alternates])),
-    links('Waits for', needs, (one) => isOpen(task) && isOpen(one) && (fields.waived?.includes(one.id)
-      ? h('span.meta', {}, 'not any more')
-      : h('button.link', { type: 'button', 'data-act': 'waive', 'data-on': one.id, 'aria-label': `Go on without ${one.title}` }, 'Go on without'))),
-    links('Others wait for it', needed),
-    links('Below it', below),
-    isTask && attempts(history),
-    others.length > 0 && h('section', {}, h('h3', {}, 'Fields'), h('dl', {}, others.map(([name, value]) =>
-      [h('dt', {}, name.replaceAll('_', ' ')), h('dd', {}, INSTANT.test(value) ? new Date(value).toLocaleString() : words(value))]))),
-    comments(fields.comments ?? []),
-    h('details', {}, h('summary', {}, `All that was written (${history.length}${history.length === HISTORY ? ' latest' : ''})`),
-      h('ol.history', {}, history.toReversed().map(written))));
+const topBar = ({ parent, path, short }) => h('div.top', {},
+  h('p.meta', {}, parent && [h('a', { href: toTask(parent) }, path.split('/').slice(1, -1).join(' › ')), ' › '], h('code', {}, short)),
+  button('.ghost.close', 'close', '✕', {}, { 'aria-label': 'Close' }));
+
+/** The question, review or failure that needs a person. */
+function decision(task, review) {
+  const callout = (title, ...content) => h('section.callout', { 'data-key': `decision ${task.stage}`, 'data-stage': task.stage },
+    h('h3', {}, stageIcon(task.stage, { 'aria-hidden': 'true' }), title), content);
+  if (task.stage === 'needs_answer') {
+    const open = task.questions.filter(({ answer }) => !answer);
+    return open.length > 0 && callout(`${open[0].by} asks`, open.map(({ text }) => markdown(text)), answerForm(task.id));
+  }
+  if (task.stage === 'failed') {
+    return callout(sentence(task.status), task.failure && output(task.failure),
+      h('div.actions', {}, button('.primary', 'retry', 'Retry', { node: task.id })));
+  }
+  if (!review) return null;
+  const data = { node: task.id, ...(review.commit && { commit: review.commit }) };
+  return callout(review.awaits.includes('person') ? 'Waiting for your review' : 'Waiting for a validator',
+    h('p.meta', {}, review.by ? `Delivered by ${review.by}` : 'Completed without passing its gates',
+      review.commit && [' as ', h('code', {}, review.commit.slice(0, 10))], review.gates.length > 0 && ` · Gates: ${review.gates.join(', ')}`),
+    review.result && markdown(review.result),
+    review.document && h('a.link', { href: toTask(review.document) }, 'Read the full result'),
+    composer('reject', task.id, 'What should the next attempt change?',
+      [h('button', {}, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
 }
 
-function holder({ claim, fields }) {
-  if (!claim || claim.lease === 'over') return null;
-  return h('p', { class: claim.lease === 'silent' ? 'holder ask' : 'holder' },
-    h('b', {}, claim.name), claim.lease === 'silent' ? ' has been silent; others are offered it. '
-      : claim.away ? ' has it and is away, ' : ' works on it, ',
-    `attempt ${claim.attempt}, since `, time(claim.since), fields.progress != null && `, ${fields.progress}%`);
-}
-
-function buttons({ status, why, claim }) {
-  const isHeld = claim && claim.lease !== 'over';
-  const hasFailed = isOver({ status, why });
-  const hasEnded = hasFailed || ['completed', 'cancelled', 'blocked'].includes(status);
-  const to_ = (name, text) => h('button', { type: 'button', 'data-act': 'become', 'data-to': name }, text);
+function tabs(task, files, chosen, attempt) {
+  const attached = files.filter(isAttachment);
+  const hasChanges = task.fields.delivered?.commit || files.some(isEvidence);
+  const panes = Object.entries({
+    activity: ['Activity', () => activity(task)],
+    changes: hasChanges && ['Changes', () => changes(task, files)],
+    log: task.stage && ['Log', () => logView(task, attempt)],
+    files: task.stage && [['Files', attached.length > 0 && count(attached.length)], () => attachments(task, attached)],
+    history: ['History', () => history(task)],
+  }).filter(([, pane]) => pane);
+  const [current, [, content]] = panes.find(([name]) => name === chosen) ?? panes[0];
   return [
-    hasFailed ? h('button', { type: 'button', 'data-act': 'retry' }, 'Try again') : hasEnded && to_('ready', 'Reopen'),
-    isHeld && !hasEnded && to_('ready', 'Set free'),
-    !isHeld && !hasEnded && h('button', { type: 'button', 'data-act': 'take' }, 'Take it'),
-    status !== 'completed' && to_('ended', 'Done'),
-    !hasEnded && to_('cancelled', 'Cancel it'),
+    h('div.tabs', { 'data-key': 'tabs' }, panes.map(([name, [title]]) =>
+      h('a', { href: toTask(task.id, name), 'aria-current': name === current && 'true' }, title))),
+    h('div.pane', { 'data-key': `pane ${current}` }, content()),
   ];
 }
 
-const results = (found) => h('ul.plain', {}, found.map((one, n) => h('li', {},
-  n > 0 && h('span.meta', {}, 'Also done: '), one.text && h('span.text', {}, one.text),
-  one.document && h('a', { href: to({ task: one.document }) }, 'The document'),
-  h('span.meta', {}, ` ${one.by}, `, time(one.at)))));
-
-const isOpen = ({ status }) => status !== 'completed' && status !== 'cancelled';
-
-const links = (title, nodes, beside = () => null) => nodes.length > 0 && h('section', {}, h('h3', {}, title, ' ', h('span', {}, nodes.length)),
-  h('ul.rows', {}, nodes.map((one) => h('li', {}, h('a.title', { href: to({ task: one.id }) }, one.title || one.id),
-    beside(one), one.status && h('span', { class: `state ${one.status}` }, one.status.replace('_', ' '))))));
-
-/** Each claim and what became of it. */
-function attempts(history) {
-  const rows = history.filter((one) => ['claim', 'release', 'fail', 'complete'].includes(one.did));
-  const verbs = { claim: 'took it', release: 'gave it back', fail: 'failed', complete: 'finished' };
-  return rows.length > 0 && h('section', {}, h('h3', {}, 'Attempts'), h('ol.history', {}, rows.toReversed().map((one) =>
-    h('li', {}, h('span.meta', {}, time(one.at)), h('span', { class: one.did === 'fail' ? 'bad' : null },
-      `${one.session_name ?? one.by} ${verbs[one.did]}`, one.did === 'claim' && `, attempt ${one.value}`,
-      one.text && `: ${one.text}`, !one.counts && ` (does not count: ${one.reason})`)))));
+function activity(task) {
+  const { fields, result, alternates } = task;
+  const body = Object.keys(fields).filter((name) => BODY.test(name)).sort((a, b) => a.localeCompare(b, 'en', { numeric: true }));
+  const text = [fields.description, body.map((name) => fields[name]).join('')].filter(Boolean).map(plain).join('\n\n');
+  return [
+    text && h('div.description', { 'data-key': 'description' }, markdown(text)),
+    result && [result, ...alternates].map((one, index) => (one.text || one.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
+      h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${one.by}, `, time(one.at))),
+      one.text ? markdown(one.text) : h('a.link', { href: toTask(one.document) }, 'Read the full result'))),
+    timeline(task),
+    composer('comment', task.id, 'Leave a comment', h('button', {}, 'Comment')),
+  ];
 }
 
-const written = (one) => h('li', { class: one.counts ? null : 'void' }, h('span.meta', {}, time(one.at)),
-  h('span', {}, h('b', {}, one.session_name ?? one.by), ` ${one.did} ${one.field ?? ''} `,
-    one.value != null && h('q', {}, words(one.value)), !one.counts && ` (does not count: ${one.reason})`));
+function properties(task) {
+  const { fields, claim, usage } = task;
+  const isHeld = claim && claim.lease !== 'over';
+  const rows = [
+    [task.stage ? 'Stage' : 'Status', [stageBadge(task), task.archived && h('span.warn', {}, ' (archived)')]],
+    ['Reason', ['waiting', 'paused'].includes(task.stage) && task.why && sentence(task.why.replace(/^is /, ''))],
+    ['Priority', PRIORITIES[task.priority]],
+    ['Labels', fields.labels && h('span.tags', {}, [fields.labels].flat().map(plain).map(label))],
+    ['Claimed by', isHeld && [claim.name, ' ', time(claim.since),
+      claim.lease === 'silent' ? h('p.warn', {}, 'Unresponsive; others may take over') : claim.away && h('p.warn', {}, 'Offline')]],
+    ['Attempts', usage?.runs > 0 && `${usage.runs.toLocaleString()}, ${duration(usage.seconds)} in total`],
+    ['Cost', usage?.cost_usd != null && money(usage.cost_usd)],
+    ['Tokens', usage?.tokens != null && compact(usage.tokens)],
+    ...task.budgets.map(({ of, percent }) => ['Budget', `${percent}% used in ${of.title}`]),
+    ...Object.entries(fields).filter(([name]) => !SHOWN_ELSEWHERE.has(name) && !BODY.test(name)).map(([name, value]) =>
+      [sentence(name.replaceAll('_', ' ')), INSTANT.test(value) ? new Date(value).toLocaleString() : plain(value)]),
+  ];
+  return h('dl.properties', {}, rows.filter(([, value]) => value).map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]));
+}
 
-const comments = (found) => h('section', {}, found.length > 0 && [h('h3', {}, 'Comments'),
-  h('ul.plain', {}, found.map((one) => h('li', {}, h('span.text', {}, one.text), h('span.meta', {}, ` ${one.author}, `, time(one.at)))))],
-h('form.comment', { 'data-comment': '' }, h('label', {}, 'Comment', h('textarea', { name: 'text', rows: 2, required: true })),
-  h('button', {}, 'Add')));
+function controls(task) {
+  if (task.archived) return h('div.actions', {}, button('', 'restore', 'Restore'));
+  const { id: node, stage, status } = task;
+  const setStatus = (text, value) => button('', 'setStatus', text, { node, status: value });
+  const isOpen = stage && !['done', 'cancelled', 'failed'].includes(stage);
+  const canStart = ['waiting', 'ready', 'paused'].includes(stage);
+  return h('div.actions', {},
+    button('', 'edit', 'Edit'),
+    canStart && status !== 'blocked' && button('', 'claim', 'Claim'),
+    stage === 'running' && setStatus('Release', 'pending'),
+    stage === 'waiting' && status === 'blocked' && setStatus('Unblock', 'pending'),
+    (canStart || stage === 'running' || stage === 'failed') && setStatus('Mark done', 'completed'),
+    (stage === 'done' || stage === 'cancelled') && setStatus('Reopen', 'pending'),
+    canStart && (stage === 'paused' ? button('', 'resume', 'Resume', { node }) : button('', 'pause', 'Pause', { node })),
+    isOpen && setStatus('Cancel task', 'cancelled'),
+    button('', 'addChild', stage ? 'Add subtask' : 'Add task'),
+    !stage && task.children > 0 && ['board', 'graph'].map((view) => h('a.button', { href: to({ view, under: node }, {}) }, sentence(view))),
+    task.parent && button('', 'archive', 'Archive'));
+}
 
-const words = (value) => (typeof value === 'string' ? value
-  : Array.isArray(value) ? value.map(words).join(', ') : JSON.stringify(value));
+const related = (title, items, extra = () => null) => items.length > 0 && h('section', { 'data-key': title },
+  h('h3', {}, title, ' ', items.length < RELATED_MAX && count(items.length)),
+  h('ul.related', {}, items.map((item) => h('li', {}, stageIcon(item.stage), taskLink(item), extra(item)))));
 
-sheet.addEventListener('submit', async (event) => {
-  if (!('comment' in event.target.dataset)) return;
-  event.preventDefault();
-  const { text } = event.target;
-  if (await perform('comment', { node: shown, text: text.value }, 'The comment is there')) text.value = '';
-});
+function waiver(task, other) {
+  if (task.fields.waived?.includes(other.id)) return h('span.meta', {}, 'waived');
+  return task.waits_for?.includes(other.id)
+    && button('.ghost', 'waive', 'Waive', { on: other.id }, { 'aria-label': `Stop waiting for ${other.title}` });
+}
 
-export const acts = {
+export const actions = {
   close: () => sheet.close(),
-  edit: async () => openForm({ task: await ask('show', { node: shown }) }),
-  below: () => openForm({ under: shown }),
-  retry: () => perform('redrive', { node: shown }, 'It is offered again'),
-  take: () => perform('claim', { node: shown, person: true }, WORDS.claimed),
-  become(button) {
-    const status = MOVES[button.dataset.to];
+  edit: async () => openForm({ task: await call('show', { node: shown }) }),
+  addChild: () => openForm({ under: shown }),
+  claim: () => perform('claim', { node: shown, person: true }, 'Claimed'),
+  setStatus({ dataset: { node, status } }) {
     const set = [['status', status], ...(status === 'pending' ? [['not_before', null]] : [])];
-    perform('update', { node: shown, set }, `It is ${status}`);
+    return perform('update', { node, set }, `Status set to ${status}`);
   },
-  waive: (button) => perform('dep_waive', { node: shown, on: button.dataset.on }, 'It waits for that no longer'),
+  waive: ({ dataset }) => perform('dep_waive', { node: shown, on: dataset.on }, 'Dependency waived'),
+  async comment({ text }) {
+    if (await perform('comment', { node: shown, text: text.value }, 'Comment added')) text.value = '';
+  },
   async archive() {
     const node = shown;
-    const { parent: under } = await ask('show', { node });
+    const { parent: under } = await call('show', { node });
     if (!await perform('archive', { node }, 'Archived')) return;
     sheet.close();
-    say('Archived', () => perform('move', { node, under }, 'It is back'));
-    refresh();
+    notify('Archived', () => perform('move', { node, under }, 'Restored'));
   },
-  /** To where it stood, if it was ever moved; else to the top, from where it can be moved on. */
+  /** Move it to the last place that it was moved to, or else to the root. */
   async restore() {
-    const moves = (await ask('history', { node: shown })).filter((one) => one.did === 'move' && one.counts);
-    perform('move', { node: shown, under: moves.at(-1)?.value ?? '/' }, 'It is back');
+    const moves = (await call('history', { node: shown })).filter(({ did, counts }) => did === 'move' && counts);
+    await perform('move', { node: shown, under: moves.at(-1)?.value ?? '/' }, 'Restored');
   },
 };

@@ -1,70 +1,58 @@
-// All that there is, as it stands: opened step by step, so that its size does not matter.
+// The tree of all items. Only expanded levels are loaded, so its size does not matter.
 
-import { ask } from './api.js';
-import { h, wrong } from './dom.js';
-import { refresh, to } from './loop.js';
+import { call } from './api.js';
+import { button, h, saveFile } from './dom.js';
+import { count, stageBadge, taskLink, viewHeading } from './parts.js';
+import { refresh } from './router.js';
 
-const CHILDREN = 500;
-const FORMATS = { jsonl: 'JSON lines', csv: 'CSV', md: 'Markdown' };
-const opened = new Set(JSON.parse(sessionStorage.getItem('opened') ?? '[]'));
+const CHILDREN_MAX = 500;
+const FORMATS = { jsonl: 'JSON Lines', csv: 'CSV', md: 'Markdown' };
+const expanded = new Set(JSON.parse(sessionStorage.getItem('opened') ?? '[]'));
 
-export const acts = {
-  unfold(button) {
-    const { id } = button.dataset;
-    if (!opened.delete(id)) opened.add(id);
-    sessionStorage.setItem('opened', JSON.stringify([...opened]));
+export async function tree({ under }) {
+  const root = await load(under);
+  return [
+    viewHeading('Tree', under && root.item, h('span.meta', {}, 'Export'),
+      Object.entries(FORMATS).map(([format, name]) => button('', 'export', name, { format, node: root.item.id }))),
+    h('div.page', {}, h('div.panel.tree', {}, root.item.children ? level(root) : h('p.none', {}, 'Nothing is here yet.'))),
+  ];
+}
+
+/** An item with its children, and theirs where they are expanded. */
+async function load(node) {
+  const [item, ...items] = await call('tree', { node, depth: 1, limit: CHILDREN_MAX + 1 });
+  const children = await Promise.all(items.map((child) =>
+    (child.children && expanded.has(child.id) ? load(child.id) : { item: child, children: [] })));
+  return { item, children };
+}
+
+function level({ item, children }) {
+  const rest = item.children - children.length;
+  return h('ul', {}, children.map(row),
+    children.length === CHILDREN_MAX && rest > 0 && h('li.none', {}, `and ${rest.toLocaleString()} more; use the search to find them`));
+}
+
+function row(branch) {
+  const { item } = branch;
+  const isExpanded = expanded.has(item.id);
+  return h('li', { 'data-key': item.id },
+    h('div.row', {},
+      item.children
+        ? button('.ghost.fold', 'expand', null, { id: item.id }, { 'aria-expanded': String(isExpanded), 'aria-label': `Children of ${item.title}` })
+        : h('span.fold'),
+      taskLink(item), item.children > 0 && count(item.children), stageBadge(item)),
+    isExpanded && branch.children.length > 0 && level(branch));
+}
+
+export const actions = {
+  expand({ dataset: { id } }) {
+    if (!expanded.delete(id)) expanded.add(id);
+    sessionStorage.setItem('opened', JSON.stringify([...expanded]));
     refresh();
   },
-  async save(button) {
-    const { format, node } = button.dataset;
-    try {
-      const { text } = await ask('export', { format, node });
-      // Without this mark a spreadsheet takes a table for one in the letters of its country.
-      const mark = format === 'csv' ? '\ufeff' : '';
-      const url = URL.createObjectURL(new Blob([mark, text]));
-      h('a', { href: url, download: `mesh.${format}` }).click();
-      URL.revokeObjectURL(url);
-    } catch (error) {
-      wrong(error);
-    }
+  async export({ dataset: { format, node } }) {
+    const { text } = await call('export', { format, node });
+    // Without a byte order mark, spreadsheets read CSV in the local code page.
+    saveFile(`mesh.${format}`, [format === 'csv' ? '\ufeff' : '', text]);
   },
 };
-
-export async function tree(now) {
-  document.title = 'Tree';
-  const root = await below(now.under);
-  return h('section.panel.tree', { 'aria-labelledby': 'tree-title' },
-    h('div.top', {}, h('h2', { id: 'tree-title' }, root.node.title, ' ', h('span', {}, root.node.children)),
-      h('p.meta', {}, 'Save all as ', Object.entries(FORMATS).map(([format, name]) => [
-        h('button.link', { type: 'button', 'data-act': 'save', 'data-format': format, 'data-node': root.node.id }, name), ' ']))),
-    root.node.children ? list(root) : h('p.none', {}, 'Nothing is here yet.'));
-}
-
-/** A Worknode with what stands below it, and below those that are open. */
-async function below(id) {
-  const [node, ...children] = await ask('tree', { node: id, depth: 1, limit: CHILDREN + 1 });
-  const inner = await Promise.all(children.map((one) =>
-    (one.children && opened.has(one.id) ? below(one.id) : { node: one, children: [] })));
-  return { node, children: inner };
-}
-
-function list({ node, children }) {
-  const rest = node.children - children.length;
-  return h('ul', {}, children.map(row), rest > 0 && h('li.none', {}, `and ${rest.toLocaleString()} more: search for them`));
-}
-
-function row(one) {
-  const { node } = one;
-  const isOpen = opened.has(node.id);
-  const after = node.fields.depends_on?.length;
-  return h('li', { 'data-key': node.id },
-    h('div.row', {},
-      node.children
-        ? h('button.fold', { type: 'button', 'data-act': 'unfold', 'data-id': node.id, 'aria-expanded': String(isOpen), 'aria-label': `Below ${node.title}` })
-        : h('span.fold'),
-      h('a.title', { href: to({ task: node.id }) }, node.title || node.short),
-      after > 0 && h('span.meta', {}, `after ${after} other${after > 1 ? 's' : ''}`),
-      node.children > 0 && h('span.meta', {}, node.children.toLocaleString()),
-      h('span', { class: `state ${node.status ?? ''}` }, (node.status ?? node.kind).replace('_', ' '))),
-    isOpen && one.children.length > 0 && list(one));
-}

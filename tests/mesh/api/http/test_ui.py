@@ -1,4 +1,4 @@
-"""How the page's files come, and how a browser gets its token."""
+"""The web UI's files, and signing in."""
 
 from __future__ import annotations
 
@@ -54,10 +54,14 @@ async def test_all_files_come_from_here_and_ask_for_nothing_elsewhere(tmp_path: 
         home = await at.ask("GET", "/", Authorization="")
         assert home.status == 200 and home.headers["content-type"].startswith("text/html")
         assert (await at.ask("GET", "/page/nonsense.js", Authorization="")).status == 404
-        for path in FILES.iterdir():
+        for path in (*FILES.glob("vendor/*.js"), *FILES.glob("vendor/*.css")):
+            answer = await at.ask("GET", f"/page/vendor/{path.name}", Authorization="")
+            assert answer.body == path.read_bytes()
+            assert path.with_suffix(".LICENSE").exists()
+        for path in FILES.glob("*.*"):
             answer = await at.ask("GET", f"/page/{path.name}", Authorization="")
             assert answer.body == path.read_bytes()
             text = answer.body.decode().replace("http://www.w3.org/2000/svg", "")
             assert not re.search(r"(?:https?:)?//\w+\.\w", text), path.name
-            # What the policy of the page would refuse.
+            # The content security policy would refuse these, or they could turn data into markup.
             assert not re.search(r"<script>|\son\w+=|\sstyle=|innerHTML|eval\(", text), path.name

@@ -1,0 +1,40 @@
+// Problems of the mesh, grouped into one line that expands.
+
+import { button, h } from './dom.js';
+import { duration, sentence } from './format.js';
+import { background, perform, toTask } from './router.js';
+
+const ALERTS_MAX = 50;
+/** What is known of a region may be wrong after this much silence. */
+const QUIET_S = 60;
+
+/** The problems that the health checks with these names have found. */
+export const healthProblems = (accept) => (background('health', 'health') ?? [])
+  .filter(({ check }) => accept(check)).flatMap(({ problems }) => problems);
+
+export function alertLine() {
+  const raised = background('alerts', 'list', { kind: 'alert', status: 'raised', limit: ALERTS_MAX }) ?? [];
+  const problems = [
+    // Questions are in the inbox, and an unreachable peer raises an alert of its own.
+    ...raised.filter(({ title }) => !title.startsWith('Question on ')).map(({ id, title, fields }) =>
+      ({ id, found: title, remedy: fields.remedy, task: fields.related?.[0] })),
+    ...healthProblems((check) => check !== 'peers'),
+    ...(background('regions', 'regions') ?? []).filter((region) => region.heard_s > QUIET_S).map((region) => ({
+      found: `no news from ${region.region || 'the default region'} for ${duration(region.heard_s)}`,
+      remedy: 'claims there may have changed',
+    })),
+  ];
+  return problems.length > 0 && h('details.alerts', { 'data-key': 'alerts' },
+    h('summary', {}, h('b', {}, problems.length === 1 ? '1 alert' : `${problems.length} alerts`),
+      h('span', {}, problems.map(({ found }) => sentence(found)).join(' · '))),
+    h('ul', {}, problems.map(({ id, found, remedy, task }) => h('li', {},
+      h('span', {}, sentence(found), remedy && h('span.muted', {}, ` — ${remedy}`)),
+      task && [
+        h('a.link', { href: toTask(task) }, 'Open task'),
+        button('', 'acknowledge', 'Acknowledge', { alert: id }, { 'aria-label': `Acknowledge: ${found}` }),
+      ]))));
+}
+
+export const actions = {
+  acknowledge: ({ dataset }) => perform('escalation_end', { alert: dataset.alert }, 'Escalation ended'),
+};

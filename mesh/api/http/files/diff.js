@@ -1,0 +1,90 @@
+// A task's change: the result of its check, and the patch file by file.
+
+import { call } from './api.js';
+import { h, island, sleep } from './dom.js';
+import { plural } from './format.js';
+import { highlighter } from './highlight.js';
+import { stripEscapes } from './log.js';
+import { stageIcon } from './parts.js';
+
+/** Lines that are rendered before the browser gets a turn. */
+const BLOCK_LINES = 100;
+/** Files start collapsed once this many lines are shown. */
+const EXPANDED_LINES_MAX = 2000;
+const HUNK = /^@@ -(\d+)(?:,\d+)? \+(\d+)/;
+
+/** The patch and the check are attached as files, so the view is reloaded when those change. */
+export const changes = (task, files) => island('div.changes',
+  [task.id, task.stage, task.fields.delivered?.commit, ...files.filter(isEvidence).map(({ id }) => id)].join(),
+  async (element) => {
+    element.append(h('p.none', {}, 'Loading…'));
+    element.replaceChildren(h('div.stack', {}, content(await call('diff', { node: task.id }))));
+  });
+
+export const isEvidence = ({ role }) => role === 'patch' || role === 'check';
+
+function content({ patch, commit, target, landed, check, truncated, unavailable }) {
+  const files = parsePatch(patch ?? '');
+  let lines = 0;
+  return [
+    h('p.change-summary', {},
+      h('span', {}, 'Commit ', h('code', {}, commit.slice(0, 10)),
+        landed ? [' landed on ', h('code', {}, landed.branch), ' as ', h('code', {}, landed.commit.slice(0, 10))]
+          : target && [' for ', h('code', {}, target)]),
+      patch != null && h('span', {}, plural(files.length, 'file'), ' ', statistics(files.flatMap((file) => file.lines)))),
+    check && h('details.file.check', { open: !check.passed },
+      h('summary', {}, stageIcon(check.passed ? 'done' : 'failed', { 'aria-hidden': 'true' }),
+        h('b', {}, check.passed ? 'Check passed' : 'Check failed'), h('code', {}, check.command)),
+      h('pre.output', { tabindex: '0' }, stripEscapes(check.output ?? 'The output is not available.') || 'No output.')),
+    unavailable && h('p.none', {}, `The patch cannot be shown: ${unavailable}`),
+    files.map((file) => fileView(file, (lines += file.lines.length) <= EXPANDED_LINES_MAX || file === files[0])),
+    truncated && h('p.warn', {}, 'The patch is cut off here. Use git to see the rest.'),
+  ];
+}
+
+/** Split a git patch into files, each with its `name`, `notes` from the header, and `lines`. */
+export function parsePatch(patch) {
+  const files = [];
+  let before;
+  let after;
+  for (const line of patch.replace(/\n$/, '').split('\n')) {
+    const file = files.at(-1);
+    const hunk = HUNK.exec(line);
+    if (line.startsWith('diff --git ')) {
+      files.push({ name: line.slice(line.search(/ "?b\//) + 1).replace(/^("?)b\//, '$1'), notes: [], lines: [] });
+    } else if (file && hunk) {
+      [before, after] = [Number(hunk[1]), Number(hunk[2])];
+      file.lines.push({ kind: 'hunk', text: line });
+    } else if (file?.lines.length) {
+      const kind = { '+': 'added', '-': 'removed', '\\': 'hunk' }[line[0]] ?? 'context';
+      file.lines.push(kind === 'hunk' ? { kind, text: line } : {
+        kind, text: line.slice(1), before: kind === 'added' ? '' : before++, after: kind === 'removed' ? '' : after++,
+      });
+    } else if (/^(new file|deleted file|rename from|new mode|Binary files)/.test(line)) {
+      file?.notes.push(line.replace(/^(Binary) files.*| mode 100644$/, '$1'));
+    }
+  }
+  return files;
+}
+
+function statistics(lines) {
+  const total = (kind) => lines.filter((line) => line.kind === kind).length;
+  return h('span.statistics', {}, h('span.good', {}, `+${total('added')}`), ' ', h('span.bad', {}, `−${total('removed')}`));
+}
+
+function fileView({ name, notes, lines }, isOpen) {
+  const rows = h('div');
+  const element = h('details.file', { open: isOpen },
+    h('summary', {}, h('code', {}, name), h('span.meta', {}, notes.join(', ')), statistics(lines)),
+    lines.length > 0 && h('div.diff', {}, rows));
+  element.addEventListener('toggle', async () => {
+    const highlight = await highlighter(name.split('.').at(-1).toLowerCase());
+    for (let start = 0; start < lines.length && element.isConnected; start += BLOCK_LINES) {
+      rows.append(h('div.block', {}, lines.slice(start, start + BLOCK_LINES).map(({ kind, text, before, after }) =>
+        h(`div.${kind}`, {}, h('span', { 'data-number': before }), h('span', { 'data-number': after }),
+          h('code', {}, kind === 'hunk' ? text : highlight(text))))));
+      await sleep();
+    }
+  }, { once: true });
+  return element;
+}

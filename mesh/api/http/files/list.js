@@ -1,0 +1,37 @@
+// The list: the board's tasks as rows, for scanning and for bulk actions.
+
+import { alertLine } from './alerts.js';
+import { COLUMNS, dueDate, fetchColumns, noMatches, noTasks, owner, reason, showMore } from './cards.js';
+import { h } from './dom.js';
+import { isFiltered, toolbar } from './filters.js';
+import { time } from './format.js';
+import { count, label, priorityBadge, stageIcon, taskLink } from './parts.js';
+import { bulkBar } from './selection.js';
+
+const ORDER = ['stuck', 'review', 'claimed', 'ready', 'waiting', 'ended'];
+
+export async function list(address) {
+  const found = await fetchColumns(address);
+  return [
+    toolbar('List', address, found),
+    alertLine(),
+    !found.total ? (isFiltered(address) ? noMatches() : noTasks())
+      : h('div.list', { 'data-key': 'list' }, ORDER.filter((name) => found.columns[name].count).map((name) => group(name, found.columns[name]))),
+    bulkBar(),
+  ];
+}
+
+const checkbox = (action, text) => h('label.check', {}, h('input', { type: 'checkbox', 'data-change': action, 'aria-label': text }));
+
+function group(name, found) {
+  const [title] = COLUMNS[name];
+  return h('section', { 'data-key': name, 'aria-label': title },
+    h('div.group-title', {}, checkbox('selectGroup', `Select the listed tasks: ${title}`), h('h3', {}, title, ' ', count(found.count))),
+    h('ul', {}, found.tasks.map(row), showMore(name, found)));
+}
+
+const row = (task) => h('li.task-row', { 'data-key': task.id, 'data-task': task.id },
+  checkbox('select', `Select ${task.title}`),
+  h('code', {}, task.short), stageIcon(task.stage), taskLink(task), reason(task),
+  h('span.tags', {}, priorityBadge(task.priority), task.labels.map(label)),
+  h('span.meta', {}, dueDate(task), task.parent && h('span.parent', {}, task.parent), owner(task), time(task.at)));

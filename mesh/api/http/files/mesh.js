@@ -1,0 +1,72 @@
+// The mesh: its machines, charts of the work, budgets, and totals by worker and machine.
+
+import { alertLine } from './alerts.js';
+import { call } from './api.js';
+import { charts } from './charts.js';
+import { h } from './dom.js';
+import { ago, compact, duration, money, time } from './format.js';
+import { panel, segments, taskLink, viewHeading } from './parts.js';
+import { background } from './router.js';
+import { linkState, machineName, topology } from './topology.js';
+
+const PERIODS = { '1h': '1 hour', '1d': '24 hours', '7d': '7 days', '30d': '30 days' };
+const STEPS = { '1h': 30, '1d': 24, '7d': 28, '30d': 30 };
+const ROWS_MAX = 100;
+const TOTALS = ['Attempts', 'Done', 'Failed', 'Time', 'Tokens', 'Cost'];
+
+export async function mesh(address) {
+  const since = address.since in PERIODS ? address.since : '1d';
+  const summary = background('charts', 'period_summary', { since, steps: STEPS[since] });
+  const regions = background('regions', 'regions') ?? [];
+  const budgets = background('budgets', 'budget_show') ?? [];
+  const [agents, status] = await Promise.all([call('agents'), call('status')]);
+  const totalsOf = (machine) => totals(summary?.machines.find((one) => one.machine === machineName(machine)));
+  return [
+    viewHeading('Mesh', null, segments('since', PERIODS, since)),
+    alertLine(),
+    h('div.page', { 'data-key': 'mesh' },
+      await topology(status, regions, agents),
+      summary ? charts(summary) : h('p.none', {}, 'Loading the charts…'),
+      budgets.length > 0 && panel('Budgets', budgets.length, h('ul.rows.budgets', {}, budgets.map(budget))),
+      table('Running now', ['Task', 'Agent', 'Progress', 'Started'], agents.map((one) => [
+        taskLink(one.task),
+        [one.name, one.state !== 'working' && h('span.warn', {}, one.state === 'silent' ? ' (unresponsive)' : ' (offline)')],
+        one.progress != null && `${one.progress}%`,
+        time(one.since),
+      ]), 'No task is running.'),
+      summary && table('Workers', ['Worker', 'Machine', ...TOTALS],
+        summary.workers.map((one) => [one.worker, one.machine, ...totals(one)]), 'Nothing ran in this period.'),
+      table('Machines', ['Machine', 'Link', 'Region', ...TOTALS], [status, ...status.peers].map((machine) => {
+        const [tone, text] = machine === status ? ['muted', 'This machine'] : linkState(machine);
+        return [machineName(machine), h('span', { class: tone }, text), machine.region, ...totalsOf(machine)];
+      })),
+      regions.some(({ region }) => region) && table('Regions', ['Region', 'Machines', 'Running', 'Idle', 'Ready tasks', 'Done for others', 'Last heard'],
+        regions.map((one) => [
+          one.region || 'No region', one.nodes, one.running, one.idle, one.ready,
+          Object.entries(one.helped).map(([other, tasks]) => `${other}: ${tasks}`).join(', '),
+          one.heard_s != null && ago(one.heard_s),
+        ]))),
+  ];
+}
+
+function totals(found) {
+  if (!found) return TOTALS.map(() => null);
+  const { runs, seconds, tokens, cost_usd: cost } = found.usage;
+  return [runs, found.done, found.failed, duration(seconds), tokens != null && compact(tokens), cost != null && money(cost)];
+}
+
+function budget({ of, limits, used, percent, state, period_s: period }) {
+  const formats = { cost_usd: [money, ''], tokens: [compact, ' tokens'], runs: [compact, ' runs'] };
+  const amounts = Object.entries(formats).filter(([name]) => limits[name] != null)
+    .map(([name, [format, unit]]) => `${format(used[name])} of ${format(limits[name])}${unit}`);
+  return h('li', { 'data-tone': { ok: 'accent', warning: 'warn', exhausted: 'bad' }[state] }, taskLink(of),
+    h('progress', { max: 100, value: percent, 'aria-label': `Budget of ${of.title}` }),
+    h('span.meta', {}, `${amounts.join(', ')} ${period ? `in the last ${duration(period)}` : 'in total'} (${percent}%)`));
+}
+
+const table = (title, names, rows, none) => panel(title, rows.length,
+  rows.length === 0 ? h('p.none', {}, none) : h('table', {},
+    h('thead', {}, h('tr', {}, names.map((name) => h('th', { scope: 'col' }, name)))),
+    h('tbody', {}, rows.slice(0, ROWS_MAX).map((cells) => h('tr', {},
+      cells.map((cell, index) => (index ? h('td', { 'data-name': names[index] }, cell) : h('th', { scope: 'row' }, cell))))))),
+  rows.length > ROWS_MAX && h('p.none', {}, `and ${(rows.length - ROWS_MAX).toLocaleString()} more`));

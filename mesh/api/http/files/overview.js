@@ -1,0 +1,163 @@
+// The overview: what has happened since the last visit, and the inbox of what needs a person.
+
+import { alertLine, healthProblems } from './alerts.js';
+import { call } from './api.js';
+import { hasFailed, noTasks } from './cards.js';
+import { answerForm } from './decisions.js';
+import { button, h } from './dom.js';
+import { compact, duration, lastLine, money, plural, sentence, time } from './format.js';
+import { excerpt, markdown } from './markdown.js';
+import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
+import { background, perform, refresh, to, toTask } from './router.js';
+
+/** Items of one sort in the inbox. The rest appear as these are dealt with. */
+const SHOWN_MAX = 10;
+/** A longer absence starts a new visit. */
+const AWAY_MS = 30 * 60_000;
+const VISIT_KEY = 'mesh-visit';
+const PERIODS = { '1d': '24 hours', '7d': '7 days', '30d': '30 days' };
+const MESSAGE_ICON = 'M2.5 3h11v8H8l-3 2.5V11H2.5z';
+
+/** Record that the user is here, and return when the previous visit ended; null on the first. */
+function lastVisit() {
+  const visit = JSON.parse(localStorage.getItem(VISIT_KEY) ?? '{"previous": null}');
+  if (Date.now() - visit.seen > AWAY_MS) visit.previous = visit.seen;
+  localStorage.setItem(VISIT_KEY, JSON.stringify({ ...visit, seen: Date.now() }));
+  return visit.previous;
+}
+
+// Input counts as presence, and a tab that stays open overnight does not.
+let previousVisit = lastVisit();
+for (const type of ['pointerdown', 'keydown', 'focus']) {
+  addEventListener(type, () => {
+    const before = previousVisit;
+    previousVisit = lastVisit();
+    if (previousVisit !== before) refresh();
+  });
+}
+
+let replyingTo;
+
+export async function overview({ under, since }) {
+  const periods = { ...(previousVisit && { visit: 'Since last visit' }), ...PERIODS };
+  const period = since in periods ? since : Object.keys(periods)[0];
+  const start = period === 'visit' ? new Date(previousVisit).toISOString() : period;
+  const summary = background('summary', 'period_summary', { under, since: start, steps: 1 });
+  const [questions, reviews, board] = await Promise.all([
+    call('questions', { under }),
+    call('review', { node: under }),
+    call('board', { under, review: true, state: 'stuck', limit: 10 * SHOWN_MAX }),
+  ]);
+  const { columns } = board;
+  const items = inbox(questions, reviews, columns.stuck, under);
+  const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
+  return [
+    viewHeading('Overview', under && board.under, segments('since', periods, period)),
+    alertLine(),
+    isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
+      figures(summary),
+      h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting']]
+        .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
+          h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
+      h('div.split', {},
+        panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, 'Nothing needs you.')),
+        h('div.stack', {}, summary && [
+          outcome('Done', 'done', summary.done, 'Nothing was finished in this period.'),
+          summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
+          summary.duplicated.count > 0 && outcome('Ran twice', null, summary.duplicated),
+        ]))),
+  ];
+}
+
+function figures(summary) {
+  const figure = (name, value, note, tone) => h('div.figure', { 'data-tone': tone },
+    h('dt', {}, name), h('dd', {}, h('b', {}, summary ? value(summary) : '…'), h('span', {}, summary ? note(summary) : '\u00a0')));
+  const failures = (found) => found.series.failures[0];
+  return h('dl.figures', {},
+    figure('Done', ({ done }) => done.count.toLocaleString(), ({ usage }) => `${plural(usage.runs, 'attempt')}, ${duration(usage.seconds)}`),
+    figure('Failed', ({ failed }) => failed.count.toLocaleString(), (found) => plural(failures(found), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
+    figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping attempts'),
+    figure('Cost', ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)), ({ usage }) => [
+      usage.tokens == null ? 'no tokens reported' : `${compact(usage.tokens)} tokens`,
+      usage.unpriced_runs > 0 && `, ${usage.unpriced_runs} unpriced`,
+    ]));
+}
+
+const outcome = (title, stage, { count: total, tasks }, none) => panel(title, total,
+  total === 0 ? h('p.none', {}, none) : h('ul.rows', {},
+    tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), taskLink(task), time(task.at))),
+    total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
+
+function inbox(questions, reviews, stuck, under) {
+  // The message that announces a question would repeat it.
+  const messages = (background('messages', 'inbox', { keep: true }) ?? []).filter((one) => !one.to.includes('people'));
+  const forPeople = reviews.filter(({ awaits }) => awaits.includes('person'));
+  const workers = healthProblems((check) => check === 'workers');
+  const blocked = stuck.tasks.filter(({ stage }) => stage !== 'needs_answer');
+  const blockedCount = Math.max(blocked.length, stuck.count - new Set(questions.map(({ task }) => task.id)).size);
+  const groups = [
+    ['Questions', questions, questionItem],
+    ['Reviews', forPeople, reviewItem],
+    ['Paused workers', workers, workerItem],
+    ['Failed or blocked', blocked, stuckItem, blockedCount,
+      blocked.filter(hasFailed).length > 1 && button('.ghost', 'retry', 'Retry all failed', { node: under })],
+    ['Messages', messages, messageItem, messages.length, button('.ghost', 'markRead', 'Mark all as read')],
+  ].map(([title, found, row, total = found.length, control]) => ({ title, found, row, total, control }));
+  return {
+    total: groups.reduce((sum, group) => sum + group.total, 0),
+    rows: groups.filter((group) => group.total).map(({ title, found, row, total, control }) => [
+      h('li.divider', { 'data-key': title }, h('span', {}, title, ' ', count(total)), control),
+      found.slice(0, SHOWN_MAX).map(row),
+      total > SHOWN_MAX && h('li.none', { 'data-key': `more ${title}` }, `and ${(total - SHOWN_MAX).toLocaleString()} more`),
+    ]),
+  };
+}
+
+const item = (key, mark, top, controls, ...body) => h('li.item', { 'data-key': key }, mark,
+  h('div.body', {}, h('div.line', {}, top), body), controls && h('div.actions', {}, controls));
+
+const questionItem = ({ task, text, by, at }) => item(`question ${task.id} ${at}`, stageIcon('needs_answer'),
+  [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, markdown(text), answerForm(task.id));
+
+const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
+  [taskLink(task), h('span.meta', {}, task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`)],
+  [
+    h('a.button', { href: toTask(task.id, task.commit && 'changes'), 'aria-label': `Review ${task.title}` }, 'Review'),
+    button('', 'approve', 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
+  ],
+  task.result && h('p.summary', {}, excerpt(task.result)));
+
+const workerItem = ({ found, remedy }) => item(`worker ${found}`, stageIcon('paused'),
+  h('span.title', {}, sentence(found)), null, h('p.summary', {}, sentence(remedy)));
+
+const stuckItem = (task) => item(`stuck ${task.id}`, stageIcon(task.stage),
+  [taskLink(task), h('span.meta', {}, task.failures > 0 && `${plural(task.failures, 'failed attempt')}, `, time(task.at))],
+  hasFailed(task)
+    ? button('', 'retry', 'Retry', { node: task.id }, { 'aria-label': `Retry ${task.title}` })
+    : button('', 'setStatus', 'Unblock', { node: task.id, status: 'pending' }, { 'aria-label': `Unblock ${task.title}` }),
+  h('p.summary', {}, task.error ? lastLine(task.error) : sentence((task.why ?? '').replace(/^is /, ''))));
+
+const messageItem = ({ id, from, text, at }) => item(`message ${id}`, icon(MESSAGE_ICON),
+  [h('span.title', {}, from), h('span.meta', {}, time(at))],
+  replyingTo !== id && button('', 'startReply', 'Reply', { message: id }, { 'aria-label': `Reply to ${from}` }),
+  markdown(text),
+  replyingTo === id && composer('reply', id, `Reply to ${from}`, h('button.primary', {}, 'Send'), { message: id, to: from }));
+
+export const actions = {
+  markRead: () => perform('inbox', {}, 'Marked as read'),
+  async startReply(control) {
+    const row = control.closest('li');
+    replyingTo = control.dataset.message;
+    new MutationObserver((_, observer) => {
+      const field = row.querySelector('textarea');
+      field?.focus();
+      if (field) observer.disconnect();
+    }).observe(row, { childList: true, subtree: true });
+    refresh();
+  },
+  async reply({ dataset, text }) {
+    await call('tell', { to: dataset.to, text: text.value });
+    replyingTo = undefined;
+    await perform('inbox', { node: dataset.message }, `Reply sent to ${dataset.to}`);
+  },
+};

@@ -1,0 +1,134 @@
+// The address determines what is shown. After any event the view is queried and drawn again.
+
+import { ApiError, call } from './api.js';
+import { notify, showError } from './dom.js';
+
+/** Ages and lost heartbeats produce no events, so the page also refreshes this often. */
+const POLL_MS = 10_000;
+
+const live = document.getElementById('live');
+let render;
+let isRequested = false;
+let isBusy = false;
+let isFrozen = false;
+/** Counts the changes that this page has heard of. */
+let generation = 0;
+
+/** The parts of the address: `view`, and its query parameters. */
+export function route() {
+  const [view, query] = location.hash.replace(/^#\/?/, '').split('?');
+  return { ...Object.fromEntries(new URLSearchParams(query)), view: view || 'overview' };
+}
+
+/** The address with these parts changed; null or an empty string removes one. */
+export function to(changes, base = route()) {
+  const { view, ...rest } = { ...base, ...changes };
+  const query = new URLSearchParams(Object.entries(rest).filter(([, value]) => value != null && value !== ''));
+  return `#/${view}${query.size ? `?${query}` : ''}`;
+}
+
+export const toTask = (task, tab = null) => to({ task, tab, attempt: null });
+
+export function start(renderer) {
+  render = renderer;
+  live.onclick = () => {
+    isFrozen = !isFrozen;
+    live.setAttribute('aria-pressed', isFrozen);
+    setConnection(isFrozen ? 'Frozen' : 'Live');
+    if (!isFrozen) changed();
+  };
+  addEventListener('hashchange', refresh);
+  document.addEventListener('visibilitychange', changed);
+  setInterval(changed, POLL_MS);
+  return refresh();
+}
+
+export function changed() {
+  if (isFrozen) return;
+  generation += 1;
+  if (!document.hidden) refresh();
+}
+
+/** Draw the current state. Requests that arrive meanwhile are merged into one more round. */
+export async function refresh() {
+  isRequested = true;
+  if (isBusy) return;
+  isBusy = true;
+  while (isRequested) {
+    isRequested = false;
+    const began = performance.now();
+    const address = location.hash;
+    try {
+      const isSignedIn = await render(route());
+      setConnection(!isSignedIn ? 'Signed out' : isFrozen ? 'Frozen' : 'Live');
+    } catch (error) {
+      if (!(error instanceof ApiError)) {
+        console.warn('Could not refresh the page:', error);
+        setConnection('Reconnecting');
+        setTimeout(refresh, 500);
+      } else if (error.status === 503) setTimeout(refresh, 1000);
+      else showError(error);
+    }
+    // However busy the mesh is, a page takes at most half of the node's time. Navigation need not wait.
+    const pause = Math.max(20, performance.now() - began);
+    await new Promise((resolve) => {
+      if (location.hash !== address) resolve();
+      addEventListener('hashchange', resolve, { once: true, signal: AbortSignal.timeout(pause) });
+      setTimeout(resolve, pause);
+    });
+  }
+  isBusy = false;
+}
+
+function setConnection(text) {
+  if (live.textContent === text) return;
+  live.textContent = text;
+  live.dataset.state = text;
+}
+
+/** A background query waits at least this long, and ten times its own duration, before it repeats. */
+const BACKGROUND_MS_MIN = 1000;
+const queries = new Map();
+
+/**
+ * The latest result of a query that no view should wait for; undefined until there is one.
+ *
+ * If anything has changed since that result, the query is repeated and the page is drawn again.
+ */
+export function background(name, operation, args = {}) {
+  const key = JSON.stringify([operation, args]);
+  if (queries.get(name)?.key !== key) queries.set(name, { key, nextAt: 0 });
+  const query = queries.get(name);
+  if (query.generation !== generation && !query.isPending) {
+    query.isPending = true;
+    setTimeout(async () => {
+      const began = performance.now();
+      query.generation = generation;
+      query.result = await call(operation, args).catch(() => query.result);
+      query.nextAt = performance.now() + Math.max(BACKGROUND_MS_MIN, 10 * (performance.now() - began));
+      query.isPending = false;
+      refresh();
+    }, query.nextAt - performance.now());
+  }
+  return query.result;
+}
+
+/** Draw the page again after one of its own writes. */
+export function written() {
+  generation += 1;
+  for (const query of queries.values()) query.nextAt = 0;
+  refresh();
+}
+
+/** Perform a user's action and report the outcome. Returns null if it failed. */
+export async function perform(operation, args, message, undo) {
+  try {
+    const data = await call(operation, args);
+    notify(message, undo);
+    written();
+    return data;
+  } catch (error) {
+    showError(error);
+    return null;
+  }
+}

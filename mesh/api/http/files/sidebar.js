@@ -1,0 +1,66 @@
+// The navigation: views, projects and saved views.
+
+import { button, closeMenu, draw, h, notify, openPrompt } from './dom.js';
+import { count, icon } from './parts.js';
+import { background, refresh, to } from './router.js';
+
+/** Each view with its name, its key after `g`, and its icon. */
+export const NAVIGATION = {
+  overview: ['Overview', 'o', 'M2 9l1.8-5.5h8.4L14 9v3.5H2zM2 9h3.5l1 1.5h3l1-1.5H14'],
+  board: ['Board', 'b', 'M2.5 2.5h4v11h-4zM9.5 2.5h4v7h-4z'],
+  list: ['List', 'l', 'M6 4h7.5M6 8h7.5M6 12h7.5M2.7 4h.1M2.7 8h.1M2.7 12h.1'],
+  graph: ['Graph', 'd', 'M1.5 6.2H5v3.6H1.5zM11 2h3.5v3.5H11zM11 10.5h3.5V14H11zM5 8h3M11 3.7H8v8.6h3'],
+  mesh: ['Mesh', 'm', 'M8 2.5 13.5 12.5h-11zM8 2.5v6.3M2.5 12.5 8 8.8l5.5 3.7'],
+  tree: ['Tree', 't', 'M3 2.5v9.5h4M3 6.5h4M9.5 6.5h4M9.5 12h4'],
+};
+const SAVED_KEY = 'mesh-views';
+const SAVED_MAX = 30;
+const PROJECTS_MAX = 20;
+
+const savedViews = () => JSON.parse(localStorage.getItem(SAVED_KEY) ?? '[]');
+const currentView = () => to({ task: null, tab: null, attempt: null, more: null, limit: null });
+
+export function drawSidebar({ view, under }) {
+  const root = background('root', 'show', { node: '/', answer: 'short' });
+  const projects = background('projects', 'list', { kind: 'project', limit: PROJECTS_MAX, answer: 'short' }) ?? [];
+  const decisions = waitingDecisions();
+  const saved = savedViews();
+  const scopedView = view in NAVIGATION && view !== 'mesh' ? view : 'board';
+  if (root) document.getElementById('name').textContent = root.title;
+  document.title = `${decisions ? `(${decisions}) ` : ''}${NAVIGATION[view]?.[0] ?? 'Search'} · ${root?.title ?? 'Mesh'}`;
+  draw(document.getElementById('sidebar'), [
+    h('ul', {}, Object.entries(NAVIGATION).map(([name, [title, , path]]) => h('li', {},
+      h('a', { href: to({ view: name, under }, {}), 'aria-current': name === view && 'page' },
+        icon(path), title, name === 'overview' && decisions > 0 && count(decisions))))),
+    group('Projects', projects.map(({ id, title }) => h('li', { 'data-key': `project ${id}` },
+      h('a', { href: to({ view: scopedView, under: id }, {}), 'aria-current': id === under && 'true' }, h('span', {}, title))))),
+    group('Saved views', saved.map(([name, href]) => h('li', {},
+      h('a', { href, 'aria-current': href === currentView() && 'true' }, h('span', {}, name)),
+      button('.ghost', 'removeView', '✕', { name }, { 'aria-label': `Remove the view ${name}` })))),
+    button('.ghost.shortcuts', 'shortcuts', ['Shortcuts', h('kbd', {}, '?')]),
+  ]);
+}
+
+const group = (title, items) => items.length > 0 && h('div.group', { 'data-key': title }, h('h2', {}, title), h('ul', {}, items));
+
+/** The number of questions and reviews that wait for a person. */
+function waitingDecisions() {
+  const questions = background('questions', 'questions') ?? [];
+  const reviews = background('reviews', 'review') ?? [];
+  return questions.length + reviews.filter(({ awaits }) => awaits.includes('person')).length;
+}
+
+function store(views) {
+  localStorage.setItem(SAVED_KEY, JSON.stringify(views.slice(-SAVED_MAX)));
+  refresh();
+}
+
+export const actions = {
+  nameView: (anchor) => openPrompt(anchor, 'Name of the view', 'saveView', 'Save'),
+  saveView({ text: { value } }) {
+    closeMenu();
+    store([...savedViews().filter(([name]) => name !== value), [value, currentView()]]);
+    notify('View saved in this browser');
+  },
+  removeView: ({ dataset }) => store(savedViews().filter(([name]) => name !== dataset.name)),
+};

@@ -1,0 +1,66 @@
+// The activity of a task in order: attempts, questions, answers and comments.
+
+import { call } from './api.js';
+import { h, island } from './dom.js';
+import { compact, duration, money, plain, time } from './format.js';
+import { markdown, output } from './markdown.js';
+import { icon, stageIcon } from './parts.js';
+import { to } from './router.js';
+
+const HISTORY_MAX = 200;
+const COMMENT_ICON = 'M2.5 3h11v8H8l-3 2.5V11H2.5z';
+/** Each outcome of an attempt, with its wording and the stage whose icon it has. */
+const OUTCOMES = {
+  running: ['is running', 'running'],
+  delivered: ['was delivered', 'review'],
+  done: ['succeeded', 'done'],
+  duplicate: ['duplicated another attempt', 'cancelled'],
+  rejected: ['was sent back', 'failed'],
+  failed: ['failed', 'failed'],
+  asked: ['stopped to ask', 'paused'],
+  released: ['was released', 'cancelled'],
+  lost: ['lost its claim', 'cancelled'],
+  cancelled: ['was cancelled', 'cancelled'],
+};
+
+export function timeline({ created, attempts = [], fields }) {
+  // A rejection is also stored as a comment, for older versions.
+  const reasons = new Set(attempts.map(({ reason }) => reason));
+  const comments = [fields.comments ?? []].flat().filter((one) => typeof one?.text === 'string' && !reasons.has(one.text));
+  const entries = [
+    ...attempts.map((one) => [one.started, attempt(one)]),
+    ...comments.map((one, index) => [one.at, comment(one, index)]),
+  ].sort(([a], [b]) => new Date(a) - new Date(b));
+  return h('ol.timeline', { 'data-key': 'timeline' },
+    created.at && entry('created', stageIcon('ready', { 'aria-hidden': 'true' }), [h('b', {}, 'Created'), ` by ${created.by}`], created.at),
+    entries.map(([, element]) => element));
+}
+
+const entry = (key, mark, title, at, ...body) => h('li', { 'data-key': key }, mark,
+  h('div.body', {}, h('p.line', {}, h('span', {}, title), at && time(at)), body));
+
+function attempt({ attempt: number, node_id: machine, by, started, ended, outcome, reason, usage, agent, model }) {
+  const [text, stage] = OUTCOMES[outcome] ?? [outcome, 'cancelled'];
+  const facts = [by, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
+    usage.cost_usd != null && money(usage.cost_usd)].filter(Boolean);
+  return entry(`attempt ${machine} ${number}`, stageIcon(stage, { 'aria-hidden': 'true' }),
+    [h('b', {}, `Attempt ${number}`), ` ${text}`], ended ?? started,
+    h('p.meta', {}, facts.join(' · '), ' · ', h('a.link', { href: to({ tab: 'log', attempt: number }), 'aria-label': `Log of attempt ${number}` }, 'Log')),
+    reason && outcome !== 'asked' && outcome !== 'done' && h('div.bubble', {}, reason.startsWith('Rejected by') ? markdown(reason) : output(reason)));
+}
+
+function comment({ type, text, author, at }, index) {
+  const verb = type === 'question' ? 'asked' : type === 'answer' ? 'answered' : 'commented';
+  return entry(`comment ${index}`, type === 'question' ? stageIcon('needs_answer', { 'aria-hidden': 'true' }) : icon(COMMENT_ICON),
+    [h('b', {}, plain(author)), ` ${verb}`], at,
+    h('div.bubble', {}, markdown(verb === 'commented' ? text : text.replace(/^\w+: /, ''))));
+}
+
+/** Every write to an item, latest first. */
+export const history = (task) => island('div', `${task.id} ${task.updated.at}`, async (element) => {
+  const writes = await call('history', { node: task.id, limit: HISTORY_MAX });
+  element.append(h('ol.history', {}, writes.toReversed().map((write) => h('li', { class: write.counts ? null : 'muted' }, time(write.at),
+    h('span', {}, h('b', {}, write.session_name ?? write.by), ` ${write.did} ${write.field ?? ''} `,
+      write.value != null && h('code', {}, plain(write.value).slice(0, 300)), !write.counts && ` (no effect: ${write.reason})`)))));
+  if (writes.length === HISTORY_MAX) element.append(h('p.none', {}, 'Older changes are listed by `mesh history`.'));
+});

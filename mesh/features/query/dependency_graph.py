@@ -1,0 +1,130 @@
+"""The dependencies between the tasks of a subtree, and how many tasks each one blocks."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from itertools import islice
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.query.subtree_tasks import subtree_root, tasks_under
+from mesh.operations.args import DependencyGraphArgs
+from mesh.operations.context import Context
+from mesh.operations.timeslice import Turns
+from mesh.worknode.names import is_archived
+from mesh.worknode.stage import Stage
+from mesh.worknode.task import Row
+from mesh.worknode.text import id_text
+
+#: Dependent tasks that are counted. The count needs a bit for each pair of them: 50 MB at worst.
+COUNTED_MAX: Final = 20_000
+#: Tasks in the ranking of blockers.
+BLOCKERS_MAX: Final = 5
+_Edges = Mapping[WorknodeId, frozenset[WorknodeId]]
+
+
+class GraphTask(WorknodeRef):
+    """`needs` has its prerequisites in the graph; `blocks` counts the open tasks behind it."""
+
+    stage: Stage | None
+    needs: list[str]
+    blocks: int
+
+
+class Graph(TypedDict):
+    """`count` includes the tasks beyond the limit. `blockers` wait for no other task."""
+
+    under: WorknodeRef
+    count: int
+    tasks: list[GraphTask]
+    blockers: list[str]
+
+
+async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph:
+    """Return the tasks that have dependencies, and their prerequisites wherever those are."""
+    root, turns = subtree_root(context, args["under"]), Turns(context.node)
+    needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
+    waits: dict[WorknodeId, frozenset[WorknodeId]] = {}
+    for task, row in (await tasks_under(context, root)).items():
+        if (row.is_open or args["finished"]) and (found := _prerequisites(context, task, row)):
+            needs[task] = frozenset(found)
+            if row.is_open and len(waits) < COUNTED_MAX:
+                waits[task] = frozenset(other for other in found if found[other].is_open)
+        await turns.next()
+    await context.node.settled()
+    blocked = count_blocked(waits)
+    blockers = sorted((t for t in blocked if not waits.get(t)), key=lambda t: (-blocked[t], t))
+    ordered = _nearest_first([*blockers, *needs], needs)
+    shown = dict.fromkeys([*blockers[:BLOCKERS_MAX], *ordered])
+    shown = dict.fromkeys(islice(shown, args["limit"]))
+    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    return {
+        "under": reference(replica, root),
+        "count": len(ordered),
+        "tasks": [
+            {
+                **reference(replica, task),
+                "stage": context.node.tasks.stage(task, now_ms),
+                "needs": sorted(id_text(other) for other in needs.get(task, ()) if other in shown),
+                "blocks": blocked.get(task, 0),
+            }
+            for task in sorted(shown)
+        ],
+        "blockers": [id_text(task) for task in blockers[:BLOCKERS_MAX] if task in shown],
+    }
+
+
+def _prerequisites(context: Context, task: WorknodeId, row: Row) -> dict[WorknodeId, Row]:
+    backlog, store = context.node.tasks, context.node.replica.store
+    return {
+        other: found
+        for other in backlog.needs(task) - row.waived
+        if (found := backlog.row(other)) is not None and not is_archived(store, other)
+    }
+
+
+def _reversed(edges: _Edges) -> defaultdict[WorknodeId, list[WorknodeId]]:
+    dependants = defaultdict(list)
+    for task, others in edges.items():
+        for other in others:
+            dependants[other].append(task)
+    return dependants
+
+
+def count_blocked(waits: _Edges) -> dict[WorknodeId, int]:
+    """
+    Count the tasks that wait for each prerequisite, directly or not.
+
+    The counts of tasks in or before a cycle are lower bounds.
+    """
+    dependants = _reversed(waits)
+    remaining = {task: len(others) for task, others in dependants.items()}
+    bits = {task: number for number, task in enumerate(waits)}
+    behind: dict[WorknodeId, int] = dict.fromkeys(dependants, 0)
+    # A task is handled after all that wait for it, or else at the end, as part of a cycle.
+    order = [task for task in waits if task not in remaining]
+    for task in order:
+        for other in waits.get(task, ()):
+            remaining[other] -= 1
+            if not remaining[other]:
+                order.append(other)
+    for task in (*order, *(task for task in waits if remaining.get(task))):
+        for other in waits.get(task, ()):
+            behind[other] |= behind.get(task, 0) | 1 << bits[task]
+    own = {task: 1 << bits[task] for task in behind if remaining[task] and task in bits}
+    return {task: (mask & ~own.get(task, 0)).bit_count() for task, mask in behind.items()}
+
+
+def _nearest_first(starts: Iterable[WorknodeId], needs: _Edges) -> list[WorknodeId]:
+    """List the connected components of *starts* in turn, each breadth first."""
+    dependants = _reversed(needs)
+    seen: dict[WorknodeId, None] = {}
+    for start in starts:
+        queue = [start]
+        for task in queue:
+            if task not in seen:
+                seen[task] = None
+                queue += (*dependants.get(task, ()), *sorted(needs.get(task, ())))
+    return list(seen)

@@ -1,0 +1,82 @@
+"""Specs of the queries behind the web UI. They have no commands of their own."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Family, Operation
+
+#: Cards in one column of the board.
+CARDS_MAX: Final = 2_000
+#: Tasks in one dependency graph. Laying out more would stall a browser.
+GRAPH_TASKS_MAX: Final = 300
+
+_UNDER: Final = Argument("under", value="ITEM", help="Only the tasks in this subtree.")
+_MISSING: Final = (3, "no such item")
+_STAGES: Final = (
+    *("waiting", "ready", "running", "review", "landing", "done"),
+    *("needs_answer", "paused", "failed", "cancelled"),
+)
+
+_BOARD: Final = Operation(
+    "board",
+    "mesh.features.query.board:board",
+    (
+        _UNDER,
+        Argument(
+            "state",
+            choices=("stuck", "waiting", "ready", "claimed", "review", "ended"),
+            help="Return the cards of this column only; all columns are counted.",
+        ),
+        Argument("limit", "int", default=60, least=0, most=CARDS_MAX, help="Cards per column."),
+        Argument("review", "flag", default=False, help="Put delivered tasks in a column `review`."),
+        Argument("stage", choices=_STAGES, help="Only tasks in this stage."),
+        Argument("priority", "int", least=0, most=4, help="Only tasks with this priority."),
+        Argument("label", help="Only tasks with this label."),
+        Argument("assignee", help="Only tasks assigned to this name."),
+        Argument("text", help="Only tasks whose title contains this text."),
+    ),
+    effect="read",
+    is_command=False,
+    help="Group tasks into the columns of a board.",
+    text="`stuck` needs a person, and `waiting` waits for other tasks or a time. Those that are "
+    "ready or waiting are sorted by urgency, the others latest first.",
+    answer="`under`, `paused`, and `columns`, each with its `count` and `tasks`",
+    errors=(_MISSING,),
+    may="read",
+)
+
+_SUMMARY: Final = Operation(
+    "period_summary",
+    "mesh.features.query.period_summary:period_summary",
+    (
+        _UNDER,
+        Argument("since", default="1d", help="The start of the period, as for `report`."),
+        Argument("steps", "int", default=24, least=1, most=200, help="Intervals in each series."),
+    ),
+    effect="read",
+    is_command=False,
+    help="Summarize a period: outcomes, usage by worker and machine, and time series.",
+    answer="`since, until, done, failed, duplicated, usage, workers, machines, series`",
+    errors=(_MISSING, (2, "the period is not valid")),
+    may="read",
+)
+
+_GRAPH: Final = Operation(
+    "dependency_graph",
+    "mesh.features.query.dependency_graph:dependency_graph",
+    (
+        _UNDER,
+        Argument("finished", "flag", default=False, help="Include all finished tasks."),
+        Argument("limit", "int", default=120, least=1, most=GRAPH_TASKS_MAX, help="Tasks at most."),
+    ),
+    effect="read",
+    is_command=False,
+    help="Return the dependencies between tasks, and the tasks that block the most.",
+    text="Of a larger graph it returns the tasks that are nearest to the worst blockers.",
+    answer="`under, count, tasks, blockers`; a task has `id, short, title, stage, needs, blocks`",
+    errors=(_MISSING,),
+    may="read",
+)
+
+FAMILY: Final = Family("web", "Work", (_BOARD, _SUMMARY, _GRAPH))

@@ -1,0 +1,123 @@
+"""The queries behind the web UI: the filtered board, the period summary and the graph."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mesh.features.query.dependency_graph import count_blocked
+from tests.mesh.features.members import Member, mesh_of
+
+
+async def columns(member: Member, **args: Any) -> dict[str, list[str]]:
+    found = (await member.do("board", **args))["columns"]
+    return {
+        name: sorted(card["title"] for card in column["tasks"])
+        for name, column in found.items()
+        if column["count"]
+    }
+
+
+async def test_the_board_filters_and_has_a_review_column_on_request(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("gate_add", name="look", human=True)
+        delivered = await anna.new("Fix the Café page", set={"labels": "web"})
+        await anna.new("Write docs", priority="0", set={"assignees": "ben"})
+        await anna.do("claim", "agent", node=delivered)
+        await anna.do("done", "agent", node=delivered)
+
+        assert "review" not in (await anna.do("board"))["columns"]
+        in_review, ready = {"review": ["Fix the Café page"]}, {"ready": ["Write docs"]}
+        assert await columns(anna, review=True) == in_review | ready
+        for args in ({"label": "WEB"}, {"text": "café"}, {"stage": "review"}):
+            assert await columns(anna, review=True, **args) == in_review
+        for args in ({"priority": 0}, {"assignee": "ben"}):
+            assert await columns(anna, **args) == ready
+        assert await columns(anna, label="web", priority=0) == {}
+
+        assert not (await anna.do("board"))["paused"]
+        await anna.do("pause", node="/")
+        assert (await anna.do("board"))["paused"]
+
+
+async def test_a_summary_groups_restarted_workers_and_adds_up(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        project = await anna.new("project", kind="project")
+        done, failed, _ = [
+            await anna.new(title, under=project, set={"max_retries": 0})
+            for title in ("done", "failed", "open")
+        ]
+        await anna.new("elsewhere")
+        for task, session, operation in (
+            (done, "@claude=first", "done"),
+            (failed, "@claude=second", "fail"),
+        ):
+            await anna.do("claim", session, node=task)
+            await anna.do("usage_record", session, node=task, cost=0.25)
+            reason = {"reason": "broken"} if operation == "fail" else {}
+            await anna.do(operation, session, node=task, **reason)
+
+        found = await anna.do("period_summary", under=project, steps=4)
+        assert [task["title"] for task in found["done"]["tasks"]] == ["done"]
+        assert [task["title"] for task in found["failed"]["tasks"]] == ["failed"]
+        assert found["duplicated"]["count"] == 0
+        (worker,), (machine,) = found["workers"], found["machines"]
+        assert (worker["worker"], worker["machine"]) == ("claude", "anna")
+        assert (worker["done"], worker["failed"], worker["usage"]["runs"]) == (1, 1, 2)
+        assert machine["usage"] == found["usage"] and found["usage"]["cost_usd"] == 0.5
+        assert found["series"] == {
+            "step_s": 21_600,
+            "done": [0, 0, 0, 1],
+            "failures": [0, 0, 0, 1],
+            "open": [0, 0, 0, 1],
+            "cost_usd": [0, 0, 0, 0.5],
+        }
+
+        later = await anna.do("period_summary", under=project, since="0s", steps=1)
+        assert later["series"]["open"] == [1]
+
+
+async def test_the_graph_ranks_blockers_and_drops_finished_work(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        base, other = await anna.new("base"), await anna.new("other")
+        left, right = [await anna.new(title, after=[base]) for title in ("left", "right")]
+        await anna.new("top", after=[left, right, other])
+        await anna.new("unrelated")
+
+        found = await anna.do("dependency_graph")
+        blocks = {task["title"]: task["blocks"] for task in found["tasks"]}
+        assert blocks == {"base": 3, "left": 1, "right": 1, "other": 1, "top": 0}
+        assert found["blockers"] == [base, other]
+
+        cut = await anna.do("dependency_graph", limit=3)
+        shown = {task["id"] for task in cut["tasks"]}
+        assert cut["count"] == 5 and len(shown) == 3 and base in shown
+        assert all(set(task["needs"]) <= shown for task in cut["tasks"])
+
+        for task in (base, left, right):
+            await anna.do("done", node=task)
+        assert (await anna.do("dependency_graph"))["count"] == 4
+        found = await anna.do("dependency_graph", finished=True)
+        assert found["count"] == 5 and found["blockers"] == [other]
+
+
+@given(st.dictionaries(st.integers(0, 7), st.frozensets(st.integers(0, 7), max_size=3)))
+def test_blocked_counts_match_a_search(waits: dict[Any, frozenset[Any]]) -> None:
+    def behind(task: int) -> set[int]:
+        found: set[int] = set()
+        while more := {one for one, needs in waits.items() if needs & {task, *found}} - found:
+            found |= more
+        return found
+
+    has_cycle = any(task in behind(task) for task in waits)
+    counts = count_blocked(waits)
+    assert set(counts) == set().union(*waits.values())
+    for task, count in counts.items():
+        exact = len(behind(task) - {task})
+        assert count <= exact if has_cycle else count == exact
