@@ -55,7 +55,7 @@ generate: $(READY)
 	@$(BIN)/python -m tools.cli_reference
 
 demo: $(RUNS)
-	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)")
+	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)") $(if $(UI),--ui)
 
 # Tests at once: two for each core, since many wait for nodes that start and for time-outs.
 # JOBS=0: one after the other, in this process.

@@ -1,14 +1,15 @@
-"""`python -m cli.demo [--data FILE]`. The exit code is 1 if the demo does not end as announced."""
+"""`python -m cli.demo [--data FILE] [--ui]`. The exit code is 1 if the demo fails."""
 
 from __future__ import annotations
 
 import argparse
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from cli.client.socket import NotRunning
@@ -22,7 +23,9 @@ def main() -> int:
     parser.add_argument(
         "--data", type=Path, help="share the tasks of a beads export, or a folder of them, instead"
     )
-    data = parser.parse_args().data
+    parser.add_argument("--ui", action="store_true", help="serve the web UI until Ctrl-C")
+    options = parser.parse_args()
+    data = options.data
     has_git, began_s = shutil.which("git") is not None, time.monotonic()
     if data is None and not has_git:
         print("git is not installed, so this demo shares a backlog without merging any code.")
@@ -34,15 +37,27 @@ def main() -> int:
             stack.callback(machine.end)
         try:
             form_mesh(machines)
+            if options.ui:
+                print(f"\nWatch the demo at {machines[0].call('ui')['url']}", flush=True)
             if data is None and has_git:
                 landing.run(machines, folder)
             else:
                 backlog.run(machines, data, folder)
+            if options.ui:
+                _serve_ui(machines)
         except (DemoFailed, MeshError, NotRunning, OSError, subprocess.TimeoutExpired) as error:
             print(f"\nFAILED: {error}", file=sys.stderr)
             return 1
     print(f"\nDone in {time.monotonic() - began_s:.0f} s; all processes and files are removed.")
     return 0
+
+
+def _serve_ui(machines: list[Machine]) -> None:
+    """Print a new sign-in link, because each works once, and wait for Ctrl-C."""
+    survivor = next(machine for machine in machines if machine.pid is not None)
+    with suppress(KeyboardInterrupt):
+        print(f"\nThe web UI is at {survivor.call('ui')['url']}\nPress Ctrl-C to stop.", flush=True)
+        signal.pause()
 
 
 if __name__ == "__main__":
