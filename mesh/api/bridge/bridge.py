@@ -150,7 +150,6 @@ class Bridge:
     async def _look_around(self) -> None:
         """What a run before this one, or people, have left here."""
         self._root = (await self._import([], dry_run=True))["root"]
-        held = {one["task"]["id"] for one in await self.mesh.agents()}
         views: list[Worknode] = []
         with suppress(NotFound):
             while views := await self.mesh.list(
@@ -159,7 +158,8 @@ class Bridge:
                 for view in views:
                     is_over = view.status in ENDED
                     self._here[view.id] = "ended" if is_over else "kept"
-                    if not is_over and (view.status in FREE or view.id in held):
+                    # The status does not tell a task that the bridge keeps from a worker's claim.
+                    if not is_over:
                         self._news.add(view.id)
 
     async def _import(self, items: list[Item], *, dry_run: bool = False) -> Any:

@@ -289,3 +289,19 @@ def test_nobody_has_none_while_there_are_two_and_the_last_goes_round() -> None:
             changes.append(at_s)
         at_s += TURN_S_MIN / 3
     assert set(seen) == {0, 1} and len(changes) < 12, "each turn is longer"
+
+
+async def test_a_task_claimed_while_the_bridge_starts_is_not_offered_there(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    list_tasks = Session.list
+
+    async def claim_first(session: Session, **arguments: Any) -> Any:
+        await both.mesh.ask("ready", claim=True)
+        return await list_tasks(session, **arguments)
+
+    async with river(tmp_path, 1) as both:
+        await both.carry(100)
+        monkeypatch.setattr(Session, "list", claim_first)
+        await both.carry(0)
+        assert [agent for _, agent, _ in both.rows().values()] == ["mesh"]
