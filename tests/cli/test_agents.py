@@ -34,7 +34,7 @@ def test_it_is_told_and_keeps_what_it_learns(running: Machine, tmp_path: Path) -
         "solved before: add one"
         in running.run("error", "add", "/x.c:1: undefined reference to parse_header").stdout
     )
-    assert running.fails(2, "error", "find")["message"] == "no message was given"
+    assert running.fails(2, "error", "find")["message"] == "the error message is missing"
 
 
 def test_where_the_work_is_goes_with_the_task(founded: Machine, tmp_path: Path) -> None:

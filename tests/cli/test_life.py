@@ -150,5 +150,5 @@ def test_down_ends_a_watch_that_is_under_way(running: Machine) -> None:
 def test_a_node_that_tells_no_address_is_not_said_to_be_stopped(founded: Machine) -> None:
     founded.ok("up", *APART, "--advertise", "none")
     error = founded.fails(5, "invite")
-    assert "tells nobody an address" in error["message"] and "--no-address" in error["hint"]
+    assert "advertises no address" in error["message"] and "--no-address" in error["hint"]
     assert founded.ok("invite", "--no-address")["ticket"]

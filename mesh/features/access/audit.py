@@ -1,4 +1,4 @@
-"""Who did what, when and by what right; and what of it was refused, and why."""
+"""The `audit` operation: log entries with their author, grant and validation result."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso
 from mesh.worknode.view import Views
 
-#: An entry's id, or how it begins; a node's is as long, and comes first.
+#: An entry id or a prefix of one. Node ids look the same and take precedence.
 _ENTRY: Final = re.compile(r"[0-9a-f]{8,64}")
-#: Entries of one node that are read to find those of one of its agents.
+#: Maximum number of a node's entries to scan for those of one agent.
 SCANNED_MAX: Final = 20_000
-#: After so many entries others get their turn.
+#: Entries to process between checkpoints.
 _TURN_ENTRIES: Final = 50
 
 
@@ -54,8 +54,10 @@ class AuditResult(TypedDict):
 async def audit(context: Context, args: AuditArgs) -> AuditResult:
     target = args["export"] and Path(args["export"])
     if target and not target.is_absolute():
-        raise UsageError(f"{args['export']!r:.80} is no whole path", hint="begin with /")
-    what, name, numbers = await _meant(context, args["what"], args["limit"])
+        raise UsageError(
+            f"the export path must be absolute: {args['export']!r:.80}", hint="start it with /"
+        )
+    what, name, numbers = await _select_entries(context, args["what"], args["limit"])
     rows = []
     for at, n in enumerate(numbers):
         rows.append(_row(context, n))
@@ -75,8 +77,10 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
     return answer
 
 
-async def _meant(context: Context, words: str | None, limit: int) -> tuple[str, str, list[int]]:
-    """What *words* name, and the numbers of its last entries, ascending; without words, of all."""
+async def _select_entries(
+    context: Context, words: str | None, limit: int
+) -> tuple[str, str, list[int]]:
+    """Resolve *words* to (kind, name, latest entry numbers, ascending); None means the mesh."""
     replica = context.node.replica
     if words is None:
         last = range(max(1, replica.table.last - limit + 1), replica.table.last + 1)
@@ -85,21 +89,24 @@ async def _meant(context: Context, words: str | None, limit: int) -> tuple[str, 
     found = nodes_of(context, words) or agents_of(context, words)
     if len(found) > 1:
         named = ", ".join(each.name for each in found)
-        raise Conflict(f"{words!r:.80} means {len(found)}: {named}", hint="give the id instead")
+        raise Conflict(f"{words!r:.80} is ambiguous: it matches {named}", hint="use the id instead")
     if found:
         (target,) = found
         some = await _of_author(replica.held, target, limit)
         return target.what, target.name, sorted(some)
     if _ENTRY.fullmatch(words.strip().lower()) and (entries := _by_id(replica, words)):
         if len(entries) > 1:
-            raise Conflict(f"{len(entries)} entries begin with {words}", hint="give more of the id")
+            raise Conflict(
+                f"{words} is ambiguous: it matches {len(entries)} entries",
+                hint="use a longer prefix",
+            )
         return "operation", replica.table.ids[entries[0]].hex(), entries
     worknode_id = resolve(replica, words)
     return "worknode", title_of(replica, worknode_id), replica.held.touching(worknode_id)[-limit:]
 
 
 def _by_id(replica: Replica, words: str) -> list[int]:
-    """The entries whose ids begin so. Cost: O(entries), for a whole id O(1)."""
+    """Return the entries with this id prefix. Cost: O(entries), or O(1) for a full id."""
     words = words.strip().lower()
     if len(words) == 64:
         n = replica.table.number.get(bytes.fromhex(words))
@@ -113,13 +120,16 @@ def _by_id(replica: Replica, words: str) -> list[int]:
 
 
 async def _of_author(held: Held, target: Target, limit: int) -> list[int]:
-    """The last entries of a node, or of one of its agents."""
+    """Return the latest entries of a node or of one of its agents."""
     assert target.node is not None
     if target.what == "node":
-        both = [*_back(held, target.node, LANE_AUTHORITY), *_back(held, target.node, LANE_DATA)]
+        both = [
+            *_newest_first(held, target.node, LANE_AUTHORITY),
+            *_newest_first(held, target.node, LANE_DATA),
+        ]
         return sorted(both, key=lambda n: held.table.hlcs[n])[-limit:]
     found: list[int] = []
-    for at, n in enumerate(islice(_back(held, target.node, LANE_DATA), SCANNED_MAX)):
+    for at, n in enumerate(islice(_newest_first(held, target.node, LANE_DATA), SCANNED_MAX)):
         data = data_of(held.read(n))
         if data is not None and data.session == target.session:
             found.append(n)
@@ -130,22 +140,22 @@ async def _of_author(held: Held, target: Target, limit: int) -> list[int]:
     return found
 
 
-def _back(held: Held, author: NodeKey, lane: int) -> Iterator[int]:
-    """The entries of a lane, the last first, those beside its main chain included."""
+def _newest_first(held: Held, author: NodeKey, lane: int) -> Iterator[int]:
+    """Yield the entries of one log, newest first, including those on forked branches."""
     log = held.ledger.lane(author, lane)
     if log is None:
         return
-    beside = sorted(((seq, i) for i, (seq, *_) in log.branches.items()), reverse=True)
+    forked = sorted(((seq, i) for i, (seq, *_) in log.branches.items()), reverse=True)
     number = held.table.number
     for seq in range(len(log), 0, -1):
-        while beside and beside[0][0] >= seq:
-            yield number[beside.pop(0)[1]]
+        while forked and forked[0][0] >= seq:
+            yield number[forked.pop(0)[1]]
         yield number[log.at(seq)]
-    yield from (number[entry_id] for _, entry_id in beside)
+    yield from (number[entry_id] for _, entry_id in forked)
 
 
 def _row(context: Context, n: int) -> AuditEntry:
-    """One entry: whose, by which grant, and what of it counts."""
+    """Describe entry *n*: its author, its grant and which of its operations are valid."""
     replica = context.node.replica
     entry, table = replica.held.read(n), replica.table
     views = Views(replica, label=context.labels())
@@ -164,20 +174,20 @@ def _row(context: Context, n: int) -> AuditEntry:
         "seq": header.seq,
         "grant": header.leaf.hex() or None,
         "counts": counts and n not in table.parked,
-        "reason": why(replica, views, entry) if not counts else _special(n, replica),
+        "reason": why(replica, views, entry) if not counts else _note(n, replica),
         "did": _acts(context, act) if data is None else _operations(replica, entry, n),
     }
 
 
-def _special(n: int, replica: Replica) -> str | None:
-    """What there is to say of an entry that counts."""
+def _note(n: int, replica: Replica) -> str | None:
+    """Return a note for a valid entry that is parked or was adopted."""
     if n in replica.table.parked:
-        return "its stamp is still to come"
+        return "its timestamp is in the future"
     return "adopted" if n in replica.table.adopted else None
 
 
 def _acts(context: Context, act: Act | None) -> list[AuditOperation]:
-    """What an entry of the authority lane does."""
+    """Describe an authority entry as a list of operations."""
     label = context.labels()
     if act is None:
         return []
@@ -206,7 +216,7 @@ def _acts(context: Context, act: Act | None) -> list[AuditOperation]:
 
 
 def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
-    """Each operation of an entry of data, and why it does not count if it does not."""
+    """Describe each operation of a data entry, with the reason if it is invalid."""
     data, ledger = data_of(entry), replica.held.ledger
     assert data is not None
     counts, births = replica.table.counts(n), replica.store.judging_births()

@@ -1,8 +1,8 @@
 """
-An audit as a file that anybody can check without a node, and without believing who made it.
+Audit export: a file that can be verified without a node and without trusting its author.
 
-It has the whole authority log, the entries asked for, and of their logs as many signed headers as
-show what stands before a revocation. `tools/verify_audit.py` reads it;
+It contains the whole authority log, the requested entries, and enough signed headers to prove which
+entries precede a revocation cutoff. `tools/verify_audit.py` reads it;
 docs/internals/formats/state.md defines the format.
 """
 
@@ -28,7 +28,7 @@ from mesh.replica.state.fold import touched_by
 from mesh.worknode.text import iso
 
 FORMAT: Final = "worknode-mesh audit 1"
-#: Entries and headers of one file, so that it and what its making takes stay bounded. A guess.
+#: Maximum entries and headers per file, which bounds its size and the export time. An estimate.
 EXPORTED_MAX: Final = 200_000
 _TURN_ENTRIES: Final = 50
 
@@ -42,7 +42,7 @@ class AuditOperation(Change):
 
 
 class AuditEntry(TypedDict):
-    """A log entry with its author, its grant and its verdict."""
+    """A log entry with its author, grant and validation result."""
 
     entry: str
     at: str
@@ -62,22 +62,22 @@ async def write_export(
     context: Context, target: Path, rows: Sequence[AuditEntry], about: dict[str, str]
 ) -> None:
     """
-    Write what an audit has found, with all that shows it, into a new file.
+    Write *rows* and the evidence needed to verify them to a new file.
 
     Raises:
         Conflict: *target* exists.
-        Precondition: It would have more than `EXPORTED_MAX` entries.
-        StorageError: The disk refused.
+        Precondition: The file would have more than `EXPORTED_MAX` entries.
+        StorageError: The file cannot be written.
     """
     replica = context.node.replica
     number = replica.table.number
-    asked = [number[bytes.fromhex(row["entry"])] for row in rows]
+    requested = [number[bytes.fromhex(row["entry"])] for row in rows]
     acts = [n for n in range(1, replica.table.last + 1) if not replica.table.lanes[n]]
-    headers = _headers_beside(replica, asked)
-    if (count := len(acts) + len(asked) + len(headers)) > EXPORTED_MAX:
+    headers = _supporting_headers(replica, requested)
+    if (count := len(acts) + len(requested) + len(headers)) > EXPORTED_MAX:
         raise Precondition(
-            f"{count} entries are needed to show this, a file has at most {EXPORTED_MAX}",
-            hint="ask for less at once: --limit",
+            f"the export needs {count} entries, but the limit is {EXPORTED_MAX}",
+            hint="export fewer entries with --limit",
         )
     found = {
         "format": FORMAT,
@@ -91,7 +91,7 @@ async def write_export(
             [signed.header_bytes.hex(), signed.signature.hex()]
             for signed in (replica.held.read(n).signed_header for n in headers)
         ],
-        "births": _births(replica, asked),
+        "births": _births(replica, requested),
         "entries": [
             {
                 "entry": replica.held.read(n).encode().hex(),
@@ -99,7 +99,7 @@ async def write_export(
                 "reason": row["reason"],
                 "operations": [each["counts"] for each in row["did"]],
             }
-            for n, row in zip(asked, rows, strict=True)
+            for n, row in zip(requested, rows, strict=True)
         ],
     }
     await trio.to_thread.run_sync(_write, target, json.dumps(found, indent=1))
@@ -112,21 +112,21 @@ async def _encoded(replica: Replica, numbers: Iterable[int]) -> AsyncIterator[by
             await trio.lowlevel.checkpoint()
 
 
-def _headers_beside(replica: Replica, asked: Sequence[int]) -> list[int]:
-    """The other entries of logs that were cut, pinned or adopted, from the first one asked on."""
+def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]:
+    """Return the other entries of revoked, forked or adopted logs, from the first requested on."""
     table, ledger = replica.table, replica.held.ledger
     first: dict[NodeKey, int] = {}
-    for n in asked:
+    for n in requested:
         if table.lanes[n] == LANE_DATA:
             first[table.authors[n]] = min(first.get(table.authors[n], 1 << 62), table.seqs[n])
     found: list[int] = []
     for author, seq in sorted(first.items()):
         log = ledger.lane(author, LANE_DATA)
-        assert log is not None, "an entry of it is held"
+        assert log is not None, "an entry of this log is stored"
         is_cut = any(ledger.cuts_of(act.id) for act in ledger.grants_held(author))
-        if is_cut or log.fork_seq is not None or not table.adopted.isdisjoint(asked):
+        if is_cut or log.fork_seq is not None or not table.adopted.isdisjoint(requested):
             found += [table.number[entry_id] for _, entry_id in log.held_from(seq)]
-    return sorted(set(found) - set(asked))
+    return sorted(set(found) - set(requested))
 
 
 def _proof(replica: Replica, author: NodeKey, lane: int) -> list[list[str]]:
@@ -134,8 +134,8 @@ def _proof(replica: Replica, author: NodeKey, lane: int) -> list[list[str]]:
     return [[half.header_bytes.hex(), half.signature.hex()] for half in halves]
 
 
-def _births(replica: Replica, asked: Sequence[int]) -> list[list[str | int]]:
-    """Where the Worknodes that these entries touch were born, up to the root."""
+def _births(replica: Replica, requested: Sequence[int]) -> list[list[str | int]]:
+    """Return the origins of the Worknodes that the entries touch, and of their ancestors."""
     births = replica.store.births
     found: dict[WorknodeId, list[str | int]] = {}
 
@@ -144,7 +144,7 @@ def _births(replica: Replica, asked: Sequence[int]) -> list[list[str | int]]:
             yield worknode_id
             worknode_id = birth.parent
 
-    for n in asked:
+    for n in requested:
         for touched in touched_by(data_of(replica.held.read(n))):
             for worknode_id in path(touched):
                 birth = births[worknode_id]
@@ -163,6 +163,6 @@ def _write(target: Path, text: str) -> None:
         with os.fdopen(os.open(target, flags, 0o600), "w", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError:
-        raise Conflict(f"{target} exists", hint="name a new file") from None
+        raise Conflict(f"{target} already exists", hint="choose another file name") from None
     except OSError as error:
-        raise StorageError(f"{target} cannot be written: {error.strerror}") from error
+        raise StorageError(f"cannot write {target}: {error.strerror}") from error

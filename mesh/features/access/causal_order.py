@@ -1,4 +1,4 @@
-"""Whether one write came before, after, or at the same time as another."""
+"""The `order` operation: whether one write happened before, after or concurrently with another."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import iso
 from mesh.worknode.view import Views
 
-#: Digits of an entry's id that are taken for one; an id of a Worknode has other characters, too.
+#: Minimum number of hex digits for text to be read as an entry id rather than a Worknode.
 _DIGITS_MIN = 12
 
 Order = Literal["same", "before", "after", "concurrent"]
@@ -37,38 +37,42 @@ class OrderResult(TypedDict):
 
 
 async def order(context: Context, args: OrderArgs) -> OrderResult:
-    """By what each author had seen, not by clocks."""
+    """Compare two entries by what each author had seen; clocks play no part."""
     replica = context.node.replica
     first, second = _entry(replica, args["first"]), _entry(replica, args["second"])
-    found: Order
+    relation: Order
     if first == second:
-        found = "same"
+        relation = "same"
     elif has_seen(replica.held, second, first):
-        found = "before"
+        relation = "before"
     else:
-        found = "after" if has_seen(replica.held, first, second) else "concurrent"
+        relation = "after" if has_seen(replica.held, first, second) else "concurrent"
     views = Views(replica, label=context.labels())
     return {
-        "order": found,
-        "first": _shown(replica, views, first),
-        "second": _shown(replica, views, second),
+        "order": relation,
+        "first": _entry_ref(replica, views, first),
+        "second": _entry_ref(replica, views, second),
     }
 
 
 def _entry(replica: Replica, text: str) -> int:
-    """The entry that *text* begins, or the last one that wrote to the Worknode of that name."""
+    """Return the entry with id prefix *text*, or the last entry that wrote to that Worknode."""
     if len(text) >= _DIGITS_MIN and set(text.lower()) <= set("0123456789abcdef"):
         for entry_id, n in replica.table.number.whole().items():
             if entry_id.hex().startswith(text.lower()):
                 return n
-        raise NotFound(f"no entry {text[:16]}…", hint="mesh history NODE --json has their ids")
+        raise NotFound(
+            f"no entry {text[:16]}…", hint="list entry ids with `mesh history ITEM --json`"
+        )
     record = replica.store.worknodes.get(resolve(replica, text))
     if record is None or not record.updated[1]:
-        raise NotFound(f"nothing was written to {text!r:.80}", hint="mesh history has what was")
+        raise NotFound(
+            f"nothing was written to {text!r:.80}", hint="list its writes with `mesh history ITEM`"
+        )
     return record.updated[1]
 
 
-def _shown(replica: Replica, views: Views, n: int) -> EntryRef:
+def _entry_ref(replica: Replica, views: Views, n: int) -> EntryRef:
     table = replica.table
     return {
         "entry": table.ids[n].hex(),

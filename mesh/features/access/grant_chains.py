@@ -1,4 +1,4 @@
-"""A chain of grants in words: who gave what to whom, for how long, and whether that counts."""
+"""Readable descriptions of delegation chains: issuer, recipient, permissions and validity."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ class ChainLink(GrantTerms):
 
 
 def chain_of(context: Context, leaf: bytes) -> list[ChainLink]:
-    """The links from the founder to the grant *leaf*, as far as they are held."""
+    """Return the stored links of the chain from the founder to the grant *leaf*."""
     acts = context.node.replica.held.ledger.links.acts
-    found = []
+    links = []
     while leaf and (act := acts.get(leaf)) is not None:
-        found.append(_link(context, act))
+        links.append(_link(context, act))
         leaf = act.header.leaf
-    return found[::-1]
+    return links[::-1]
 
 
 def _link(context: Context, act: Act) -> ChainLink:
@@ -79,7 +79,7 @@ def _link(context: Context, act: Act) -> ChainLink:
     return {
         **link,
         "to": grant.audience.hex(),
-        # The key in a ticket has no name; the role is said in its place.
+        # A ticket's key has no name, so show its role instead.
         "to_name": label(grant.audience) or grant.label,
         "kind": _KINDS.get(grant.akind, "unknown"),
         "allows": [name.lower() for name in permissions.names(grant.perms)],
@@ -98,7 +98,7 @@ def _link(context: Context, act: Act) -> ChainLink:
 
 
 def _caveat(key: int, value: object) -> str:
-    """A caveat in a few words; one that nobody here can read denies everything."""
+    """Describe a caveat briefly. An unknown caveat denies everything."""
     name = _CAVEATS.get(key)
     if name is None:
         return f"caveat {key}, which denies everything"

@@ -1,4 +1,4 @@
-"""What was written to a Worknode, from the log itself: also what lost, and what does not count."""
+"""The `history` operation: every write to a Worknode, including superseded and invalid ones."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
 from mesh.worknode.view import Views
 
-#: Why a move that counts has moved nothing.
-CIRCLE: Final = "it would close a circle with an older move"
-#: After so many rows others get their turn.
+#: The reason shown for a valid move that had no effect.
+CIRCLE: Final = "it would form a cycle with an older move"
+#: Rows to process between checkpoints.
 _TURN_ROWS: Final = 50
 
 _VERBS: Final = {
@@ -53,7 +53,7 @@ class Change(TypedDict):
 
 
 class HistoryRow(Change):
-    """A change with its author and verdict; `entry` is None until it is sealed."""
+    """A change with its author and validity; `entry` is None until it is signed and appended."""
 
     at: str
     by: str
@@ -68,13 +68,13 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
     views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, worknode_id)
-    rows = _waiting_rows(replica, views, worknode_id)
+    rows = _pending_rows(replica, views, worknode_id)
     for count, n in enumerate(replica.held.touching(worknode_id)[-args["limit"] :]):
         rows += _rows_of(replica, views, worknode_id, n, skipped)
         if count % _TURN_ROWS == 0:
             await trio.lowlevel.checkpoint()
             await context.node.settled()
-            # Asked anew: after a commit that failed the one before shows what is not on disk.
+            # Fetch it again: after a failed commit the old replica shows data that is not on disk.
             replica = context.node.replica
             views, skipped = (
                 Views(replica, label=context.labels()),
@@ -85,11 +85,11 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
 
 
 def _skipped(store: Store, worknode_id: WorknodeId) -> frozenset[tuple[object, ...]]:
-    """The moves of *worknode_id* that came to nothing, as (entry, index): the tree skips them."""
+    """Return the moves of *worknode_id* that the tree skipped, as (entry id, index)."""
     record = store.worknodes.get(worknode_id)
-    stands = store.tree.effective_move_key(worknode_id) or ()
+    effective = store.tree.effective_move_key(worknode_id) or ()
     moves = record.moves if record is not None else ()
-    return frozenset((key[3], key[4]) for key in moves if key > stands)
+    return frozenset((key[3], key[4]) for key in moves if key > effective)
 
 
 def _rows_of(
@@ -99,7 +99,7 @@ def _rows_of(
     n: int,
     skipped: frozenset[tuple[object, ...]],
 ) -> list[HistoryRow]:
-    """One row for each operation of entry *n* on *worknode_id*, stamped with its own time."""
+    """Return one row per operation of entry *n* on *worknode_id*, each with its own timestamp."""
     entry = replica.held.read(n)
     data = data_of(entry)
     if data is None:
@@ -130,7 +130,7 @@ def _rows_of(
 
 
 def why(replica: Replica, views: Views, entry: Entry) -> str:
-    """Why an entry does not count; of a revocation also whose it is, and its reason."""
+    """Return why an entry is invalid; for a revocation, include its author and reason."""
     ledger = replica.held.ledger
     reason, leaf = ledger.judge(entry.header, entry.id)[1], entry.header.leaf
     while reason is Reason.GRANT_VOID and (act := ledger.links.acts.get(leaf)) is not None:
@@ -138,8 +138,8 @@ def why(replica: Replica, views: Views, entry: Entry) -> str:
     cut = next(iter(ledger.cuts_of(leaf)), None)
     if reason is not Reason.REVOKED or cut is None or cut.cut is None:
         return str(ledger.judge(entry.header, entry.id)[1])
-    told = f"revoked by {views.who(cut.header.author)}"
-    return f"{told}: {cut.cut.text}" if cut.cut.text else told
+    revocation = f"revoked by {views.who(cut.header.author)}"
+    return f"{revocation}: {cut.cut.text}" if cut.cut.text else revocation
 
 
 def described(op: Op) -> Change:
@@ -162,19 +162,19 @@ def described(op: Op) -> Change:
         case ops.SetAdd() if (decision := _decision(payload)) is not None:
             return {"did": "decide", "field": decision.name, "value": to_json(decision.value)}
         case ops.Increment():
-            found: Json = payload.amount
+            value: Json = payload.amount
         case ops.SetRemove():
-            found = None
+            value = None
         case ops.Register() | ops.MultiValue() | ops.SetAdd() | ops.Append():
-            found = to_json(payload.value)
+            value = to_json(payload.value)
         case _:
-            # A kind of operation that this version keeps and does not fold.
+            # An operation type that this version stores but does not apply.
             return {"did": f"operation {op.code}", "field": None, "value": None}
-    return {"did": _VERBS[op.code], "field": _field(payload.ns, payload.name), "value": found}
+    return {"did": _VERBS[op.code], "field": _field(payload.ns, payload.name), "value": value}
 
 
 def _decision(payload: ops.SetAdd) -> Decision | None:
-    """What voters have decided, if it says that."""
+    """Return the voters' decision that *payload* records, if any."""
     if (payload.ns, payload.name) != DECISIONS[:2] or not isinstance(payload.value, bytes):
         return None
     try:
@@ -187,8 +187,8 @@ def _field(ns: int, name: str) -> str:
     return f"{NAMESPACE_NAMES.get(ns, ns)}:{name}" if ns else name
 
 
-def _waiting_rows(replica: Replica, views: Views, worknode_id: WorknodeId) -> list[HistoryRow]:
-    """LOCAL writes that are not sealed yet: durable here, shared with nobody."""
+def _pending_rows(replica: Replica, views: Views, worknode_id: WorknodeId) -> list[HistoryRow]:
+    """Return rows for LOCAL writes that are durable here but not yet in the log."""
     rows: list[HistoryRow] = []
     for row in replica.pending.of_node(worknode_id):
         write = row.write
@@ -197,7 +197,7 @@ def _waiting_rows(replica: Replica, views: Views, worknode_id: WorknodeId) -> li
             {
                 "at": iso(milliseconds(row.hlc)),
                 "by": views.who(replica.author),
-                # As it will be called in its entry.
+                # The id that the session will have in the entry.
                 "session": session_id(row.session).hex() or None,
                 "session_name": sessions.label(row.session) or None,
                 "entry": None,

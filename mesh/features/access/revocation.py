@@ -1,4 +1,4 @@
-"""Operations on rights: what a member, an agent or a ticket may do is taken back."""
+"""The `revoke` and `adopt` operations: end a grant, or restore writes that became invalid."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ from mesh.worknode.names import title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
-#: Worknodes that an answer names; it says how many there are.
+#: Maximum number of Worknodes listed in a result; the total is reported separately.
 NAMED_MAX: Final = 10
-#: After so many entries others get their turn.
+#: Entries to process between checkpoints.
 _TURN_ENTRIES: Final = 50
 _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
@@ -91,8 +91,8 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     grants = [grant for found in mine.values() for grant in found]
     if not grants:
         raise Denied(
-            f"this node may not take back the rights of {target.name}: it neither gave them nor "
-            "stands above who did",
+            f"this node may not revoke {target.name}: it did not issue the grant and is not "
+            "above its issuer in the delegation chain",
             hint=f"ask {givers(context, target.grants)}",
         )
     plans = [plan_of(replica.held, grant, since_ms) for grant in grants]
@@ -103,7 +103,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         "node_id": target.node.hex() if target.node is not None else None,
         "on": None if on is None else {"id": id_text(on), "title": title_of(replica, on)},
         "since": None if since_ms is None else iso(since_ms),
-        "out": _out(context, plans),
+        "out": _removed_members(context, plans),
         "remains": givers(context, left) if left else None,
         **await touched(context, sorted({n for plan in plans for n in plan.lost})),
         "outdated": _outdated(context),
@@ -130,18 +130,19 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
     entries = left_out(replica.held, author, on)
     if not entries:
         raise Precondition(
-            f"all that {member.name} wrote{' there' if on else ''} and that is here counts",
-            hint="`mesh history` says of each write whether it counts, and why not",
+            f"nothing to adopt: the writes of {member.name}{' there' if on else ''} are all valid",
+            hint="`mesh history` shows which writes are invalid, and why",
         )
     if replica.held.ledger.retires(author):
         raise Denied(
-            f"nobody may take in what {member.name} wrote: nobody stands above a founder",
-            hint="if that machine comes back, invite it: it writes again what does not count",
+            f"cannot adopt the writes of {member.name}: no member is above a founder",
+            hint="if that machine comes back, invite it, and it will repeat its invalid writes",
         )
     if may_adopt(replica.writer, author, node.now()) is None:
         raise Denied(
-            f"this node may not take in what {member.name} wrote: it does not stand above it",
-            hint="ask whoever invited that member, or the founder of the mesh",
+            f"this node may not adopt the writes of {member.name}: it is not above that member"
+            " in the delegation chain",
+            hint="ask the member's inviter or the founder of the mesh",
         )
     answer: AdoptResult = {
         "name": member.name,
@@ -165,20 +166,20 @@ def _outdated(context: Context) -> list[MemberRef]:
 
 
 def _only_for(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
-    """The same with the grants alone that are for this one Worknode."""
+    """Return *target* with only the grants that are scoped to exactly this Worknode."""
     links = replica.held.ledger.links
     theirs = ((each, links.acts[each].passes) for each in target.grants)
     only = tuple(each for each, passes in theirs if passes and passes.scopes == (worknode_id,))
     if not only or worknode_id == replica.store.root:
         raise Precondition(
-            f"{target.name} was granted nothing for {title_of(replica, worknode_id)} alone",
-            hint="what it may do everywhere ends without --on",
+            f"{target.name} has no grant limited to {title_of(replica, worknode_id)}",
+            hint="omit --on to revoke its mesh-wide permissions",
         )
     return evolve(target, grants=only)
 
 
 def since_of(text: str | None, now_ms: int) -> int | None:
-    """A moment that has been: a span counts back from now, and a day begins at midnight."""
+    """Parse a past time: a duration counts back from now, and a date means its midnight."""
     if not text:
         return None
     try:
@@ -188,13 +189,14 @@ def since_of(text: str | None, now_ms: int) -> int | None:
     found = parse_instant(text, now_ms, LocalZone())
     if found > now_ms:
         raise UsageError(
-            f"{text!r:.80} is still to come", hint="write 2h, 2026-12-24 or 2026-12-24 18:00"
+            f"{text!r:.80} is in the future",
+            hint="use a time such as 2h, 2026-12-24 or 2026-12-24 18:00",
         )
     return found
 
 
-def _out(context: Context, plans: list[Plan]) -> list[MemberRef]:
-    """The members that are none any more: also those that the one had let in."""
+def _removed_members(context: Context, plans: list[Plan]) -> list[MemberRef]:
+    """Return the members that would lose their membership, including those the target invited."""
     ledger, label = context.node.replica.held.ledger, context.labels()
     gone = {grant for plan in plans for grant in plan.grants}
     found: list[MemberRef] = []
@@ -211,7 +213,7 @@ def _out(context: Context, plans: list[Plan]) -> list[MemberRef]:
 
 
 async def touched(context: Context, entries: Sequence[int]) -> Impact:
-    """Of entries, by local number: whose they are, and on which Worknodes."""
+    """Summarize the authors of *entries* (local numbers) and the Worknodes that they touch."""
     replica, label = context.node.replica, context.labels()
     by: dict[NodeKey, int] = {}
     nodes: dict[WorknodeId, None] = {}

@@ -1,4 +1,4 @@
-"""Operations on roles: which there are, changing one, and granting what one allows."""
+"""Operations that list roles, define a role and issue a grant."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import ROLE_PREFIX, Role, role_of, roles_of
 from mesh.worknode.text import iso, parse_duration
 
-#: What a grant for one Worknode allows unless a role is named, and for how long.
+#: Default permissions and lifetime of a grant for one Worknode, when no role is named.
 TASK_PERMS: Final = permissions.READ | permissions.WRITE
 TASK_TTL: Final = "1h"
 
@@ -45,25 +45,28 @@ class GrantResult(MemberRef):
 
 
 async def roles(context: Context, _: RolesArgs) -> list[RoleView]:
-    return [_shown(role) for role in roles_of(context.node.replica.store).values()]
+    return [_role_view(role) for role in roles_of(context.node.replica.store).values()]
 
 
 async def role(context: Context, args: RoleArgs) -> RoleView:
     store = context.node.replica.store
     name = as_choice(args["name"])
     if not name.isidentifier() or len(name.encode()) > LABEL_BYTES_MAX:
-        raise UsageError(f"{args['name']!r:.80} cannot be the name of a role", hint="give a word")
+        raise UsageError(f"{args['name']!r:.80} is not a valid role name", hint="use a single word")
     known = roles_of(store).get(name)
     if known is None and args["allow"] is None:
-        raise UsageError(f"what may a {name} do?", hint="mesh role NAME --allow read,comment,claim")
+        raise UsageError(
+            f"the new role {name} needs permissions",
+            hint="mesh role NAME --allow read,comment,claim",
+        )
     allow = args["allow"] or ""
     try:
         perms = permissions.parse(allow) if known is None or allow else known.perms
     except ValueError as error:
-        raise UsageError(str(error), hint="write them like read,comment,claim") from None
+        raise UsageError(str(error), hint="use a list such as read,comment,claim") from None
     if not perms & permissions.READ:
         raise UsageError(
-            "a role without `read` lets nobody in", hint="whoever is a member holds all: add read"
+            "a role must allow `read`", hint="add read: every member stores the whole mesh"
         )
     about = args["about"] if args["about"] is not None else (known.help if known else "")
     model = args["model"] if args["model"] is not None else (known.model if known else "")
@@ -71,10 +74,10 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
     if made != known:
         write = SetRegister(store.root, NS_CONFIG, ROLE_PREFIX + name, made.to_value())
         await context.submit([write])
-    return _shown(made)
+    return _role_view(made)
 
 
-def _shown(found: Role) -> RoleView:
+def _role_view(found: Role) -> RoleView:
     return {
         "name": found.name,
         "help": found.help,
@@ -91,13 +94,16 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
     assert member.node is not None
     if not member.grants:
         raise Precondition(
-            f"{member.name} has founded this mesh, and may do everything"
+            f"{member.name} founded this mesh and already has every permission"
             if member.node in replica.held.ledger.links.roots
-            else f"{member.name} is no member any more",
-            hint="only an invitation lets somebody in: mesh invite",
+            else f"{member.name} is no longer a member",
+            hint="to admit a node, use `mesh invite`",
         )
     if not args["on"] and not args["role"]:
-        raise UsageError("on which Worknode?", hint="name it, or a --role for the whole mesh")
+        raise UsageError(
+            "the grant needs an item or a role",
+            hint="name an item, or use --role for the whole mesh",
+        )
     on = resolve(replica, args["on"]) if args["on"] else replica.store.root
     wanted = role_of(replica.store, args["role"]) if args["role"] else None
     perms = TASK_PERMS if wanted is None else wanted.perms

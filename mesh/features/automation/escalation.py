@@ -1,4 +1,4 @@
-"""Operations on escalations: whom to call when work is stuck, and calling them."""
+"""Operations on escalations: set who is notified when work is stuck, and notify them."""
 
 from __future__ import annotations
 
@@ -54,12 +54,12 @@ class Escalations(TypedDict):
 
 
 async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
-    """The path for a place and all below it; it ends with a person."""
+    """Set the escalation path of a subtree; its last step must be a person."""
     replica = context.node.replica
     place = resolve(replica, args["on"]) if args["on"] else replica.store.root
     if not args["whom"] or not args["whom"][-1].startswith(PERSON):
         raise UsageError(
-            "the last to be called must be a person", hint="name one as @NAME, such as @anna"
+            "the last recipient must be a person", hint="name one as @NAME, such as @anna"
         )
     every_s, stations = parse_duration(args["every"]), []
     for number, whom in enumerate(args["whom"]):
@@ -76,7 +76,7 @@ async def show(context: Context, args: EscalationShowArgs) -> Escalations:
 
 
 def _shown(context: Context, node: WorknodeId) -> Escalations:
-    """Whom to call for *node*, and what people are called for below it now."""
+    """Return the escalation path that applies to *node*, and the open escalations below it."""
     replica = context.node.replica
     place, stations = path_of(replica, node)
     found: list[OpenEscalation] = []
@@ -108,14 +108,14 @@ def _shown(context: Context, node: WorknodeId) -> Escalations:
 
 
 async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
-    """Call people for a task, beginning with the first of its path."""
+    """Open an escalation for a task, starting at the first step of its path."""
     replica = context.node.replica
     about = resolve(replica, args["node"])
     if not path_of(replica, about)[1]:
-        raise Precondition("nobody has said whom to call", hint="mesh escalation set WHOM… @PERSON")
+        raise Precondition("no escalation path is set", hint="mesh escalation set WHOM… @PERSON")
     parent, nonce = replica.store.parent(about), os.urandom(NONCE_BYTES)
     if parent is None:
-        raise Precondition("people are called for something below the root", hint="name a task")
+        raise Precondition("the root cannot be escalated", hint="name a task")
     alert = worknode_id(parent, CLASS_OWN, own_key(replica.author, nonce))
     title = checked_title(args["reason"] or f"Help is needed: {title_of(replica, about)}")
     writes: list[Write] = [
@@ -129,12 +129,12 @@ async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
 
 
 async def end(context: Context, args: EscalationEndArgs) -> WorknodeSummary:
-    """Somebody has seen to it: nobody else is called. Any other alert is over, too."""
+    """Resolve an escalation, so that nobody else is notified. Other alerts can be ended too."""
     replica = context.node.replica
     alert = resolve(replica, args["alert"])
     if kind_of(replica.store, alert) != KIND:
         raise Precondition(
-            f"{short_id(replica, alert)} is no escalation", hint="mesh escalation show"
+            f"{short_id(replica, alert)} is not an escalation", hint="mesh escalation show"
         )
     writes: list[Write] = [SetRegister(alert, NS_WORK, "status", "over")]
     if args["note"]:

@@ -1,4 +1,4 @@
-"""Triggers that ship: what a swarm that nobody watches mostly needs."""
+"""Built-in trigger templates for the usual needs of an unattended swarm."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _MEND: Final = (
     "3. Mend it, keep the fix with `mesh error add`, and then `mesh redrive {id}`."
 )
 
-#: What `mesh trigger add` would be given for each; what is given besides takes its place.
+#: The `mesh trigger add` arguments of each template; the caller's own arguments override them.
 TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
     "review": (
         {
@@ -98,10 +98,11 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
 
 def of_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     """
-    What to add for a template, one by one.
+    Return the arguments of each trigger that a template adds.
 
     Raises:
-        UsageError: There is no such template, or it makes several and one of them was changed.
+        UsageError: The template is unknown, or it has several triggers and an argument was
+            overridden.
     """
     rows = TEMPLATES.get(name)
     if rows is None:
@@ -109,6 +110,7 @@ def of_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     said = {key: value for key, value in args.items() if value not in (None, (), False)}
     if len(rows) > 1 and (set(said) - {"template", "under", "zone"}):
         raise UsageError(
-            f"{name} makes {len(rows)} triggers", hint="change them when they are there"
+            f"{name} makes {len(rows)} triggers, so its options cannot be overridden",
+            hint="add the template without options, then change each trigger",
         )
     return [cast("TriggerAddArgs", {**args, **row, **said, "template": None}) for row in rows]

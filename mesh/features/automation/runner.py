@@ -1,4 +1,4 @@
-"""Runs the controllers of a node: what they say is written, as far as this node may."""
+"""The runner, which executes a node's controllers and submits the writes that they request."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from mesh.triggers.trigger import read_trigger
 from mesh.worknode.store import Store
 from mesh.worknode.text import id_text
 
-#: How often it is looked whether something is due, so that a clock that was set is noticed.
+#: How often to check for due triggers; polling also notices changes to the clock.
 LOOK_S: Final = 1.0
-#: A node that was not heard for so long does not act for the others.
+#: A node that is unresponsive for this long is no longer chosen to act for the others.
 LIVE_S: Final = 60.0
 
 
 async def control(node: Node) -> None:
-    """Let the controllers act for as long as the node runs."""
+    """Run the controllers for as long as the node runs."""
     runner = Runner(node)
     while True:
         is_behind = False
@@ -40,28 +40,28 @@ async def control(node: Node) -> None:
         except DamagedRecord as error:
             node.distrust(error)
         except Exception as error:  # noqa: BLE001 - no trigger is worth a node
-            # Mostly the disk refuses, or the home may not write. It is tried again.
+            # Usually a disk error or a home that may not write. The next step retries.
             runner.note(f"{type(error).__name__}: {error}")
         await trio.sleep(0 if is_behind else LOOK_S)
 
 
 @define(eq=False)
 class Runner:
-    """The controllers of one node, made anew when its replica is."""
+    """The controllers of one node, recreated whenever its replica is replaced."""
 
     node: Node
     _store: Store | None = None
     _controllers: tuple[Controller, ...] = ()
-    #: What was said of each trigger in the log, so that it is said once.
+    #: The last problem logged for each trigger, so that it is logged only once.
     _said: dict[bytes, str] = field(factory=dict)
 
     async def step(self) -> bool:
-        """Do what is due; whether there is more to look at."""
+        """Perform the actions that are due, and return whether more work remains."""
         node = self.node
         await node.settled()
         replica, now = node.replica, node.now()
         if replica.held.is_behind:
-            return False  # The others see to it while a new member has its log sent.
+            return False  # Other nodes act while this new member is still receiving the log.
         if self._store is not replica.store:
             self._store, self._controllers = replica.store, controllers_of(replica.store)
         view, is_behind = View(replica, self._live), False
@@ -73,7 +73,7 @@ class Runner:
         return is_behind
 
     def note(self, error: str) -> None:
-        """Say why nothing was looked at, once."""
+        """Log why a step failed, unless the same error was just logged."""
         if self._said.get(b"") != error:
             self._said[b""] = error
             self.node.log(Log("warning", "trigger.not_looked", (("error", error),)))
@@ -103,7 +103,7 @@ class Runner:
             node.log(Log("warning", "trigger.not_done", (by, ("error", problem))))
 
     def _live(self) -> list[NodeKey]:
-        """The members that are heard, this one among them."""
+        """Return the live members, including this node."""
         node, now = self.node, self.node.now()
         heard = (
             (key, node.beats.last_heard_s(key, now)) for key in node.replica.held.ledger.members()
@@ -112,7 +112,7 @@ class Runner:
 
 
 def _start(node: Node, program: Program) -> None:
-    """Have it looked after, unless that is so. Raises Precondition if it may not be started."""
+    """Start *program* under supervision unless it runs. Raises Precondition if not allowed."""
     keeper = keeper_of(node)
     if program.name not in keeper.kept:
         time_s = float(program.time_s) if program.time_s else None

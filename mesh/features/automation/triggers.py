@@ -1,4 +1,4 @@
-"""Operations on triggers: what starts work by itself."""
+"""Operations on triggers, which start work automatically."""
 
 from __future__ import annotations
 
@@ -43,10 +43,10 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, iso, parse_duration
 from mesh.worknode.view import Views, kind_of, walk
 
-#: Coming firings that `trigger test` names, and Worknodes.
+#: Maximum number of upcoming firings or matching Worknodes that `trigger test` lists.
 SHOWN_MAX: Final = 5
 _PERCENT: Final = re.compile(r"\d{1,4}%")
-#: What conditions of triggers have beside the fields of a Worknode.
+#: Derived fields that trigger conditions can use besides a Worknode's own.
 _DERIVED: Final = frozenset({"failures"})
 
 
@@ -86,7 +86,7 @@ class TriggerTest(TriggerView):
 
 
 async def add(context: Context, args: TriggerAddArgs) -> AddedTrigger | list[AddedTrigger]:
-    """A new trigger, or those of a template."""
+    """Add a trigger, or all the triggers of a template."""
     if args["template"] is None:
         return await _add(context, args)
     return [await _add(context, one) for one in of_template(args["template"], args)]
@@ -104,7 +104,10 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
         if _is_identical(context, node, parent, {**fields, "title": " ".join(title.split())}):
             return {**_shown(context, node), "existed": True}
     if len(existing) >= TRIGGERS_MAX:
-        raise BackPressure(f"there are {TRIGGERS_MAX} triggers already", hint="remove some")
+        raise BackPressure(
+            f"the limit of {TRIGGERS_MAX} triggers is reached",
+            hint="remove some: mesh trigger remove",
+        )
     composed = create_writes(
         door_of(context),
         author=replica.author,
@@ -134,11 +137,11 @@ def _is_identical(
 
 
 def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
-    """What makes it fire, read and checked."""
+    """Parse and validate the fields that say when the trigger fires."""
     kind, text, where = args["type"], args["when"], args["where"]
     if not kind or not text:
         raise UsageError(
-            "when is it to fire?",
+            "the trigger needs a schedule or a condition",
             hint="mesh trigger add cron '0 9 * * 1-5' --create 'Review the code'",
         )
     found: dict[str, Json] = {"type": kind, "span": None, "condition": where}
@@ -157,23 +160,23 @@ def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
         found["span"] = parse_duration(args["for"])
     if found["condition"]:
         if kind in {"cron", "idle"}:
-            raise UsageError(f"a trigger of type {kind} looks at no Worknode", hint="no --where")
+            raise UsageError(f"a trigger of type {kind} takes no condition", hint="omit --where")
         test = Predicate(str(found["condition"]), door_of(context))
         for name in set(test.unknown) - _DERIVED:
             raise UsageError(
                 f"no kind has a field {name!r:.60}",
-                hint=f"write a condition, such as 'status = failed'; if it is yours: new:{name}",
+                hint=f"use a condition such as 'status = failed'; for a custom field: new:{name}",
             )
     return found
 
 
 async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
-    """What it does, as `mesh.triggers.effects` reads it."""
+    """Build the trigger's action in the format that `mesh.triggers.effects` reads."""
     found: dict[str, Json] = {}
     if args["create"]:
         found["create"] = {"title": args["create"], "fields": dict(args["set"])}
     elif args["set"]:
-        raise UsageError("--set is for what is created", hint="--create TITLE")
+        raise UsageError("--set applies only to a created item", hint="add --create TITLE")
     if args["notify"]:
         to = [
             one if one == ASSIGNEES else (await address_of(context, one))[0]
@@ -183,18 +186,20 @@ async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     if args["escalate"]:
         found["escalate"] = {"text": args["text"] or ""}
     if not found and not args["spawn"]:
-        raise UsageError("what is it to do?", hint="--create TITLE, or --notify WHOM --text TEXT")
+        raise UsageError(
+            "the trigger needs an action", hint="add --create TITLE, or --notify WHOM --text TEXT"
+        )
     return found
 
 
 def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
-    """The words of the program that is to be started here."""
+    """Parse the command line of the program that the trigger starts on this node."""
     if not args["spawn"]:
         return None
     try:
         words = shlex.split(args["spawn"])
     except ValueError as error:
-        raise UsageError(f"{args['spawn']!r:.80} cannot be read: {error}") from None
+        raise UsageError(f"cannot parse the command {args['spawn']!r:.80}: {error}") from None
     if context.is_running:
         keeper_of(context.node).refuse(words[0] if words else "")
     return {"command": words, "time_s": parse_duration(args["time"]) if args["time"] else 0}
@@ -207,7 +212,7 @@ def _name(args: TriggerAddArgs) -> str:
 
 
 def _try(context: Context, node: WorknodeId, place: WorknodeId, fields: dict[str, Json]) -> None:
-    """Compose what it would make now, so that a mistake is said to whoever makes it."""
+    """Compose the trigger's item as a dry run, so that its author sees errors immediately."""
     now_ms = context.node.now().wall_ms
     trigger = Trigger(
         node,
@@ -235,7 +240,7 @@ async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
 
 
 def _shown(context: Context, node: WorknodeId) -> TriggerView:
-    """A trigger with when it fires next, if that can be told."""
+    """Describe a trigger, with its next firing if that is predictable."""
     replica = context.node.replica
     found, trigger = context.view(node), read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
@@ -247,7 +252,7 @@ def _shown(context: Context, node: WorknodeId) -> TriggerView:
         except UsageError as error:
             problem = error.message
     if "escalate" in trigger.action and not path_of(replica, trigger.place)[1]:
-        problem = "nobody has said whom to call: mesh escalation set WHOM… @PERSON"
+        problem = "no escalation path is set: mesh escalation set WHOM… @PERSON"
     return {
         **reference(replica, node),
         "status": "disabled" if trigger.is_paused else "enabled",
@@ -267,12 +272,12 @@ def _resolve(context: Context, name: str) -> WorknodeId:
     replica = context.node.replica
     node = resolve(replica, name)
     if kind_of(replica.store, node) != KIND:
-        raise Precondition(f"{short_id(replica, node)} is no trigger", hint="mesh trigger list")
+        raise Precondition(f"{short_id(replica, node)} is not a trigger", hint="mesh trigger list")
     return node
 
 
 async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
-    """What it would do, and when or because of what; nothing is done."""
+    """Show when the trigger would fire and what it would do, without doing it."""
     replica, node = context.node.replica, _resolve(context, args["node"])
     trigger = read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
@@ -293,7 +298,7 @@ async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
 
 
 def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
-    """The next firings of a schedule, or the Worknodes of which the condition is true now."""
+    """Yield the next firings of a schedule, or the Worknodes that match the condition now."""
     now_ms, replica = context.node.now().wall_ms, context.node.replica
     if trigger.type == "cron":
         at_ms = now_ms
@@ -319,14 +324,14 @@ async def pause(context: Context, args: TriggerPauseArgs) -> TriggerView:
 
 
 async def resume(context: Context, args: TriggerResumeArgs) -> TriggerView:
-    """From now on: what it has missed meanwhile is not made up for."""
+    """Resume a trigger. Firings missed while it was paused are skipped."""
     return await _set_status(context, args["node"], "enabled")
 
 
 async def _set_status(context: Context, name: str, status: str) -> TriggerView:
     node = _resolve(context, name)
     if is_archived(context.node.replica.store, node):
-        raise Precondition("it was removed", hint="mesh trigger add")
+        raise Precondition("the trigger was removed", hint="add it again: mesh trigger add")
     shown = _shown(context, node)
     # Resuming a suspended trigger makes the caller responsible for it.
     if shown["problem"] or {shown["status"], context.view(node)["status"]} != {status}:
@@ -336,7 +341,7 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
 
 
 async def remove(context: Context, args: TriggerRemoveArgs) -> TriggerView:
-    """Into the trash, with the messages that it has sent."""
+    """Archive a trigger together with the messages that it has sent."""
     node = _resolve(context, args["node"])
     await archive(context, {"node": id_text(node)})
     return _shown(context, node)

@@ -25,14 +25,16 @@ class BackupResult(TypedDict):
 
 
 async def backup(context: Context, args: BackupArgs) -> BackupResult:
-    """Write the home into the new file `file`, which this process has to find: its whole path."""
+    """Back up the home to the new file `file`, an absolute path on the node's machine."""
     target = Path(args["file"])
     if not target.is_absolute():
-        raise UsageError(f"{args['file']!r:.80} is no whole path", hint="begin with /")
+        raise UsageError(
+            f"the backup path must be absolute: {args['file']!r:.80}", hint="start it with /"
+        )
     secret = Path(args["passphrase_file"]) if args["passphrase_file"] else None
     node = context.node
     with suppress(MeshError):
-        # What waits would be in it as well, but has to wait again where it is restored.
+        # Append pending writes to the log first; otherwise they would be pending after a restore.
         await node.seal()
     make = partial(
         back_up,

@@ -1,4 +1,4 @@
-"""Back-ups that a node makes by itself: one each hour, each kept for seven days."""
+"""Automatic backups: one every hour, each kept for seven days."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from mesh.storage import Home
 
 PERIOD_S: Final = 3_600.0
 KEPT_S: Final = 7 * 86_400.0
-#: After a failure, such as a disk that is full or not there.
+#: The retry delay after a failure, such as a full or missing disk.
 AGAIN_S: Final = 600.0
-#: Older than this, the last one is called late.
+#: The latest backup is overdue when it is older than this.
 LATE_S: Final = 2 * PERIOD_S
 ENDING: Final = ".backup"
 _STAMP: Final = "%Y%m%dT%H%M%SZ"
@@ -30,9 +30,9 @@ async def back_up_hourly(
     node: Node, folder: Path, passphrase_file: Callable[[], str] = str
 ) -> None:
     """
-    Keep back-ups of *node* in *folder*, for as long as it runs.
+    Back up *node* to *folder* periodically for as long as it runs.
 
-    *passphrase_file* says where the passphrase is then, if they are to be sealed.
+    *passphrase_file* returns the current location of the passphrase, if backups are encrypted.
     """
     while True:
         now_s = node.now().wall_ms / 1000
@@ -48,23 +48,23 @@ async def back_up_hourly(
 
 
 def made(folder: Path, node_id: str) -> list[Path]:
-    """The back-ups of one node, oldest first. Raises OSError if the folder is not there."""
+    """Return a node's backups, oldest first. Raises OSError if the folder is missing."""
     begins = f"{node_id[:8]}-"
     found = (path for path in folder.iterdir() if path.name.startswith(begins))
     return sorted(path for path in found if path.name.endswith(ENDING))
 
 
 def newest_age_s(folder: Path, home: Home) -> float | None:
-    """How old the last one of *home* is. Raises OSError if the folder is not there."""
+    """Return the age of the newest backup of *home*. Raises OSError if the folder is missing."""
     known = made(folder, SeedSigner(home.seed()).public.hex())
     return time.time() - known[-1].stat().st_mtime if known else None
 
 
 def _wait_s(node: Node, folder: Path, now_s: float) -> float:
-    """Until the next one is due: a node that starts often makes no more of them."""
+    """Return the time until the next backup is due; restarts do not cause extra backups."""
     known = made(folder, node.node_key.hex())
     age_s = now_s - known[-1].stat().st_mtime if known else PERIOD_S
-    # A clock that was set back shall not put it off for a year.
+    # A clock that was set back must not postpone the backup.
     return PERIOD_S - age_s if 0 <= age_s < PERIOD_S else 0.0
 
 
@@ -79,7 +79,7 @@ def _make(node: Node, folder: Path, now_s: float, passphrase_file: str) -> None:
 
 
 def _remove_old(known: Sequence[Path], now_s: float) -> None:
-    # The newest stays whatever its age, and old ones go only when there is a new one.
+    # Always keep the newest, and delete old backups only after making a new one.
     for path in known[:-1]:
         if now_s - path.stat().st_mtime > KEPT_S:
             path.unlink(missing_ok=True)

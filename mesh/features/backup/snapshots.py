@@ -1,4 +1,4 @@
-"""Saves the state now and then, so that a start reads little of the log, also after a kill."""
+"""Periodic state snapshots, so that startup replays little of the log, even after a crash."""
 
 from __future__ import annotations
 
@@ -14,30 +14,30 @@ from mesh.node.node import Node
 
 #: Interval between checks for a due snapshot. A guess.
 LOOK_S: Final = 1.0
-#: The state is saved after so many entries: 0.15 s of a start. Beyond a million entries after the
-#: same part of the log, since each time all Worknodes are written.
+#: Save a snapshot after this many entries, which take 0.15 s to replay. Beyond a million entries
+#: the interval grows with the log, because each snapshot writes all Worknodes.
 TAIL_ENTRIES_MAX: Final = 1_000
 TAIL_SHARE: Final = 1_000
-#: After saving it waits so many times as long as that took: a storm of writes loses 2 % by it.
+#: After saving, pause for this multiple of the time it took, so snapshots cost at most 2%.
 PAUSE_TIMES: Final = 50
-#: But no longer: the first time takes longer than the next.
+#: The longest pause; the first snapshot takes longer than later ones.
 PAUSE_S_MAX: Final = 60.0
 
 
 @define(eq=False)
 class Saver:
-    """When the state of *node* is to be saved; an orderly stop saves it, too."""
+    """The snapshot schedule of *node*. A clean shutdown also saves a snapshot."""
 
     node: Node
     _not_before_s: float = 0.0
 
     async def look(self) -> None:
-        """Save it if that is due."""
+        """Save a snapshot if one is due."""
         replica, began_s = self.node.replica, trio.current_time()
         last = replica.table.last
         is_long = last - replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE)
         if is_long and began_s >= self._not_before_s:
-            # A disk that refuses it may still take smaller things.
+            # A disk that cannot take the snapshot may still take smaller writes.
             self._not_before_s = began_s + PAUSE_S_MAX
             await self.node.seal()
             now_s = trio.current_time()
@@ -45,19 +45,19 @@ class Saver:
 
 
 async def save_rebuilt(node: Node, report: Report) -> None:
-    """Save a state that was built from a whole long log: else the first caller waits for that."""
+    """Save a state that was rebuilt from a long log, so that the first request does not wait."""
     if not node.replica.snapshot_n and node.replica.table.last >= TAIL_ENTRIES_MAX:
         report("saving the state, so that the next start is quick")
-        # The driver has said why the disk refuses.
+        # The driver has already logged the disk error.
         with suppress(MeshError):
             await node.seal()
 
 
 async def keep_saved(node: Node) -> None:
-    """For as long as the node runs."""
+    """Save snapshots for as long as the node runs."""
     saver = Saver(node)
     while True:
         await trio.sleep(LOOK_S)
-        # The driver has said why the disk refuses.
+        # The driver has already logged the disk error.
         with suppress(MeshError):
             await saver.look()

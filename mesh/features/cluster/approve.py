@@ -1,4 +1,4 @@
-"""Letting in who asks in this network: a code is compared, and then a ticket handed over."""
+"""The `approve` operation: admit a node on the local network after comparing a pairing code."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh.operations.context import Context
 from mesh.transport.discovery import Request
 from mesh.transport.tcp import text_of
 
-#: Whoever is let in uses its ticket at once.
+#: The ticket's lifetime; the admitted node uses it immediately.
 _TTL: Final = "15m"
 
 
@@ -28,12 +28,14 @@ class ApproveResult(TypedDict):
 async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
     node, offered = context.node, context.node.offered
     if not context.is_running:
-        raise Precondition("the node is not running, so it hears nobody", hint="start it: mesh up")
+        raise Precondition(
+            "the node is not running, so it cannot receive join requests", hint="start it: mesh up"
+        )
     if not args["code"]:
         if offered is not None:
             node.offered = None
             await offered.end()
-        request = _wanted(node.requests, args["who"])
+        request = _find_request(node.requests, args["who"])
         offered = await Offered.to(
             request.address, request.name, mesh=node.replica.name, by=node.name
         )
@@ -45,13 +47,15 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
             "done": False,
         }
     if offered is None or (args["who"] and args["who"] != offered.name):
-        raise Precondition("nobody waits for that code", hint="begin again: mesh approve")
+        raise Precondition(
+            "no join request is waiting for that code", hint="start again: mesh approve"
+        )
     node.offered = None
     try:
         if _digits(args["code"]) != _digits(offered.code):
             raise Denied(
-                "that is not the code: somebody may stand between the two machines",
-                hint="let nobody in; try again, or carry a ticket over: mesh invite",
+                "the code does not match: the connection may have been intercepted",
+                hint="the node was not admitted; try again, or copy a ticket from `mesh invite`",
             )
         made = await invite(
             context,
@@ -74,16 +78,22 @@ def _digits(code: str) -> str:
     return "".join(filter(str.isdigit, code))
 
 
-def _wanted(requests: tuple[Request, ...], who: str | None) -> Request:
-    """The one request that is meant."""
+def _find_request(requests: tuple[Request, ...], who: str | None) -> Request:
+    """Return the one join request that matches *who*."""
     if not requests:
         raise Precondition(
-            "nobody in this network asks to be let in", hint="there: mesh join; here: --mdns"
+            "no node on this network is asking to join",
+            hint="run `mesh join` on the other machine, and start this node with --mdns",
         )
-    found = [each for each in requests if who in (None, each.name, text_of(each.address))]
-    if not found:
-        raise NotFound(f"{who!r:.80} does not ask to be let in", hint="mesh status names who does")
-    if len(found) > 1:
-        named = ", ".join(f"{each.name} at {text_of(each.address)}" for each in found)
-        raise Conflict(f"{len(found)} ask to be let in: {named}", hint="name one, or its address")
-    return found[0]
+    matches = [each for each in requests if who in (None, each.name, text_of(each.address))]
+    if not matches:
+        raise NotFound(
+            f"{who!r:.80} is not asking to join", hint="`mesh status` lists the requests"
+        )
+    if len(matches) > 1:
+        named = ", ".join(f"{each.name} at {text_of(each.address)}" for each in matches)
+        raise Conflict(
+            f"{len(matches)} nodes are asking to join: {named}",
+            hint="choose one by name or address",
+        )
+    return matches[0]

@@ -33,13 +33,13 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import Role, role_of
 from mesh.worknode.text import iso, parse_duration
 
-#: How often `sync --wait` looks whether the digests agree.
+#: How often `sync --wait` checks whether the digests agree.
 SYNC_POLL_S: Final = 0.05
-#: How long a chain that goes through the new member may be. It takes two links to admit a member
-#: and one for a session, so that three generations may invite and open sessions.
+#: Maximum length of a delegation chain through the new member. Admitting a member takes two links
+#: and a session takes one, so three generations can invite and open sessions.
 INVITE_DEPTH: Final = CHAIN_DEPTH_MAX
 
-#: Worknodes that went astray and are named in the status; `list --astray` has all.
+#: Maximum number of orphaned Worknodes listed in the status; `list --astray` shows all.
 _ASTRAY_NAMED_MAX: Final = 3
 
 
@@ -126,7 +126,7 @@ def _duplicates(context: Context) -> int:
 
 
 def unsent(context: Context) -> int:
-    """Own entries that have not left this home; 0 while there is nobody to have them."""
+    """Count this node's entries that no peer has been sent; 0 if it is the only member."""
     replica = context.node.replica
     if len(replica.held.ledger.members()) < 2:
         return 0
@@ -136,7 +136,7 @@ def unsent(context: Context) -> int:
 
 
 def _astray(context: Context) -> Orphans:
-    """How much came into a folder after that had been archived, and the first of it."""
+    """Count the Worknodes added to an already archived parent, and list the first few."""
     replica, found = context.node.replica, context.node.astray.find()
     named = [worknode_ref(replica, worknode_id) for worknode_id in found[:_ASTRAY_NAMED_MAX]]
     return {"count": len(found), "worknodes": named}
@@ -160,21 +160,20 @@ async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
     found = found or [peer for peer in known if peer["node_id"].startswith(wanted.lower())]
     if not found:
         raise NotFound(
-            f"no peer {wanted!r:.80}", hint="`mesh peers` lists them; a note: mesh archive"
+            f"no peer {wanted!r:.80}",
+            hint="`mesh peers` lists them; to remove a note, use `mesh archive`",
         )
     if len(found) > 1:
         ids = ", ".join(peer["node_id"][:8] for peer in found)
-        raise Conflict(f"{len(found)} peers are called {wanted!r:.80}", hint=f"name its id: {ids}")
+        raise Conflict(f"{len(found)} peers are named {wanted!r:.80}", hint=f"use its id: {ids}")
     (peer,) = found
     if peer["state"] == "connected":
-        raise Precondition(
-            f"{wanted!r:.80} is connected, so it is not gone", hint="stop its node first"
-        )
+        raise Precondition(f"{wanted!r:.80} is still connected", hint="stop its node first")
     key = NodeKey(bytes.fromhex(peer["node_id"]))
     if args["everywhere"]:
         await context.submit([forget_write(context.node.replica, key)])
     await context.node.forget(key)
-    # That it is down is no news to anybody any more.
+    # A forgotten peer no longer needs an alert that it is down.
     if writes := over(context.node.replica, peer["node_id"]):
         await context.submit(writes)
     return {**peer, "everywhere": args["everywhere"]}
@@ -202,7 +201,7 @@ def _unlisted(context: Context, listed: set[str]) -> list[PeerStatus]:
 async def sync(context: Context, args: SyncArgs) -> SyncResult:
     if not context.is_running:
         raise Precondition(
-            "the node is not running, so it is in touch with nobody", hint="start it: mesh up"
+            "the node is not running, so it cannot sync with peers", hint="start it: mesh up"
         )
     await context.node.seal()
     await context.node.sync_now()
@@ -224,7 +223,7 @@ def _agreeing(peers: list[PeerStatus]) -> int:
 
 
 def _is_in_sync(peers: list[PeerStatus]) -> bool:
-    """Whether digests were exchanged with all who are connected, and agreed; not for nobody."""
+    """Whether at least one peer is connected and all connected peers have matching digests."""
     return bool(peers) and _agreeing(peers) == len(peers)
 
 
@@ -234,7 +233,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     ttl_ms = parse_duration(args["ttl"]) * 1_000
     if ttl_ms == 0:
-        raise UsageError("ttl is 0: nobody could use the ticket")
+        raise UsageError("ttl is 0, so the ticket would expire immediately")
     exp_ms = node.now().wall_ms + ttl_ms
     role = role_of(replica.store, args["role"])
     addresses = () if args["no_address"] else _addresses(context)
@@ -262,14 +261,14 @@ async def _ticket(
     exp_ms: int,
     addresses: tuple[Address, ...],
 ) -> str:
-    """One ticket for one use: two uses of one join key would fork its log."""
+    """Issue one single-use ticket; using a join key twice would fork its log."""
     node = context.node
     seed = os.urandom(SEED_BYTES)
     grant = await node.issue_grant(
         SeedSigner(seed).public,
         akind=JOIN,
         scopes=(under,),
-        # The ticket's key must pass on what its guest may do, also what he may not pass on.
+        # The join key needs DELEGATE to pass the role on, even if the role itself lacks it.
         perms=role.perms | permissions.DELEGATE,
         max_depth=INVITE_DEPTH,
         exp_ms=NEVER_MS,
@@ -281,7 +280,7 @@ async def _ticket(
         label=label,
     )
     assert isinstance(grant, bytes)
-    # Asked anew after the wait: the replica is replaced when a commit fails.
+    # Fetch it again after the wait: the replica is replaced when a commit fails.
     replica = node.replica
     ticket = Ticket(
         mesh=replica.mesh_id,
@@ -299,17 +298,17 @@ async def _ticket(
 def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
     if not context.is_running:
         raise Precondition(
-            "the node is not running, so a ticket cannot say where it listens",
-            hint="start it (`mesh up`), or give a ticket without addresses: --no-address",
+            "the node is not running, so it has no address to put in a ticket",
+            hint="start it (`mesh up`), or issue a ticket without addresses: --no-address",
         )
     found = context.node.advertised
     if not found:
         raise Precondition(
-            "this node tells nobody an address, so a ticket cannot say where it listens",
-            hint="invite from another member, or with --no-address; who joins then names a member "
+            "this node advertises no address to put in a ticket",
+            hint="invite from another member, or use --no-address and have the new node join "
             "with --peer",
         )
-    # One that others can dial comes before this machine's own.
+    # List addresses that others can reach before loopback addresses.
     ranked = sorted(found, key=lambda address: is_loopback(address[0]))
     return tuple(ranked[:TICKET_ADDRESSES_MAX])
 

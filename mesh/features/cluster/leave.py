@@ -1,4 +1,4 @@
-"""Operations by which a node says something of itself to all: its name, and that it leaves."""
+"""The `rename` and `leave` operations, which update this node's profile for all members."""
 
 from __future__ import annotations
 
@@ -47,18 +47,20 @@ async def rename(context: Context, args: RenameArgs) -> RenameResult:
     node, name = context.node, args["name"].strip()
     if not name.isprintable() or not 0 < len(name.encode()) <= LABEL_BYTES_MAX:
         raise UsageError(
-            f"{args['name']!r:.80} cannot be the name of a node", hint="give a word or a few"
+            f"{args['name']!r:.80} is not a valid node name", hint="use a short, printable name"
         )
     if any(other.node != node.node_key for other in nodes_of(context, name)):
-        raise Conflict(f"another member is {name!r:.80}", hint="`mesh peers` lists their names")
+        raise Conflict(
+            f"another member is already named {name!r:.80}", hint="`mesh peers` lists their names"
+        )
     was = node.name
     if name != was:
-        await _say(node, NAME, name, title=name)
+        await _set_profile_field(node, NAME, name, title=name)
     return {"node_id": node.node_key.hex(), "name": name, "was": was}
 
 
-async def _say(node: Node, field: str, value: Value, *, title: str = "") -> None:
-    """Write on this node's own card, which is made if there is none."""
+async def _set_profile_field(node: Node, field: str, value: Value, *, title: str = "") -> None:
+    """Set a field of this node's profile, creating the profile if necessary."""
     card = card_of(node.replica.store.root, node.node_key)
     writes = agent_writes(node.replica, "", "", node_name=title or node.name, region="")
     if title and not writes:
@@ -74,17 +76,18 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
     if not args["force"]:
         if not others:
             raise Precondition(
-                "nobody else is in this mesh: it would be gone", hint="if it may be: --force"
+                "this node is the only member, so leaving would end the mesh",
+                hint="to leave anyway, use --force",
             )
         if node.node_key in held.links.roots:
             raise Precondition(
-                "this node founded the mesh: without its key nobody stands above its first members",
-                hint="give somebody the rights first (`mesh grant NODE --role root`), then --force",
+                "this node founded the mesh: only its key can revoke the members it invited",
+                hint="first run `mesh grant NODE --role root`, then leave with --force",
             )
         if not context.is_running:
             raise Precondition(
-                "the node is not running, so nobody would get what was written last",
-                hint="start it (`mesh up`), or give that up: --force",
+                "the node is not running, so its latest writes would not reach other members",
+                hint="start it (`mesh up`), or abandon the unsent writes with --force",
             )
     answer: LeaveResult = {
         "node_id": node.node_key.hex(),
@@ -96,17 +99,17 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
         "done": False,
     }
     if args["yes"]:
-        # Whoever may write nothing any more has nothing to say, and leaves all the same.
+        # A node that may no longer write cannot announce its departure, but still leaves.
         with suppress(Denied, Precondition):
-            await _give_back(node)
-            await _say(node, LEFT, instant_value(node.now().wall_ms))
+            await _release_claims(node)
+            await _set_profile_field(node, LEFT, instant_value(node.now().wall_ms))
         if not args["force"]:
             deadline_s = trio.current_time() + args["timeout"]
             try:
-                await _spread(context, args["timeout"])
+                await _wait_until_replicated(context, args["timeout"])
                 await _hand_over_files(node, deadline_s)
             except Unavailable:
-                await _say(node, LEFT, None)
+                await _set_profile_field(node, LEFT, None)
                 raise
             answer["sole_copies"] = 0
         answer["done"] = True
@@ -128,8 +131,8 @@ async def _hand_over_files(node: Node, deadline_s: float) -> None:
         await trio.sleep(_FILES_POLL_S)
 
 
-async def _give_back(node: Node) -> None:
-    """Release what this node's agents hold."""
+async def _release_claims(node: Node) -> None:
+    """Release the claims of this node's agents."""
     await node.settled()
     for task in node.tasks.claimed():
         replica = node.replica
@@ -139,8 +142,8 @@ async def _give_back(node: Node) -> None:
             await node.submit([ReleaseTask(task)], session=session_name(replica, agent))
 
 
-async def _spread(context: Context, timeout_s: float) -> None:
-    """Wait until somebody has all that was written here. Raises Unavailable."""
+async def _wait_until_replicated(context: Context, timeout_s: float) -> None:
+    """Wait until another member has all of this node's writes. Raises Unavailable."""
     if context.node.replica.writer.standing.why_revoked():
         return
     await context.node.seal()
@@ -151,6 +154,6 @@ async def _spread(context: Context, timeout_s: float) -> None:
             await trio.sleep(_POLL_S)
         return
     raise Unavailable(
-        f"no member has all that was written here after {timeout_s:g} s",
-        hint="`mesh peers` says what stands in the way; or give that up: --force",
+        f"no member has all of this node's writes after {timeout_s:g} s",
+        hint="check the connections with `mesh peers`, or abandon the unsent writes with --force",
     )

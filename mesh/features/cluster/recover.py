@@ -1,4 +1,4 @@
-"""Taking a mesh over by its recovery code, when the founder's key is lost or stolen."""
+"""The `recover` operation: take over a mesh whose founder's key is lost or stolen."""
 
 from __future__ import annotations
 
@@ -32,39 +32,42 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     node = context.node
     await node.settled()
     genesis = node.replica.held.ledger.genesis
-    assert genesis is not None, "a node that runs holds the genesis"
+    assert genesis is not None, "a running node has the genesis entry"
     if not any(genesis.recovery):
         raise Precondition(
             "this mesh was founded without a recovery code",
-            hint="a steward can let in and put out those whom others let in: mesh roles",
+            hint="a steward can still invite and revoke members; see `mesh roles`",
         )
     try:
         signer = recovery_key(args["code"] or "")
     except TicketError as error:
         raise UsageError(str(error), hint="it was shown once, by `mesh init`") from None
     if signer.public in genesis.roots or not genesis.is_root(signer.public):
-        raise Denied("this is the recovery code of another mesh", hint="mesh status names this one")
+        raise Denied(
+            "this is the recovery code of another mesh",
+            hint="`mesh status` shows which mesh this is",
+        )
     replica, now = node.replica, node.now()
     if replica.writer.blocked:
-        raise Precondition(replica.writer.blocked, hint="mesh doctor says what to do")
+        raise Precondition(replica.writer.blocked, hint="run mesh doctor")
     if replica.held.ledger.retires(replica.author):
         raise Precondition(
-            "this node's own key is the one that has given way", hint="take over on another member"
+            "this node's key was retired by a recovery", hint="run the recovery on another member"
         )
     if (signer.public, LANE_AUTHORITY) in replica.forked():
         raise Precondition(
-            "two machines have used this code without knowing of each other: it counts no more",
-            hint="a steward can let in and put out those whom others let in: mesh roles",
+            "the code is no longer valid: two machines used it concurrently",
+            hint="a steward can still invite and revoke members; see `mesh roles`",
         )
     if not args["alone"] and not _hears_others(context):
         raise Precondition(
-            "no other member is connected, and somebody may be taking the mesh over there",
-            hint="start another one (mesh up); if you know that nobody does: --alone",
+            "no other member is connected, so a recovery on another member cannot be ruled out",
+            hint="start another member (`mesh up`), or use --alone if nobody else is recovering",
         )
     since_ms = since_of(args["since"], now.wall_ms)
     plan = takeover_of(replica.held, signer.public, replica.author, since_ms)
     if not plan.out and _leads_by(replica, signer.public):
-        raise Precondition("this node leads the mesh already", hint="see who is in: mesh peers")
+        raise Precondition("this node already leads the mesh", hint="list the members: mesh peers")
     label = context.labels()
     answer: RecoverResult = {
         "name": node.name,
@@ -82,7 +85,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
 
 
 def _hears_others(context: Context) -> bool:
-    """Whether another member than the founder is connected, or there is none."""
+    """Whether a member other than the founder is connected, or no such member exists."""
     ledger = context.node.replica.held.ledger
     others = set(ledger.members()) - ledger.links.roots - {context.node.node_key}
     peers = status_of(context)["peers"]
@@ -91,7 +94,7 @@ def _hears_others(context: Context) -> bool:
 
 
 def _leads_by(replica: Replica, key: NodeKey) -> bool:
-    """Whether this node has taken the mesh over, by the recovery key *key*, and still leads it."""
+    """Whether this node took over the mesh with the recovery key *key* and still leads it."""
     ledger = replica.held.ledger
     granted = (act for act in ledger.grants_held(replica.author) if act.header.author == key)
     return any(act.counts and not ledger.cuts_of(act.id) for act in granted)

@@ -1,4 +1,4 @@
-"""The operation `upgrade`: who runs which version, and what would not work between them."""
+"""The `upgrade` operation: the members' versions and their incompatibilities."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from mesh.swarm.heartbeats import FEATURE_BEATS
 from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
 
-#: What somebody does not do whose version lacks a feature.
+#: The consequence of each feature that a peer's version may lack.
 _LACKS: Final = {
-    FEATURE_BEATS: "sees neither claims nor revocations, and tells nobody who is alive",
-    FEATURE_LOANS: "lends no log: who joins a large mesh through it waits for minutes",
-    FEATURE_STATES: "lends its log only whole: who joins a very large mesh through it waits longer",
+    FEATURE_BEATS: "ignores claims and revocations, and sends no heartbeats",
+    FEATURE_LOANS: "has no bulk transfer: joining a large mesh through it takes minutes",
+    FEATURE_STATES: "transfers only its whole log: joining a very large mesh through it is slower",
     FEATURE_FILES: "does not store, fetch or relay attached files",
     FEATURE_CONFIRM: "does not confirm claims: under load a task may start twice",
     FEATURE_PROGRESS: "shows the progress of newer nodes up to two minutes late",
@@ -47,10 +47,10 @@ class UpgradeResult(TypedDict):
 
 
 async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
-    """Each member with its version, if it is connected, and what does not work with this node."""
+    """List each member with its version, if connected, and its incompatibilities with this node."""
     if not args["check"]:
         raise UsageError(
-            "nothing is installed from here",
+            "this command only checks versions; it installs nothing",
             hint="mesh upgrade --check; then upgrade the package, mesh down, mesh up",
         )
     node, replica = context.node, context.node.replica
@@ -72,7 +72,7 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
 
 
 def _refused(status: NodeStatus) -> dict[str, list[str]]:
-    """Who has ended a link because the two have no version of the protocol in common."""
+    """Return the goodbye texts of peers that disconnected for lack of a common protocol version."""
     return {
         each["node_id"]: [each["text"]]
         for each in status["goodbyes"]
@@ -81,15 +81,15 @@ def _refused(status: NodeStatus) -> dict[str, list[str]]:
 
 
 def differences(hello: Hello) -> list[str]:
-    """What does not work between this version and the one that has said *hello*."""
-    found = [text for bit, text in _LACKS.items() if not hello.features & bit]
+    """Return the incompatibilities between this version and the sender of *hello*."""
+    problems = [text for bit, text in _LACKS.items() if not hello.features & bit]
     if hello.features & ~FEATURES or hello.proto_max > PROTO_MAX:
-        found.append("can more than this node: upgrade this one")
+        problems.append("has newer features than this node: upgrade this one")
     if hello.rules != RULES_VERSION:
         older = "it" if hello.rules < RULES_VERSION else "this one"
-        found.append(
-            f"judges by other rules, so the two may show different things: upgrade {older}"
+        problems.append(
+            f"validates by different rules, so the two may show different state: upgrade {older}"
         )
     if hello.proto_max < PROTO_MIN or hello.proto_min > PROTO_MAX:
-        found.append("speaks another protocol, so there is no link")
-    return found
+        problems.append("uses an incompatible protocol, so the two cannot connect")
+    return problems

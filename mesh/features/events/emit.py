@@ -1,4 +1,4 @@
-"""What agents say of themselves, and of what has happened to them."""
+"""Operations with which agents register themselves and emit custom events."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import node_value
 from mesh.worknode.view import WorknodeSummary
 
-#: The birth key of the folder of what agents have told, below the root.
+#: The creation key of the folder of emitted events under the root.
 FOLDER: Final = "events"
 
 
 async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary:
-    """Make the caller's agent before its first claim, and say what it is."""
+    """Create or update the caller's agent, which its first claim would otherwise create."""
     node, session = context.node, context.session
     replica = node.replica
     agent = agent_of(replica, replica.author, session_id(session))
@@ -42,10 +42,9 @@ async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary
 
 async def emit(context: Context, args: EmitArgs) -> WorknodeSummary:
     """
-    Tell everybody of something that no change of a Worknode says.
+    Emit a custom event.
 
-    It is a Worknode of its own, so that it reaches those who are away now, and its creation is the
-    event.
+    The event is the creation of a Worknode, so it also reaches nodes that are offline now.
     """
     replica = context.node.replica
     about = resolve(replica, args["about"]) if args["about"] else None

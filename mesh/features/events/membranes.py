@@ -1,10 +1,10 @@
 """
-Membranes: which events of a place are told to who follows from outside, and which it takes in.
+Membranes: filters on the events that leave or enter a subtree.
 
-Whoever asks for events as they are seen from outside hears of each place only what its membrane
-lets pass, under the names that it gives. It keeps noise in and is no wall: every member holds all
-of the log. Inward it is a check: `mesh emit` about something within is refused unless it is
-accepted.
+A subscriber that asks for the outside view receives only the events that each membrane passes,
+under the names that it assigns. This reduces noise and is not a security boundary: every member
+stores the whole log. Inbound, `mesh emit` about an item in the subtree is refused unless the
+membrane accepts that event.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, id_text, node_of, to_json
 from mesh.worknode.view import kind_of
 
-#: The register of a place, in the namespace that asks for PLAN.
+#: The register that stores a membrane, in the namespace that requires PLAN.
 FIELD: Final = "_membrane"
-#: Rules of one kind that a membrane has. A guess.
+#: Maximum number of rules of each kind per membrane. An estimate.
 RULES_MAX: Final = 64
-#: What a swarm lets pass that has none of its own.
+#: The events that leave a swarm that has no membrane of its own.
 _OF_SWARMS: Final = ("task.completed", "task.failed")
 
 
@@ -63,10 +63,10 @@ class MembraneView(MembraneRules):
 @frozen
 class Membrane:
     """
-    What one place says.
+    The rules of one membrane.
 
-    `passes` are patterns of types, `renames` and `accepts` are by type: its name outside, and the
-    fields that its data must have.
+    `passes` holds event type patterns. `renames` maps a type to its outside name, and `accepts`
+    maps a type to the fields that its data must have.
     """
 
     place: WorknodeId
@@ -78,7 +78,7 @@ class Membrane:
     accepts: dict[str, tuple[str, ...]]
 
     def as_json(self) -> MembraneRules:
-        """What its register holds."""
+        """Return the rules as they are stored in the register."""
         return {
             "version": self.version,
             "pass": list(self.passes),
@@ -90,7 +90,7 @@ class Membrane:
 
 
 def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
-    """The membrane of a place: its own, or that of swarms; what cannot be read is none."""
+    """Return a Worknode's own membrane, or the swarm default. Malformed rules are ignored."""
     match to_json(look(replica, place).register(NS_PLAN, FIELD)):
         case {
             "version": int(version),
@@ -119,7 +119,7 @@ def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
 def _between(
     replica: Readable, worknode_id: WorknodeId, under: WorknodeId | None
 ) -> Iterator[Membrane]:
-    """Those that stand between *worknode_id* and who follows at *under*, the innermost first."""
+    """Return the membranes between *worknode_id* and a subscriber at *under*, innermost first."""
     for place in (worknode_id, *above(replica.store, worknode_id)):
         if place in {under, replica.store.root}:
             return
@@ -133,7 +133,7 @@ def _between(
 def seen_outside(
     context: Context, event: Event, told: EventView, under: WorknodeId | None
 ) -> EventView | None:
-    """What *told* is to who follows at *under*; None if it does not pass."""
+    """Return the event as a subscriber at *under* sees it, or None if it is filtered out."""
     replica = context.node.replica
     subject, found = event.node, told.copy()
     if event.type == "node.created" and (emitted := _emitted(replica, event.node)) is not None:
@@ -155,13 +155,13 @@ def seen_outside(
 
 
 def subject_of(replica: Readable, event: Event) -> WorknodeId:
-    """The Worknode that an event is about: of what was emitted not the report of it."""
+    """Return the Worknode that an event is about; for an emitted event, not its own record."""
     emitted = _emitted(replica, event.node) if event.type == "node.created" else None
     return event.node if emitted is None else emitted[0]
 
 
 def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, str, Json] | None:
-    """Of what `mesh emit` has made: what it is about, its type and its data."""
+    """Return the subject, type and data of a record that `mesh emit` created."""
     if replica.store.parent(worknode_id) != folder_named(replica.store, "events"):
         return None
     sight = look(replica, worknode_id)
@@ -179,10 +179,10 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
 
 def refuse_foreign(context: Context, about: WorknodeId, name: str, data: Json) -> None:
     """
-    Refuse an event that a place above *about* does not take.
+    Refuse an event that a membrane above *about* does not accept.
 
     Raises:
-        Precondition: It accepts none of that type, or one of its fields is missing.
+        Precondition: The type is not accepted, or a required field is missing.
     """
     replica = context.node.replica
     for membrane in _between(replica, about, None):
@@ -192,11 +192,14 @@ def refuse_foreign(context: Context, about: WorknodeId, name: str, data: Json) -
         fields = membrane.accepts.get(name)
         if fields is None:
             known = ", ".join(sorted(membrane.accepts))
-            raise Precondition(f"{place} takes no {name!r:.60}", hint=f"it takes {known}")
+            raise Precondition(
+                f"{place} does not accept the event {name!r:.60}", hint=f"it accepts {known}"
+            )
         missing = [one for one in fields if not isinstance(data, dict) or one not in data]
         if missing:
             raise Precondition(
-                f"{place} takes {name} with {', '.join(fields)}", hint=f"add {', '.join(missing)}"
+                f"{place} accepts {name} only with {', '.join(fields)}",
+                hint=f"add {', '.join(missing)}",
             )
 
 
@@ -204,13 +207,15 @@ def refuse_foreign(context: Context, about: WorknodeId, name: str, data: Json) -
 
 
 async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
-    """The rules of a place, in the place of those before, with the next version."""
+    """Replace the membrane of a subtree and increment its version."""
     replica, place = context.node.replica, resolve(context.node.replica, args["node"])
     if place == replica.store.root:
-        raise UsageError("nobody follows from outside of everything", hint="name a place below it")
+        raise UsageError("the root cannot have a membrane", hint="name an item below it")
     for name in ("pass", "rename", "drop", "accept"):
         if len(args[name]) > RULES_MAX:
-            raise UsageError(f"{len(args[name])} rules of --{name}", hint=f"up to {RULES_MAX}")
+            raise UsageError(
+                f"too many --{name} rules: {len(args[name])}", hint=f"use at most {RULES_MAX}"
+            )
     if args["where"]:
         Predicate(args["where"], door_of(context))
     known = membrane_at(replica, place)
@@ -237,7 +242,7 @@ def _shown(context: Context, membrane: Membrane) -> MembraneView:
 
 
 async def show(context: Context, args: MembraneShowArgs) -> list[MembraneView]:
-    """The membranes around a Worknode, the innermost first."""
+    """List the membranes around a Worknode, innermost first."""
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
     return [_shown(context, one) for one in _between(replica, worknode_id, None)]
@@ -248,7 +253,7 @@ async def remove(context: Context, args: MembraneRemoveArgs) -> MembraneView:
     place = resolve(replica, args["node"])
     known = membrane_at(replica, place)
     if known is None or look(replica, place).register(NS_PLAN, FIELD) is None:
-        raise NotFound("it has no membrane of its own", hint="mesh membrane show NODE")
+        raise NotFound("the item has no membrane of its own", hint="mesh membrane show ITEM")
     write = SetRegister(place, NS_PLAN, FIELD, None)
     await context.submit([write])
     return _shown(context, known)

@@ -1,4 +1,4 @@
-"""What happens, as it happens: a stream of events for people and agents who follow."""
+"""The `watch` operation: a live stream of events."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
 from mesh.worknode.view import Views
 
-#: So often a follower who wants to know is told that nothing has happened. A guess: proxies and
-#: phones cut what is silent for a minute.
+#: The keepalive interval for subscribers that ask for one. An estimate: proxies and phones drop
+#: connections that are idle for a minute.
 MARK_S: Final = 20.0
 _key: Final = attrgetter("key")
 
@@ -42,7 +42,7 @@ class WatchResult(TypedDict):
 
 @define(eq=False)
 class Following:
-    """Events as documents, for one who asks for the next; see `Subscription`."""
+    """A pull-based stream of event documents; see `Subscription`."""
 
     _context: Context
     _types: frozenset[str]
@@ -54,10 +54,10 @@ class Following:
 
     @classmethod
     def begin(cls, context: Context, args: WatchArgs) -> Following:
-        """Follow what the arguments of `watch` name. Close it: it takes a subscriber's place."""
+        """Subscribe with the arguments of `watch`. Close the result to free its subscriber slot."""
         if not context.is_running:
             raise Precondition(
-                "the node is not running, so nothing happens", hint="start it: mesh up"
+                "the node is not running, so there are no events to watch", hint="start it: mesh up"
             )
         under = resolve(context.node.replica, args["node"]) if args["node"] else None
         events = context.node.subscribe(args["cursor"])
@@ -72,11 +72,11 @@ class Following:
 
     @property
     def cursor(self) -> int:
-        """Of the last event that was looked at."""
+        """The position of the last event examined."""
         return self._events.cursor
 
     async def next(self) -> EventView | StreamNotice:
-        """The next event that is wanted; a reset always is, and a mark where they are."""
+        """Return the next matching event, a reset, or a keepalive if those were requested."""
         found = None
         if self._is_begun or not self._has_marks:
             with trio.move_on_after(MARK_S if self._has_marks else math.inf):
@@ -107,7 +107,7 @@ class Following:
 
 
 async def watch(context: Context, args: WatchArgs) -> WatchResult:
-    """Tell events until the caller goes away; `limit` ends it before, for scripts."""
+    """Stream events until the caller disconnects or `limit` events have been sent."""
     with closing(Following.begin(context, args)) as following:
         told = 0
         while args["limit"] is None or told < args["limit"]:
@@ -119,10 +119,10 @@ async def watch(context: Context, args: WatchArgs) -> WatchResult:
 
 def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
     """
-    Whether an event is of *under* or of something below it: now, or as it happened.
+    Whether an event concerns the subtree *under*, now or at the time of the event.
 
-    Who follows a project hears of what leaves it. What stands nowhere now may have stood there.
-    Cost: O(depth); where it is not below now, O(its moves) as well.
+    A subscriber therefore also sees items leave the subtree. A Worknode that has no position now
+    may have been in it. Cost: O(depth), plus O(its moves) if it is not in the subtree now.
     """
     is_nowhere = True
     for place in _places(store, event):
@@ -133,12 +133,12 @@ def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
 
 
 def _places(store: Store, event: Event) -> Iterator[WorknodeId]:
-    """The Worknode itself if it has a place; where it stood before the event, and after it."""
+    """Yield the Worknode if it is in the tree, and its parents before and after the event."""
     if event.node == store.root or store.parent(event.node) is not None:
         yield event.node
     birth, record = store.births.get(event.node), store.worknodes.get(event.node)
     moves = record.moves.values() if record is not None else ()
-    # No sort: one Worknode may be moved thousands of times, and each of these is an event.
+    # Avoid sorting: a Worknode may be moved thousands of times, and each move is an event.
     before = max((move for move in moves if move.key[0] < event.hlc), key=_key, default=None)
     if before is not None:
         yield before.parent
@@ -165,7 +165,7 @@ def _shown(replica: Replica, views: Views, event: Event) -> EventView:
 
 def _data(event: Event) -> Json:
     if isinstance(event.data, bytes):
-        # The new parent, called as everywhere else.
+        # The new parent, in the usual id format.
         return TRASH_NAME if event.data == TRASH else id_text(WorknodeId(event.data))
     if isinstance(event.data, tuple):
         return [item.hex() if isinstance(item, bytes) else to_json(item) for item in event.data]

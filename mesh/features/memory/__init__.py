@@ -1,1 +1,8 @@
-"""Decisions, notes and messages."""
+"""
+Shared memory: decisions, known errors, notes and messages.
+
+Each record is an ordinary Worknode, so it replicates and is authorized like a task. Errors are
+keyed by a fingerprint, so that two machines that meet the same error update one record and can
+reuse each other's fixes. Every node builds its own in-memory full-text index (`index`); nothing
+derived is stored.
+"""

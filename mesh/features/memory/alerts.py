@@ -18,7 +18,7 @@ from mesh.worknode.view import kind_of
 
 
 async def open_escalations(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
-    """Return the alerts about a task that nobody has ended. Cost: O(alerts)."""
+    """Return the unresolved escalations of a task. Cost: O(alerts)."""
     candidates: Iterable[WorknodeId]
     if context.is_running:
         candidates = (await recollection(context.node)).by_kind.get(KIND, ())
@@ -36,7 +36,7 @@ async def open_escalations(context: Context, task_id: WorknodeId) -> list[Workno
 
 
 def is_open_escalation(replica: Readable, alert: WorknodeId) -> bool:
-    """Whether *alert* is an escalation that is neither over nor archived."""
+    """Whether *alert* is an escalation that is neither resolved nor archived."""
     sight = look(replica, alert)
     return (
         sight.register(NS_PLAIN, ESCALATES) is True

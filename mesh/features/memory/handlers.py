@@ -1,4 +1,4 @@
-"""Operations on what is remembered: decisions, errors with what mended them, and notes."""
+"""Operations that record and search decisions, errors with their fixes, and notes."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text
 from mesh.worknode.view import Authorship, WorknodeSummary
 
-#: The birth key of the folder of what is remembered, below the root.
+#: The creation key of the memory folder under the root.
 FOLDER: Final = "memory"
-#: After so many errors others get their turn.
+#: Errors to process between checkpoints.
 _TURN: Final = 200
 _TITLE_CHARACTERS: Final = 120
-#: Of a longer message its end is kept.
+#: Longer error messages are truncated, keeping the end.
 _ERROR_CHARACTERS_MAX: Final = 8_000
 _DECISION: Final = ("question", "choice", "rationale", "made_by")
 _ERROR: Final = ("error", "fix", "root_cause", "file")
@@ -78,7 +78,7 @@ class SimilarError(RememberedView):
 
 
 def remembered_view(context: Context, node: WorknodeId) -> RememberedView:
-    """What it is called, what it says, and who said it when."""
+    """Return a record's title, content, author and time."""
     view = context.view(node)
     fields = {name: view["fields"].get(name) for name in _FIELDS.get(view["kind"], _NOTE)}
     return {**context.views().brief(node), **cast("_MemoryFields", fields), **view["created"]}
@@ -97,9 +97,10 @@ async def _keep(
     key: bytes | None = None,
 ) -> WorknodeId:
     """
-    Write it down below `under`, or in the mesh's folder; with *key* what is there is amended.
+    Store a record under `under` or in the memory folder; with *key*, update an existing one.
 
-    It is related to the tasks that the caller holds, so that whoever goes on with them is told.
+    The record is related to the caller's claimed tasks, so that the next agent to work on them sees
+    it.
     """
     replica = context.node.replica
     held = held_by(context, Caller.of(context))
@@ -109,8 +110,8 @@ async def _keep(
         zone=LocalZone(),
         find=partial(resolve, replica),
     )
-    said = {name: value for name, value in fields.items() if value not in (None, (), [])}
-    said["related"] = [id_text(task) for task in held]
+    args = {name: value for name, value in fields.items() if value not in (None, (), [])}
+    args["related"] = [id_text(task) for task in held]
 
     def composed(parent: WorknodeId) -> tuple[WorknodeId, list[Write]]:
         nonce = None if key is not None else os.urandom(NONCE_BYTES)
@@ -120,14 +121,14 @@ async def _keep(
             parent=parent,
             kind=kind,
             title=title,
-            fields=said,
+            fields=args,
             key=key,
             nonce=nonce,
         )
         if not replica.store.exists(made.node):
             return made.node, list(made.writes)
-        new = {name: value for name, value in said.items() if name != "related"}
-        more = [("related", one) for one in said["related"]]
+        new = {name: value for name, value in args.items() if name != "related"}
+        more = [("related", one) for one in args["related"]]
         return made.node, list(update_writes(door, kind, made.node, set=new, add=more))
 
     if under:
@@ -140,14 +141,14 @@ async def _keep(
     except Denied:
         if not held:
             raise
-        # Whoever may work below one project only says it there.
+        # A caller whose grant covers only one project stores the record there.
         node, writes = composed(held[0])
         await context.submit(writes)
     return node
 
 
 def held_by(context: Context, caller: Caller) -> list[WorknodeId]:
-    """Tasks that *caller* holds, the most urgent first."""
+    """Return the tasks that *caller* has claimed, most urgent first."""
     replica = context.node.replica
     found = []
     for task in context.node.tasks.claimed():
@@ -158,7 +159,7 @@ def held_by(context: Context, caller: Caller) -> list[WorknodeId]:
 
 
 def who_says(context: Context) -> str:
-    """The caller as others see it called."""
+    """Return the caller's display name."""
     caller, replica = Caller.of(context), context.node.replica
     known = agent_name(replica, agent_of(replica, caller.author, caller.session))
     label, name = sessions.label(context.session), context.node.name
@@ -166,21 +167,21 @@ def who_says(context: Context) -> str:
 
 
 def comment_on(context: Context, node: WorknodeId, text: str) -> Append:
-    """The caller's words on *node*, with his name: the log shows at once only his machine's."""
+    """Build a comment on *node* that names the caller; the entry names only the machine."""
     who = [("author", who_says(context))] if context.session else []
     return Append(node, NS_COMMENT, "comments", (TAG_PAIRS, *who, ("text", text)))
 
 
 def title_from(text: str) -> str:
-    """Its first line, on which something stands. Raises UsageError if there is none."""
+    """Return the first non-blank line of *text*. Raises UsageError if there is none."""
     line = next((line.strip() for line in text.splitlines() if line.strip()), "")
     if not line:
-        raise UsageError("the text is empty", hint="say what is to be remembered")
+        raise UsageError("the text is empty", hint="pass the text to record")
     return line if len(line) <= _TITLE_CHARACTERS else line[: _TITLE_CHARACTERS - 1] + "…"
 
 
 async def decide(context: Context, args: DecideArgs) -> RememberedView:
-    """Record a decision; one that it supersedes is marked so."""
+    """Record a decision, and mark the one that it supersedes."""
     replica = context.node.replica
     old = resolve(replica, args["supersedes"]) if args["supersedes"] else None
     fields = {
@@ -209,15 +210,18 @@ async def remember(context: Context, args: RememberArgs) -> RememberedView:
 
 def _message(text: str | None) -> str:
     if text is None:
-        raise UsageError("no message was given", hint="as an argument, or by --file PATH or -")
+        raise UsageError(
+            "the error message is missing",
+            hint="pass it as an argument, or use --file PATH (- for standard input)",
+        )
     return text
 
 
 async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
     """
-    Record an error, with what mended it if that is known.
+    Record an error, with its fix if known.
 
-    The same error has the same key on every machine, so what two of them say of it meets.
+    The same error has the same key on every machine, so concurrent reports merge.
     """
     text = _message(args["text"])
     words = words_of(text)
@@ -231,7 +235,7 @@ async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
     }
     key = b"error:" + hashlib.blake2b(marks.encode(), digest_size=16).digest()
     node = await _keep(context, args["under"], "issue", title_from(headline(text)), fields, key=key)
-    # Whoever has brought a fix knows it.
+    # A caller that supplied a fix does not need it repeated.
     known = await known_fixes(context, text, but=node if args["fix"] else b"")
     return {**remembered_view(context, node), "known": known}
 
@@ -240,7 +244,7 @@ async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
 
 
 async def recall(context: Context, args: RecallArgs) -> list[RememberedView]:
-    """What has most of the words; without any the newest."""
+    """Return the best matches for the search terms, or the newest records if there are none."""
     memory = await recollection(context.node)
     kinds = KINDS if args["kind"] is None else {_KINDS[args["kind"]]}
     if args["text"]:
@@ -251,12 +255,12 @@ async def recall(context: Context, args: RecallArgs) -> list[RememberedView]:
     return [remembered_view(context, node) for node in found]
 
 
-#: What people call the kinds.
+#: Worknode kinds by their user-facing names.
 _KINDS: Final = {"decision": "decision", "error": "issue", "note": "document"}
 
 
 async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError]:
-    """Errors like that one, the most alike first."""
+    """Return similar errors, most similar first."""
     if args["matching"] is not None:
         return await _matching(context, args["matching"], args["limit"])
     text = _message(args["text"])
@@ -267,13 +271,13 @@ async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError
 
 
 async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarError]:
-    """Errors that *pattern* fits, the newest first. Cost: O(their text), whatever the pattern."""
+    """Return the errors that match *pattern*, newest first. Cost: O(text) for any pattern."""
     try:
         re2 = import_module("re2")
     except ImportError:
         raise Precondition(
             "patterns need the package google-re2",
-            hint="pipx inject worknode-mesh google-re2, then mesh down and mesh up; or give TEXT",
+            hint="pipx inject worknode-mesh google-re2, then mesh down and mesh up; or pass TEXT",
         ) from None
     options = re2.Options()
     options.case_sensitive, options.log_errors = False, False
@@ -281,7 +285,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
         fitting = re2.compile(pattern, options)
     except re2.error as error:
         raise UsageError(
-            f"{pattern!r:.80} is no pattern: {error}", hint="see RE2's syntax"
+            f"{pattern!r:.80} is not a valid pattern: {error}", hint="use RE2 syntax"
         ) from None
     memory = await recollection(context.node)
     await context.node.settled()
@@ -298,7 +302,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
 
 
 async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[RememberedView]:
-    """What has mended the same error before, from whichever machine it was said."""
+    """Return the fixes that any machine has recorded for the same error."""
     memory = await recollection(context.node)
     found = memory.alike(context.node.replica, text, 3, context.can_see)
     views = [remembered_view(context, node) for much, node in found if much >= SAME and node != but]

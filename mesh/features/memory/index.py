@@ -1,8 +1,8 @@
 """
-What the mesh remembers: decisions, errors and notes, found by their words.
+The memory index: full-text search over decisions, errors and notes.
 
-It follows the store as the backlog does. The words are in an index of SQLite that lives as long as
-the node: it is made of the replica, so there is nothing to keep or to repair.
+Like the backlog, it follows the store incrementally. The index is an in-memory SQLite database
+derived from the replica, so it needs no persistence or repair.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from mesh.worknode.search_index import texts
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import COMPLETED
 
-#: Kinds that are remembered.
+#: Kinds that are searchable.
 KINDS: Final = frozenset({"decision", "issue", "document", "report"})
-#: These are only listed, and not found by their words.
+#: Kinds that are listed but not searchable.
 LISTED: Final = frozenset({"message", "alert"})
-#: Messages that are compared word by word, of those that have most words in common. A guess.
+#: Maximum number of best full-text matches that are compared word by word. An estimate.
 CANDIDATES_MAX: Final = 200
-#: Completed tasks that are remembered, so that some may be archived.
+#: Recently completed tasks to track, with a margin for archived ones.
 ENDED_MAX: Final = 64
-#: Words of one question.
+#: Maximum number of terms per query.
 QUERY_WORDS_MAX: Final = 32
 _WORD: Final = re.compile(r"\w+")
 #: Thai, Japanese, Chinese and Korean, in which spaces do not separate all words.
@@ -58,12 +58,12 @@ def _spaced(text: str) -> str:
 
 @define(eq=False)
 class Recollection:
-    """What one store holds of such Worknodes."""
+    """The memory index of one store."""
 
     store: Store
-    #: By kind, each with the stamp of its creation.
+    #: Creation timestamps by kind and id.
     by_kind: dict[str, dict[WorknodeId, int]] = field(factory=dict, repr=False)
-    #: Tasks that were completed last, with when. To look at all of them takes too long.
+    #: Completion times of the latest tasks, cached because scanning all tasks is too slow.
     _ended: dict[WorknodeId, int] = field(factory=dict, repr=False)
     _changed: set[WorknodeId] = field(init=False, repr=False)
     _words: sqlite3.Connection = field(init=False, repr=False)
@@ -73,13 +73,13 @@ class Recollection:
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
         self._changed.update(self.store.worknodes)
-        # The garbage collector may close it, and runs in whatever thread it is needed.
+        # The garbage collector may close the connection from any thread.
         self._words = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
         weakref.finalize(self, self._words.close)
         self._words.execute(_TABLE)
 
     async def refresh(self, replica: Replica, tasks: Backlog, turns: Turns) -> None:
-        """Look at what has changed. Cost: O(changed)."""
+        """Index the Worknodes that have changed. Cost: O(changed)."""
         while not tasks.look_back(READ_AT_ONCE):
             await turns.next()
         while self._changed:
@@ -126,9 +126,9 @@ class Recollection:
     # -- asking ---------------------------------------------------------------------------------
 
     def latest(self, kinds: Iterable[str], count: int, visible: Visible) -> list[WorknodeId]:
-        """The newest of these kinds that stand in the tree."""
+        """Return the newest unarchived Worknodes of these kinds."""
         known = {n: at for kind in kinds for n, at in self.by_kind.get(kind, {}).items()}
-        # Some may be archived; to look at each one's place first would cost more.
+        # Try a small sample first: checking every record for being archived would cost more.
         for some in (4 * count, len(known)):
             newest = nlargest(some, known, key=known.__getitem__)
             found = [node for node in newest if visible(node) and not is_archived(self.store, node)]
@@ -137,7 +137,7 @@ class Recollection:
         return found[:count]
 
     def ended(self, count: int, visible: Visible = lambda _: True) -> list[WorknodeId]:
-        """The tasks that were completed last, of those that stand in the tree."""
+        """Return the most recently completed tasks that are not archived."""
         last = sorted(self._ended, key=self._ended.__getitem__, reverse=True)
         return [task for task in last if visible(task) and not is_archived(self.store, task)][
             :count
@@ -146,7 +146,7 @@ class Recollection:
     def search(
         self, text: str, kinds: Iterable[str], limit: int, visible: Visible
     ) -> list[WorknodeId]:
-        """Those that have most of the words of *text*, best first."""
+        """Return the records that match the most words of *text*, best first."""
         wanted = frozenset(kinds)
         found = self._matching(
             "{title text}", [_spaced(word) for word in _WORD.findall(text)], prefix="*"
@@ -156,7 +156,7 @@ class Recollection:
     def alike(
         self, replica: Replica, text: str, limit: int, visible: Visible
     ) -> list[tuple[float, WorknodeId]]:
-        """Errors like that of *text*, the most alike first, with how much."""
+        """Return errors similar to *text* with their scores, most similar first."""
         marks = words_of(text)
         found = []
         for node in filter(visible, self._matching("error", marks)):
@@ -171,7 +171,7 @@ class Recollection:
     def _matching(
         self, column: str, words: Iterable[str], *, prefix: str = ""
     ) -> Iterator[WorknodeId]:
-        # Quoted, no word is an operator of the index.
+        # Quote each word so that it cannot be read as a query operator.
         asked = " OR ".join(f'"{word}"{prefix}' for word in list(words)[:QUERY_WORDS_MAX])
         if not asked:
             return
@@ -185,7 +185,7 @@ class Recollection:
 
 
 async def recollection(node: Node, turns: Turns | None = None) -> Recollection:
-    """What *node* remembers now."""
+    """Return the up-to-date memory index of *node*."""
     replica = node.replica
     found = node.services.find(Recollection)
     if found is None or found.store is not replica.store:

@@ -1,7 +1,8 @@
 """
-Messages between agents and people, and the word of who has read them.
+Messages between agents and people, with read receipts.
 
-One goes to an agent, to all on a machine, to everybody, or to whoever holds a task, now or later.
+A message is addressed to an agent, a machine, everyone, or the current and future holders of a
+task.
 """
 
 from __future__ import annotations
@@ -32,17 +33,17 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
 
-#: The birth key of the folder of messages, below the root.
+#: The creation key of the messages folder under the root.
 FOLDER: Final = "messages"
-#: Messages among which the unread ones are looked for, the newest.
+#: Only this many of the newest messages are checked for being unread.
 RECENT_MAX: Final = 200
 EVERYBODY: Final = "all"
 #: The address of questions. Agents are not interrupted by them, but `inbox` lists them to anyone.
 PEOPLE: Final = "people"
 _TO, _FROM, _READ = "recipients", "sender", "read_by"
-#: Where an answer goes: the agent that the sender is, though it may have claimed nothing yet.
+#: The reply address: the sender's agent id, even if it has not claimed anything yet.
 _ANSWERS: Final = "_answers_to"
-#: What who gets it was called: of such an agent nothing else says so.
+#: The recipient's display name, which is recorded nowhere else for such an agent.
 _CALLED: Final = "_called"
 
 
@@ -62,7 +63,7 @@ MessageView = TypedDict(
 
 
 async def tell(context: Context, args: TellArgs) -> MessageView:
-    """Write a message to whom it names."""
+    """Send a message."""
     replica = context.node.replica
     address, called = await address_of(context, args["to"])
     caller = Caller.of(context)
@@ -86,12 +87,12 @@ async def tell(context: Context, args: TellArgs) -> MessageView:
 
 async def address_of(context: Context, text: str) -> tuple[str, str]:
     """
-    Where a message to *text* goes, and what that is called.
+    Resolve a recipient to its address and display name.
 
-    The id of an agent or a task, the key of a machine, `all`, or a person as `@NAME`.
+    The address is an agent or task id, a machine's key, `all`, or `@NAME` for a person.
 
     Raises:
-        NotFound: Nobody is called so.
+        NotFound: No recipient has that name.
     """
     node, replica = context.node, context.node.replica
     if searchable(text) == EVERYBODY or (text.startswith(PERSON) and text != PERSON):
@@ -101,7 +102,7 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
         id_text(one): title_of(replica, one) for one in replica.store.siblings(folder(replica))
     }
     agents |= await _senders(context)
-    # As it is written first: two may differ only in the case of their letters.
+    # Try an exact match first, because two names may differ only in case.
     for same in (str, searchable):
         for key, name in machines.items():
             if same(text) in {same(name), key.hex()}:
@@ -113,13 +114,13 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
         return id_text(resolve(replica, text)), text
     except NotFound:
         raise NotFound(
-            f"nobody is called {text!r:.80}",
+            f"no recipient is named {text!r:.80}",
             hint="name an agent (mesh agents), a machine (mesh peers), a task, @PERSON, or all",
         ) from None
 
 
 async def _senders(context: Context) -> dict[str, str]:
-    """Who has sent messages of late: the address of each, and what it is called."""
+    """Return the display names of recent senders, by address."""
     memory = await recollection(context.node)
     found: dict[str, str] = {}
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
@@ -131,7 +132,7 @@ async def _senders(context: Context) -> dict[str, str]:
 
 
 async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
-    """The caller's unread messages, which are marked as read by it; or those that it has sent."""
+    """Return the caller's unread messages and mark them as read, or list its sent messages."""
     me = who_says(context)
     if args["sent"]:
         memory = await recollection(context.node)
@@ -155,7 +156,7 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
 
 
 async def unread(context: Context, *, with_questions: bool = False) -> list[WorknodeId]:
-    """Messages to the caller that it has not read, the newest first."""
+    """Return the caller's unread messages, newest first."""
     memory = await recollection(context.node)
     replica, caller = context.node.replica, Caller.of(context)
     mine = {EVERYBODY, caller.author.hex()}
@@ -177,7 +178,7 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
 
 
 def message_view(context: Context, message: WorknodeId) -> MessageView:
-    """A message with the names of whom it is from and to, and who has read it."""
+    """Describe a message with the names of its sender, recipient and readers."""
     view = context.view(message)
     fields = view["fields"]
     return {
@@ -193,7 +194,7 @@ def message_view(context: Context, message: WorknodeId) -> MessageView:
 
 
 def _name(context: Context, message: WorknodeId, address: str) -> str:
-    """What people call an address of *message*."""
+    """Return the display name for an address in *message*."""
     replica = context.node.replica
     if address in {EVERYBODY, PEOPLE} or address.startswith(PERSON):
         return address
@@ -205,4 +206,4 @@ def _name(context: Context, message: WorknodeId, address: str) -> str:
         called = look(replica, message).register(NS_PLAIN, _CALLED)
         return called if isinstance(called, str) else address[:8]
     name = title_of(replica, node)
-    return name if kind_of(replica.store, node) == "agent" else f"who holds {name}"
+    return name if kind_of(replica.store, node) == "agent" else f"the holder of {name}"

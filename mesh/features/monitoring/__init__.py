@@ -1,1 +1,7 @@
-"""How this node does: figures for people and machines, checks, and alerts."""
+"""
+Monitoring: metrics, health checks and alerts.
+
+`stats` collects a node's metrics and `metric_formats` exports them. While the node runs, `monitor`
+repeats the health checks in `checks`. Their problems pass through the state machine in `alerts`,
+which suppresses repeats and flapping, and are then delivered to the configured `channels`.
+"""

@@ -1,4 +1,4 @@
-"""When somebody is told: once for each cause, and not again and again while it comes and goes."""
+"""Alert deduplication: one alert per cause, with no repeats while a problem flaps."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Alert:
-    """What people are told: that something is wrong, or that it is over."""
+    """A notification that a problem has started or ended."""
 
     check: str
     severity: str
@@ -26,20 +26,20 @@ class Alert:
 class _Cause:
     problem: Problem
     since_s: float
-    #: When people were told last.
-    told_s: float | None = None
+    #: When the last alert was sent.
+    alerted_s: float | None = None
     is_told: bool = False
     is_there: bool = True
 
 
 @define
 class Alerts:
-    """A machine: findings in, alerts out. Times are of one clock that only goes on."""
+    """A state machine that turns check results into alerts. Times come from a monotonic clock."""
 
     _causes: dict[tuple[str, str], _Cause] = field(factory=dict)
 
     def take(self, check: Check, problems: Iterable[Problem], now_s: float) -> list[Alert]:
-        """What is to be told now that *check* has found *problems*, or none."""
+        """Record the *problems* that *check* found, if any, and return the alerts to send."""
         found: list[Alert] = []
         present = {(check.name, problem.subject): problem for problem in problems}
         for key, problem in present.items():
@@ -47,9 +47,9 @@ class Alerts:
             if not cause.is_there:
                 cause.since_s, cause.is_there = now_s, True
             cause.problem = problem
-            is_cool = cause.told_s is None or now_s - cause.told_s >= check.cool_down_s
+            is_cool = cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s
             if not cause.is_told and is_cool and now_s - cause.since_s >= check.after_s:
-                cause.is_told, cause.told_s = True, now_s
+                cause.is_told, cause.alerted_s = True, now_s
                 found.append(Alert(check.name, check.severity, problem))
         for key, cause in list(self._causes.items()):
             if key[0] != check.name or key in present:
@@ -57,6 +57,6 @@ class Alerts:
             if cause.is_told:
                 found.append(Alert(check.name, check.severity, cause.problem, is_over=True))
             cause.is_told = cause.is_there = False
-            if cause.told_s is None or now_s - cause.told_s >= check.cool_down_s:
+            if cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s:
                 del self._causes[key]
         return found

@@ -1,4 +1,4 @@
-"""What is looked at while a node runs: how often, how long it may take, how bad a finding is."""
+"""The health checks of a running node, with their intervals, timeouts and severities."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from mesh.observe.processes import lives, own_memory
 from mesh.storage.worker_registry import registrations
 
 Severity = Literal["low", "medium", "high", "critical"]
-#: A node that takes more has grown beyond what a usual mesh needs.
+#: Memory use above this is more than a typical mesh needs.
 MEMORY_BYTES_MAX: Final = 500 * 1024 * 1024
-#: What each entry of a large mesh may add to that; a million take 500 MB with their tasks.
+#: Extra memory allowed per entry; a million entries and their tasks take 500 MB.
 _MEMORY_OF_ENTRY: Final = 512
-#: A disk with less is about to be full. A guess: a day of a busy mesh.
+#: With less free space the disk is nearly full. An estimate of one day's writes in a busy mesh.
 SPACE_BYTES_MIN: Final = 64 * 1024 * 1024
-#: A restored home waits for its peers before it writes; after this time somebody should know.
+#: A restored home waits for its peers before writing; report it if that takes longer than this.
 BLOCKED_S: Final = 600.0
 
 Look = Callable[[Node, str], Awaitable[list[Problem]]]
@@ -37,17 +37,17 @@ Look = Callable[[Node, str], Awaitable[list[Problem]]]
 @frozen
 class Check:
     """
-    One of them.
+    A health check.
 
     Attributes:
-        name: As it is shown.
-        look: Finds what is wrong; is told the folder of back-ups.
-        every_s: Between two looks.
-        time_s: A look that takes longer is a finding itself.
-        is_critical: Whether the node is of no use while it fails.
-        severity: Of its alerts.
-        after_s: How long it has to be so before there is an alert.
-        cool_down_s: Between two alerts for the same.
+        name: The display name.
+        look: Returns the problems found; receives the backup folder.
+        every_s: The interval between runs.
+        time_s: The timeout; exceeding it is itself a problem.
+        is_critical: Whether the node is unusable while the check fails.
+        severity: The severity of its alerts.
+        after_s: How long a problem must persist before it raises an alert.
+        cool_down_s: The minimum time between alerts for the same problem.
     """
 
     name: str
@@ -61,8 +61,8 @@ class Check:
 
 
 async def _node(node: Node, _: str) -> list[Problem]:
-    # Whatever is shown is on disk then: the engine turns, and so does the disk. If they do not, it
-    # takes too long, which whoever asks finds.
+    # This returns once all visible state is on disk, which proves that the engine and the disk
+    # respond. If they do not, the caller's timeout reports it.
     await node.settled()
     return []
 
@@ -70,8 +70,8 @@ async def _node(node: Node, _: str) -> list[Problem]:
 async def _storage(node: Node, _: str) -> list[Problem]:
     if node.failure is None:
         return []
-    remedy = "free space, or repair the disk; writing goes on by itself"
-    return [Problem("", f"the disk takes nothing: {node.failure.message}", remedy)]
+    remedy = "free up space or repair the disk; writing resumes automatically"
+    return [Problem("", f"cannot write to the disk: {node.failure.message}", remedy)]
 
 
 async def _space(node: Node, _: str) -> list[Problem]:
@@ -79,22 +79,28 @@ async def _space(node: Node, _: str) -> list[Problem]:
     if free >= SPACE_BYTES_MIN:
         return []
     found = f"{free >> 20} MiB are free on the disk of {node.home.path}"
-    return [Problem("", found, "free space: writing ends without")]
+    return [Problem("", found, "free up space, or the node will stop writing")]
 
 
 async def _memory(node: Node, _: str) -> list[Problem]:
     taken = own_memory()
     if taken is None or taken <= MEMORY_BYTES_MAX + _MEMORY_OF_ENTRY * node.replica.table.last:
         return []
-    found = f"the node takes {taken >> 20} MiB of memory"
-    return [Problem("", found, "if the mesh is not that large: mesh down, mesh up, and report it")]
+    found = f"the node uses {taken >> 20} MiB of memory"
+    return [
+        Problem(
+            "",
+            found,
+            "unless the mesh is very large, restart (mesh down, mesh up) and report a bug",
+        )
+    ]
 
 
 async def _log(node: Node, _: str) -> list[Problem]:
     blocked = node.replica.writer.bar()
     if not blocked:
         return []
-    return [Problem("", f"this node does not write: {blocked}", "mesh doctor says what to do")]
+    return [Problem("", f"this node cannot write: {blocked}", "run mesh doctor")]
 
 
 async def _backups(node: Node, folder: str) -> list[Problem]:
@@ -103,12 +109,12 @@ async def _backups(node: Node, folder: str) -> list[Problem]:
     try:
         age_s = await trio.to_thread.run_sync(newest_age_s, Path(folder), node.home)
     except (OSError, MeshError) as error:
-        return [Problem("", f"no back-up can be made: {error}", "mount its disk")]
+        return [Problem("", f"cannot make a backup: {error}", "mount its disk")]
     up_s = (node.now().mono_ms - node.began_ms) / 1000
-    # A node that was off for a week has made none meanwhile.
+    # A node that has just started may have been off when the backup was due.
     if up_s <= LATE_S or (age_s is not None and age_s <= LATE_S):
         return []
-    found = f"no back-up for more than {LATE_S / 3600:g} h in {folder}"
+    found = f"no backup for more than {LATE_S / 3600:g} h in {folder}"
     return [Problem("", found, f"see `backup.failed` in {node.home.log_path}")]
 
 

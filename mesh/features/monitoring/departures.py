@@ -13,7 +13,7 @@ from mesh.node.node import Node
 from mesh.replica.transient import forgotten, is_ephemeral
 from mesh.swarm.heartbeats import MISSED_MIN
 
-#: Between two passes over the peer list.
+#: The interval between passes over the peer list.
 PRUNE_S: Final = 1.0
 
 
@@ -25,7 +25,7 @@ def departed(node: Node) -> set[NodeKey]:
     found = set()
     for view in absent:
         beat, heard_s = beats.last_beat(view.node), beats.last_heard_s(view.node, now)
-        # One that is still heard through other nodes merely has no link to this one.
+        # A peer whose heartbeats still arrive through other nodes merely has no direct link.
         patience_s = MISSED_MIN * (beat.beat_ms if beat else beats.beat_ms) / 1000
         is_silent = view.state == "waiting" and (heard_s is None or heard_s > patience_s)
         seen_ms = view.last_seen_ms if heard_s is None else now.wall_ms - 1000 * heard_s
@@ -37,7 +37,7 @@ def departed(node: Node) -> set[NodeKey]:
 async def prune_peers(node: Node) -> None:
     """Stop listing and dialling departed peers, for as long as the node runs."""
     while True:
-        # A node that is too busy, or cannot write, tries again.
+        # If the node is too busy or cannot write, retry on the next pass.
         with suppress(MeshError):
             await node.settled()
             for peer in sorted(departed(node)):

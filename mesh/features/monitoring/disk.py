@@ -1,4 +1,4 @@
-"""How much disk a home takes, by what, and how fast it grows."""
+"""Disk usage of a home, by category, and its growth rate."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from mesh.node.node import Node
 from mesh.storage import blobs
 from mesh.storage.sizes import sizes
 
-#: What is in the database is measured anew after this time: it has to be read whole.
+#: How long table sizes are cached; measuring them reads the whole database.
 MEASURED_S: Final = 600.0
 #: Growth is averaged over a week, to include both working days and the weekend.
 GROWTH_S: Final = 7 * 86_400.0
-#: Tables of the database by what they are to people; the rest is small.
+#: User-facing categories of the database tables; the other tables are small.
 _TABLES: Final = {
     "log": "entries",
     "touch": "entries",
@@ -49,23 +49,23 @@ class _TableSizes:
 
 
 async def disk(node: Node) -> DiskUsage:
-    """What the home takes now; `a_day` is None while nothing shows how it grows."""
+    """Measure the home; `a_day` is None until there is enough data to estimate growth."""
     cache, now_s = node.services.get(_TableSizes), trio.current_time()
     if now_s - cache.measured_s > MEASURED_S:
         cache.by_category = await trio.to_thread.run_sync(_database, node.home.database_path)
         cache.measured_s = now_s
     files = await trio.to_thread.run_sync(_files, node.home.path)
     tables = cache.by_category
-    # What is free within the file, the write-ahead log, and what has come since.
+    # Free pages, the write-ahead log, and growth since the tables were measured.
     files["other"] = max(0, files.pop("database") - sum(tables.values()))
     entries = node.replica.table.last
-    an_entry = tables.get("entries", 0) / entries if entries > 0 else 0.0
+    entry_bytes = tables.get("entries", 0) / entries if entries > 0 else 0.0
     return {
         "bytes": sum(files.values()) + sum(tables.values()),
         "free_bytes": shutil.disk_usage(node.home.path).free,
         "by": {**tables, **files},
-        "entry_bytes": round(an_entry, 1) or None,
-        "a_day": _a_day(node, an_entry),
+        "entry_bytes": round(entry_bytes, 1) or None,
+        "a_day": _daily_growth(node, entry_bytes),
     }
 
 
@@ -76,13 +76,13 @@ def _database(path: Path) -> dict[str, int]:
             if table in _TABLES:
                 found[_TABLES[table]] = found.get(_TABLES[table], 0) + size
     except StorageError:
-        # Of a damaged file the whole size is known, and said by others.
+        # The total size of a damaged file is still known, and other checks report the damage.
         return {}
     return found
 
 
 def _files(home: Path) -> dict[str, int]:
-    """The sizes of all files, by what they are."""
+    """Return the total file sizes by category."""
     found = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0}
     for path in home.rglob("*"):
         try:
@@ -101,12 +101,12 @@ def _files(home: Path) -> dict[str, int]:
     return found
 
 
-def _a_day(node: Node, an_entry: float) -> int | None:
-    """Bytes of a day's entries, by those of the last days, or since the first one."""
+def _daily_growth(node: Node, entry_bytes: float) -> int | None:
+    """Estimate bytes per day from the entries of the last `GROWTH_S`, or since the first entry."""
     table, now_ms = node.replica.table, node.now().wall_ms
     since_ms = now_ms - 1_000 * GROWTH_S
     count = table.count_since(pack(max(int(since_ms), 0), 0))
     began_ms = max(since_ms, milliseconds(table.hlcs[1])) if table.last else now_ms
     days = (now_ms - began_ms) / 86_400_000
-    # An hour is the least that says anything of a day.
-    return round(count * an_entry / days) if days > 1 / 24 else None
+    # Less than an hour of data is too little to extrapolate from.
+    return round(count * entry_bytes / days) if days > 1 / 24 else None

@@ -30,7 +30,7 @@ class CheckResult(TypedDict):
 
 
 async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
-    """Every check, made now."""
+    """Run every health check now."""
     found: list[CheckResult] = []
     folder = backup_folder_of(context.node)
     for check in CHECKS:

@@ -1,4 +1,4 @@
-"""Figures as lines of monitoring systems: Prometheus' text format, InfluxDB's line protocol."""
+"""Metric export in the Prometheus text format and the InfluxDB line protocol."""
 
 from __future__ import annotations
 
@@ -12,38 +12,37 @@ from mesh.core.timing import STEPS_S
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
-#: Where each figure stands, its name and unit there, and what it is. Those that only grow are
-#: counters.
+#: Each metric's section and key in `stats`, its exported name and its help text.
 _PLAIN: Final = (
-    ("node", "uptime_s", "uptime_seconds", "Since the node's start."),
-    ("node", "memory_bytes", "memory_bytes", "Memory that the node takes."),
-    ("node", "processes", "processes", "Processes that the node looks after."),
-    ("node", "writing", "writing", "1 while the disk takes what is written."),
+    ("node", "uptime_s", "uptime_seconds", "Time since the node started."),
+    ("node", "memory_bytes", "memory_bytes", "Memory used by the node."),
+    ("node", "processes", "processes", "Supervised processes."),
+    ("node", "writing", "writing", "1 while writes to disk succeed."),
     ("mesh", "members", "members", "Members of the mesh."),
-    ("mesh", "connected", "peers_connected", "Peers with a connection."),
-    ("mesh", "in_sync", "peers_in_sync", "Peers that were found equal."),
-    ("mesh", "entries", "entries", "Entries that are held."),
-    ("mesh", "worknodes", "worknodes", "Worknodes that are held."),
+    ("mesh", "connected", "peers_connected", "Connected peers."),
+    ("mesh", "in_sync", "peers_in_sync", "Peers with the same state as this node."),
+    ("mesh", "entries", "entries", "Stored entries."),
+    ("mesh", "worknodes", "worknodes", "Stored Worknodes."),
     ("mesh", "deferred", "entries_deferred", "Entries that wait for earlier ones."),
-    ("mesh", "parked", "entries_parked", "Entries stamped in the future."),
-    ("mesh", "inputs_waiting", "inputs_waiting", "What waits for the engine."),
-    ("mesh", "subscribers", "subscribers", "Who follows events."),
-    ("disk", "bytes", "disk_bytes", "What the home takes."),
-    ("disk", "free_bytes", "disk_free_bytes", "What is free on the home's disk."),
+    ("mesh", "parked", "entries_parked", "Entries with a future timestamp."),
+    ("mesh", "inputs_waiting", "inputs_waiting", "Inputs queued for the engine."),
+    ("mesh", "subscribers", "subscribers", "Event subscribers."),
+    ("disk", "bytes", "disk_bytes", "Disk space used by the home."),
+    ("disk", "free_bytes", "disk_free_bytes", "Free space on the home's disk."),
 )
 _TAG: Final = re.compile(r"([,= \\])")
 
 
 def prometheus(figures: Mapping[str, Any]) -> str:
-    """The text that Prometheus scrapes."""
+    """Render the metrics in the Prometheus text format."""
     from prometheus_client import generate_latest  # noqa: PLC0415 - half a second
 
-    text: bytes = generate_latest(_Figures(figures))
+    text: bytes = generate_latest(_Snapshot(figures))
     return text.decode()
 
 
-class _Figures:
-    """Stands for a registry: what is there at the moment."""
+class _Snapshot:
+    """A stand-in for a Prometheus registry that serves one snapshot."""
 
     def __init__(self, figures: Mapping[str, Any]) -> None:
         self._figures = figures
@@ -56,7 +55,9 @@ class _Figures:
         )
 
         found = self._figures
-        info = GaugeMetricFamily("mesh_node_info", "Which node it is.", labels=["node", "name"])
+        info = GaugeMetricFamily(
+            "mesh_node_info", "The node's id and name.", labels=["node", "name"]
+        )
         info.add_metric([found["node"]["id"], found["node"]["name"]], 1)
         yield info
         for part, key, name, help_ in _PLAIN:
@@ -72,10 +73,10 @@ class _Figures:
         timings = {"storage": {"commit": found["storage"]}, "operation": found["operations"]}
         for name, some in timings.items():
             took = HistogramMetricFamily(
-                f"mesh_{name}_seconds", "How long each took.", labels=["name"]
+                f"mesh_{name}_seconds", "Duration of each call.", labels=["name"]
             )
             failed = CounterMetricFamily(
-                f"mesh_{name}_failures", "Those that were refused or failed.", labels=["name"]
+                f"mesh_{name}_failures", "Calls that were refused or failed.", labels=["name"]
             )
             for label, timing in some.items():
                 took.add_metric([label], _buckets(timing["steps"]), timing["total_s"])
@@ -85,7 +86,7 @@ class _Figures:
             "mesh_agent_completed", "Tasks done within the last hour.", labels=["agent"]
         )
         busy = GaugeMetricFamily(
-            "mesh_agent_busy_ratio", "Share of the last hour at work.", labels=["agent"]
+            "mesh_agent_busy_ratio", "Fraction of the last hour spent on tasks.", labels=["agent"]
         )
         for agent in found["agents"]:
             done.add_metric([agent["name"]], agent["completed"])
@@ -94,13 +95,13 @@ class _Figures:
 
 
 def _buckets(steps: list[int]) -> list[tuple[str, float]]:
-    """As Prometheus has them: how many took at most so long."""
+    """Convert per-bucket counts to the cumulative buckets that Prometheus expects."""
     ends = [*(str(step) for step in STEPS_S), "+Inf"]
     return [(end, float(sum(steps[: n + 1]))) for n, end in enumerate(ends)]
 
 
 def influx(figures: Mapping[str, Any]) -> str:
-    """A line for the node, one for each kind of operation and one for each agent."""
+    """Render one line for the node, one per operation and one per agent."""
     at_ns = time.time_ns()
     node = {"node": figures["node"]["name"] or figures["node"]["id"][:8]}
     plain = {name: figures[part][key] for part, key, name, _ in _PLAIN}
@@ -116,7 +117,7 @@ def influx(figures: Mapping[str, Any]) -> str:
 
 
 def _tag(value: str) -> str:
-    """Blanks, commas and signs of equality have a meaning there."""
+    """Escape a tag value, in which spaces, commas and equals signs are special."""
     return _TAG.sub(r"\\\1", " ".join(value.split())) or "-"
 
 

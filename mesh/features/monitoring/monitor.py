@@ -1,4 +1,4 @@
-"""Runs the checks for as long as a node runs, and tells people what they find."""
+"""The monitor, which runs the health checks periodically and delivers their alerts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from mesh.features.monitoring.problem import Problem
 from mesh.node.node import Node
 from mesh.worknode.text import iso
 
-#: Tries to hand an alert over, and the pause after the first of them; it grows eightfold.
+#: Delivery attempts per alert, and the first retry delay, which then grows eightfold.
 TRIES_MAX: Final = 4
 AGAIN_S: Final = 1.0
 #: Concurrent deliveries, each of which holds a thread. Further alerts are only logged.
@@ -32,7 +32,7 @@ _PEERS: Final = "peers"
 
 @define(eq=False)
 class Monitor:
-    """The checks of one node. `settings` says what holds now: `alerts`, `mail_server`, …."""
+    """The monitor of one node. `settings` returns the current `alerts`, `mail_server` and so on."""
 
     node: Node
     settings: Callable[[], Mapping[str, Any]]
@@ -42,7 +42,7 @@ class Monitor:
     _nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
-        """Look again and again."""
+        """Run each check at its interval until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for check in CHECKS:
@@ -67,7 +67,7 @@ class Monitor:
         self.hand_over(alert)
 
     def hand_over(self, alert: Alert) -> None:
-        """Send it wherever this node's alerts go."""
+        """Send *alert* to every configured channel."""
         problem, node = alert.problem, self.node
         told = {
             "at": iso(node.now().wall_ms),
@@ -87,7 +87,7 @@ class Monitor:
                 nursery.start_soon(self._deliver, channel, told, server)
 
     async def _tell_peers(self, alert: Alert) -> None:
-        """So that none of them says the same."""
+        """Record the alert in the mesh, so that peers do not raise it too."""
         replica = self.node.replica
         found = (
             over(replica, alert.problem.subject)
@@ -121,13 +121,13 @@ class Monitor:
             self._on_their_way -= 1
 
     def _log_loss(self, channel: str, error: Exception) -> None:
-        # Of an address its first word alone: the rest may be a secret.
+        # Log only the channel type, because the rest of the address may be a secret.
         fields = (("channel", channel), ("error", f"{type(error).__name__}: {error}"))
         self.node.log(Log("error", "alert.not_delivered", fields))
 
 
 async def look(node: Node, check: Check, backup_folder: str) -> list[Problem]:
-    """What a check finds; that it has failed, or not ended in time, is a finding."""
+    """Run *check* and return its problems; an error or a timeout is also a problem."""
     problems: list[Problem] = []
     with trio.move_on_after(check.time_s) as scope:
         try:
@@ -135,15 +135,15 @@ async def look(node: Node, check: Check, backup_folder: str) -> list[Problem]:
         except MeshError as error:
             return [Problem("", f"{check.name}: {error.message}", error.hint or "mesh doctor")]
     if scope.cancelled_caught:
-        found = f"{check.name}: no answer within {check.time_s:g} s"
-        return [Problem("", found, "see what takes this machine's time or its disk")]
+        found = f"{check.name}: no response within {check.time_s:g} s"
+        return [Problem("", found, "check this machine's CPU and disk load")]
     return problems
 
 
 async def watch_over(
     node: Node, settings: Callable[[], Mapping[str, Any]], backup_folder: str = ""
 ) -> None:
-    """Look after *node* until it stops."""
+    """Monitor *node* until it stops."""
     monitor = node.services.add(Monitor(node, settings, backup_folder))
     try:
         async with trio.open_nursery() as nursery:
@@ -154,13 +154,13 @@ async def watch_over(
 
 
 def call_people(node: Node, found: str, remedy: str) -> None:
-    """Tell whoever gets the alerts of this node that somebody is needed."""
+    """Send an alert that a person's attention is needed."""
     monitor = node.services.find(Monitor)
     if monitor is not None:
         monitor.hand_over(Alert("escalation", "high", Problem("", found, remedy)))
 
 
 def backup_folder_of(node: Node) -> str:
-    """Where its back-ups are to be; empty without any, or where nobody looks after it."""
+    """Return the node's backup folder, or "" if it has none or is not monitored."""
     monitor = node.services.find(Monitor)
     return "" if monitor is None else monitor.backup_folder

@@ -1,9 +1,9 @@
 """
-Which members are down, so that one of their peers says it, and not each.
+Detection of members that are down, so that only one of their peers raises the alert.
 
-Who is to speak is found without a word: all live nodes are put in an order that follows from their
-keys and that of the silent one, the first speaks at once and the next one later, unless it has seen
-what the first has written. Two parts of a mesh that is cut in two say it once each.
+The reporter is chosen without communication. Live nodes are ranked by their keys and that of the
+unresponsive node. The first reports at once, and each later one after a delay, unless it has seen a
+report by then. In a partition, each side reports once.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from mesh.replica.transient import is_ephemeral
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.reading import look
 
-#: Silence after which a node counts as down.
+#: A node that is unresponsive for this long is considered down.
 DOWN_S: Final = 60.0
-#: How much later each further node speaks: an entry has gone everywhere by then.
+#: The delay per rank, long enough for an entry to reach every node.
 TURN_S: Final = 15.0
 KIND: Final = "alert"
-#: What a node tells its peers when it is stopped in order; that is nobody's trouble.
+#: The goodbye reason of a clean shutdown, which raises no alert.
 _STOPS: Final = "the node stops"
 _ORDER: Final = b"worknode-mesh alert order"
 
 
 def down(node: Node) -> Iterator[Problem]:
-    """The members that were heard since this node's start, are silent, and are ours to tell of."""
+    """Yield the members that were seen since startup, are now down, and are ours to report."""
     now, beats, replica = node.now(), node.beats, node.replica
     # Ephemeral machines neither raise these alerts nor are their subject.
     members = {key for key in replica.held.ledger.members() if not is_ephemeral(replica, key)}
@@ -63,11 +63,11 @@ def down(node: Node) -> Iterator[Problem]:
             remedy = (
                 f"check that machine; if it is gone: mesh forget {key.hex()[:8]} [--everywhere]"
             )
-            yield Problem(key.hex(), f"the node {name} is down: not heard for a minute", remedy)
+            yield Problem(key.hex(), f"the node {name} is down: no heartbeat for a minute", remedy)
 
 
 def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
-    """Whether a member with another key answers where *view* did: that machine is not down."""
+    """Whether a member with another key answers at *view*'s address, so the machine is up."""
     return any(
         other.state == "connected" and not set(other.addresses).isdisjoint(view.addresses)
         for other in views
@@ -76,7 +76,7 @@ def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
 
 
 def said_by(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | None:
-    """Who has said since then that *about* is down. Cost: O(alerts that there ever were)."""
+    """Return the node that reported *about* as down since *since_ms*. Cost: O(all alerts)."""
     for alert in _alerts(replica, about.hex()):
         creation, birth = replica.store.creation(alert), replica.store.births.get(alert)
         if creation and birth and milliseconds(creation[1].hlc) >= since_ms:
@@ -91,19 +91,19 @@ def _alerts(replica: Replica, about: str) -> Iterator[WorknodeId]:
 
 
 def over(replica: Replica, about: str) -> list[Write]:
-    """What tells the others that the node *about* is heard again, or gone for good."""
+    """Return the writes that resolve the alerts about a node that is back or permanently gone."""
     found = _alerts(replica, about)
     open_ = (one for one in found if look(replica, one).register(NS_WORK, "status") != "over")
     return [SetRegister(alert, NS_WORK, "status", "over") for alert in open_]
 
 
 def outlived(node: Node) -> list[Write]:
-    """What ends alerts that this node has raised before its start, of machines heard or gone."""
+    """Return the writes that resolve alerts from before a restart, for nodes now back or gone."""
     replica, now = node.replica, node.now()
     views = node.known_peers()
     gone = set(replica.held.ledger.members()).difference(view.node for view in views)
     gone |= {view.node for view in views if has_new_key(view, views)}
-    # Alerts are about other things as well, such as plans.
+    # Alerts can have other subjects, such as plans.
     members = {key.hex(): key for key in replica.held.ledger.members()}
     found: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
@@ -119,7 +119,7 @@ def outlived(node: Node) -> list[Write]:
 
 
 def writes(replica: Replica, problem: Problem, *, severity: str, nonce: bytes) -> list[Write]:
-    """What tells the others that this node has said it."""
+    """Return the writes that record this node's alert for its peers."""
     place = folder_named(replica.store, ALERTS)
     alert = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
     fields = {"about": problem.subject, "severity": severity, "remedy": problem.remedy}

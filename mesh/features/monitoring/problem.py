@@ -1,4 +1,4 @@
-"""What a check has found."""
+"""The result type of health checks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from crdt.classes import frozen
 
 @frozen
 class Problem:
-    """Something that is wrong, and what to do; `subject` tells several of one check apart."""
+    """A problem and its remedy; `subject` distinguishes the problems of one check."""
 
     subject: str
     found: str

@@ -1,4 +1,4 @@
-"""The operation `stats`: figures of this node, of its disk and doors, and of its agents' work."""
+"""The `stats` operation: metrics of the node, its disk, its interfaces and its agents."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import READ_AT_ONCE, Turns
 from mesh.worknode.task_state import Step
 
-#: What is said of agents is of so long.
+#: The window for agent metrics.
 WORK_S: Final = 3_600.0
 
 
@@ -87,9 +87,11 @@ class Stats(TypedDict):
 
 
 async def stats(context: Context, args: StatsArgs) -> Stats:
-    """All figures; with `format` also as the lines of a monitoring system."""
+    """Return all metrics; with `format`, also render them for a monitoring system."""
     if not context.is_running:
-        raise Precondition("the node is not running, so it does nothing", hint="start it: mesh up")
+        raise Precondition(
+            "the node is not running, so it has no metrics", hint="start it: mesh up"
+        )
     found = await figures(context)
     if args["format"] is not None:
         write = prometheus if args["format"] == "prometheus" else influx
@@ -98,7 +100,7 @@ async def stats(context: Context, args: StatsArgs) -> Stats:
 
 
 async def figures(context: Context) -> Stats:
-    """Measured now, or counted since the node's start. Cost: O(tasks), in time slices."""
+    """Collect current gauges, and counters since startup. Cost: O(tasks), in time slices."""
     import resource  # noqa: PLC0415 - no command needs it
 
     node = context.node
@@ -151,7 +153,7 @@ def _shown(timing: Timing) -> TimingStats:
 
 @define
 class _Work:
-    """What one agent has done within the time."""
+    """One agent's work within the window."""
 
     completed: int = 0
     took_ms: int = 0
@@ -159,7 +161,7 @@ class _Work:
 
 
 async def _agents(context: Context) -> list[AgentStats]:
-    """Those that have held a task within the last hour, whoever's they are."""
+    """Return metrics for the agents on any node that held a task in the last hour."""
     tasks, store = context.node.tasks, context.node.replica.store
     turns = Turns(context.node)
     while not tasks.look_back(READ_AT_ONCE):

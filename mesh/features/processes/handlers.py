@@ -1,4 +1,4 @@
-"""Operations on processes: those of this node, and what the others say of theirs."""
+"""Operations that control this node's processes and list those of all nodes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesh.worknode.text import id_text, iso, parse_duration
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,63}")
 _SIZE: Final = re.compile(r"(\d+)\s*([KMG]?)(?:i?B)?", re.IGNORECASE)
-#: Beats of a node that may be missed before nobody answers for its processes.
+#: Missed heartbeats after which the state of a node's processes is unknown.
 _MISSED_MAX: Final = 3
 
 
@@ -51,11 +51,11 @@ class ProcessView(TypedDict):
 
 
 async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
-    """Start a process, and look after it from now on."""
+    """Start a process and supervise it."""
     keeper = keeper_of(context.node)
     command = tuple(args["command"])
     if not command or not Path(command[0]).is_absolute():
-        raise UsageError("the program is no whole path", hint="begin with /")
+        raise UsageError("the program path must be absolute", hint="start it with /")
     plan = Plan(
         name=_name(args["name"], Path(command[0]).name, keeper.kept),
         type=args["type"],
@@ -73,7 +73,7 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
 
 
 async def register(context: Context, args: RegisterArgs) -> ProcessView:
-    """Look after a process that others have started: it is shown, and may be stopped."""
+    """Register a process that was started externally, so that it is listed and can be stopped."""
     keeper, found = keeper_of(context.node), look(args["pid"])
     if found is None or found.is_over:
         raise NotFound(f"no process {args['pid']} on this machine", hint="ps -e")
@@ -88,15 +88,19 @@ async def _begun(context: Context, kept: Kept) -> ProcessView:
     await kept.begun.wait()
     await keeper_of(context.node).tell()
     if kept.state.status == "failed" and not kept.state.ended_ms:
-        raise Precondition(f"{kept.plan.name} {kept.state.reason}", hint="see its words")
+        raise Precondition(
+            f"{kept.plan.name} {kept.state.reason}", hint="check the command and its arguments"
+        )
     return _own(context, kept)
 
 
 def _name(name: str | None, program: str, taken: dict[str, Kept]) -> str:
-    """The name that was given, else that of the program, with a number if it runs already."""
+    """Return the requested name, or the program's name with a number added if it is taken."""
     if name is not None:
         if _NAME.fullmatch(name) is None:
-            raise UsageError(f"{name!r:.80} is no name", hint="letters, digits, - and _")
+            raise UsageError(
+                f"{name!r:.80} is not a valid process name", hint="use letters, digits, - and _"
+            )
         return name
     plain = re.sub(r"[^\w.-]", "-", program).strip("-.")[:56] or "process"
     names = (plain, *(f"{plain}-{number}" for number in range(2, len(taken) + 3)))
@@ -128,9 +132,7 @@ def _health(text: str | None, every: str) -> Health | None:
         return None
     port, sign, path = text.partition("/")
     if not port.isdecimal() or not 0 < int(port) < 65_536 or re.search(r"\s", path):
-        raise UsageError(
-            f"{text!r:.80} is no port of this machine", hint="write 8080, or 8080/health"
-        )
+        raise UsageError(f"{text!r:.80} is not a valid local port", hint="use 8080, or 8080/health")
     return Health(int(port), sign + path, max(1.0, float(parse_duration(every))))
 
 
@@ -138,7 +140,7 @@ def _health(text: str | None, every: str) -> Health | None:
 
 
 async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
-    """Processes that are there; with `all` also those that were, and those of silent nodes."""
+    """List active processes; with `all`, also ended ones and those of unresponsive nodes."""
     node = context.node
     own = await keeper_of(node).launched() if context.is_running else {}
     found = [_own(context, kept) for kept in own.values()]
@@ -148,7 +150,7 @@ async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
         elif one.name in own:
             continue
         else:
-            # Nobody looks after it, but one can look whether it is there.
+            # The node is not supervising it, but can still check whether it is alive.
             is_heard = one.process is None or lives(one.process)
         status = one.fields["status"]
         if one.is_there and not is_heard:
@@ -179,7 +181,7 @@ def _shown(
     fields: dict[str, Value],
     taken: Usage | None = None,
 ) -> ProcessView:
-    """One process; what it takes is known of those of this node alone."""
+    """Describe a process; resource use is known only for local ones."""
     process = _process(fields)
     environment = fields["environment"]
     began_ms, ended_ms = (milliseconds_of(fields[key]) for key in ("started_at", "ended_at"))
@@ -214,13 +216,15 @@ def _process(fields: dict[str, Value]) -> Process | None:
 
 
 def _find(context: Context, name: str) -> Kept:
-    """The process of this node that is called so; of another's it is said where it is."""
+    """Return the local process of this name; the error for a remote one names its node."""
     kept = keeper_of(context.node).kept.get(name)
     if kept is None:
         others = (one for one in told(context.node) if one.name == name and one.is_there)
         where = next((context.labels()(one.node) or one.node.hex()[:8] for one in others), "")
         if where:
-            raise Precondition(f"{name} is a process of {where}", hint="say it there")
+            raise Precondition(
+                f"{name} is a process of {where}", hint="run the command on that machine"
+            )
     return keeper_of(context.node).find(name)
 
 
@@ -234,7 +238,9 @@ async def stop(context: Context, args: StopArgs) -> ProcessView:
 async def restart(context: Context, args: RestartArgs) -> ProcessView:
     keeper, kept = keeper_of(context.node), _find(context, args["name"])
     if not kept.plan.is_ours:
-        raise Precondition(f"{kept.plan.name} was started by others", hint="start it yourself")
+        raise Precondition(
+            f"{kept.plan.name} was started externally", hint="restart it the way it was started"
+        )
     await keeper.stop(kept)
     return await _begun(context, keeper.begin(kept.plan, State()))
 
@@ -250,5 +256,8 @@ def output_of(context: Context, name: str) -> tuple[Path, bool]:
     """Return the log file of a process on this node, and whether the process has ended."""
     kept = _find(context, name)
     if not kept.plan.is_ours:
-        raise Precondition(f"{kept.plan.name} was started by others", hint="see where it writes")
+        raise Precondition(
+            f"{kept.plan.name} was started externally",
+            hint="its output is wherever it was directed at startup",
+        )
     return launch.log_of(context.node, kept.plan.name), kept.over.is_set()

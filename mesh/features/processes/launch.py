@@ -1,8 +1,8 @@
 """
-Starting and ending a process: an argument vector, a session and group of its own, no shell.
+Starting and stopping a process, without a shell and in its own session and process group.
 
-Its output goes into a file and not through the node, so that it outlives a node that is killed. Its
-environment says whose it is, by which what a crash has left is found, and all that it has started.
+Output goes directly to a file, so the process survives if the node is killed. An environment
+variable marks the process and its descendants, so that they can be found after a crash.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ _POLL_S: Final = 0.05
 
 
 def mark_of(node: Node, name: str) -> str:
-    """The variable that all processes of this name have, and no others."""
+    """Return the environment marker that identifies the processes started under this name."""
     return f"{MARK}={node.node_key.hex()[:16]}/{name}"
 
 
 def log_of(node: Node, name: str) -> Path:
-    """Where its output is."""
+    """Return the path of the process's log file."""
     return node.home.path / FOLDER / f"{name}.log"
 
 
 async def start(node: Node, plan: Plan) -> trio.Process:
     """
-    Start it.
+    Start the process that *plan* describes.
 
     Raises:
-        OSError: It is not there, or the system refused.
-        Precondition: It is to run in a sandbox, and this machine has none.
+        OSError: The program is missing, or the system refused to start it.
+        Precondition: A sandbox was requested, but this machine has none.
     """
     name, _, value = mark_of(node, plan.name).partition("=")
     environment = {"MESH_HOME": str(node.home.path), **plan.environment, name: value}
@@ -67,7 +67,7 @@ async def start(node: Node, plan: Plan) -> trio.Process:
 
 
 def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
-    """What stands before its words; each of these becomes the process itself."""
+    """Return the wrapper commands to put before the command; each one execs the next."""
     setpriv = shutil.which("setpriv")
     plain = (setpriv, "--no-new-privs", "--") if setpriv else ()
     if not plan.is_sandboxed:
@@ -79,12 +79,15 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
         )
     home, socket = node.home, node.home.find_socket()
     if plan.folder == "/":
-        raise Precondition("in a sandbox it writes in its folder alone, and / is all", hint="cd")
+        raise Precondition(
+            "a sandbox cannot run in /: the whole file system would be writable",
+            hint="change to another directory first",
+        )
     doors = () if socket is None else ("--ro-bind", str(socket.parent), str(socket.parent))
-    # The empty /tmp must not hide `mesh` itself, where that is installed there.
+    # The empty /tmp must not hide `mesh` itself if it is installed there.
     ours = (Path(sys.prefix), Path(__file__).parents[3])
     hidden = [str(folder) for folder in ours if Path("/tmp") in folder.parents]  # noqa: S108
-    # It reads the machine, writes in its own folder, and never sees the node's key.
+    # The process can read the file system and write its own folder, but cannot see the node's key.
     return (
         *plain,
         *(bwrap, "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),  # noqa: S108
@@ -98,7 +101,7 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
 
 
 def cut_log(path: Path) -> None:
-    """Keep the output within its bound. What is written in this very moment may be lost."""
+    """Truncate the log to its size limit. Output written concurrently may be lost."""
     with suppress(OSError):
         if path.stat().st_size > LOG_BYTES_MAX:
             shutil.copyfile(path, path.with_name(f"{path.name}.1"))

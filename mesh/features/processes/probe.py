@@ -1,4 +1,4 @@
-"""Whether a process answers: on this machine, and nowhere else."""
+"""Health probes for supervised processes, over loopback only."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import trio
 
 from mesh.features.processes.spec import Health
 
-#: A process must have answered within this time.
+#: The timeout of one probe.
 ANSWER_S: Final = 5.0
 _HOST: Final = "127.0.0.1"
 _LINE_BYTES_MAX: Final = 4_096
 
 
 async def answers(health: Health) -> bool:
-    """Whether it takes a connection and, where a path is named, says there that all is well."""
+    """Whether the port accepts a connection and, if a path is set, returns an HTTP success."""
     with trio.move_on_after(ANSWER_S):
         try:
             async with await trio.open_tcp_stream(_HOST, health.port) as stream:
@@ -26,7 +26,7 @@ async def answers(health: Health) -> bool:
 
 
 async def _says_yes(stream: trio.SocketStream, path: str) -> bool:
-    # One line is all that is wanted, so no client for HTTP is loaded.
+    # Only the status line is needed, so avoid importing an HTTP client.
     await stream.send_all(f"GET {path} HTTP/1.0\r\nHost: {_HOST}\r\n\r\n".encode())
     data = b""
     while b"\n" not in data and len(data) < _LINE_BYTES_MAX:

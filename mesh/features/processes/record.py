@@ -1,8 +1,8 @@
 """
-Processes as the mesh sees them: a Worknode for each name of each node, below one folder.
+Replicated process records: one Worknode per node and process name, in one folder.
 
-Only its node can write what stands there, so nobody can claim a process for another. The words of
-the command are shown without secrets, and of the environment the names alone.
+Only a process's own node can write its record, so records cannot be forged. Secrets in the command
+are masked, and only the names of environment variables are published.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mesh.worknode.reading import Readable, look
 from mesh.worknode.text import instant_value
 
 KIND: Final = "process"
-#: The fields beside the title; each as `values` has it.
+#: The fields besides the title, as `values` returns them.
 _FIELDS: Final = (
     *("type", "status", "command", "environment", "process", "restart"),
     *("started_at", "ended_at", "exit_code", "reason", "restarts"),
@@ -36,7 +36,7 @@ _FIELDS: Final = (
 
 @frozen
 class Told:
-    """What a node has said of one of its processes."""
+    """The published state of one process."""
 
     worknode: WorknodeId
     node: NodeKey
@@ -50,23 +50,23 @@ class Told:
 
     @property
     def is_there(self) -> bool:
-        """Whether there was a process when its node last said something."""
+        """Whether the process was active when its node last published its state."""
         return self.fields["status"] in THERE
 
 
 def folder(replica: Readable) -> WorknodeId:
-    """The folder of processes, whether it exists or not."""
+    """Return the id of the processes folder, whether or not it exists."""
     return folder_named(replica.store, PROCESSES)
 
 
 def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
-    """The Worknode of a process of the node *author*."""
+    """Return the id of the record for a process of the node *author*."""
     key = own_key(author, session_id(name))
     return worknode_id(folder(replica), CLASS_OWN, key)
 
 
 def values(plan: Plan, state: State) -> dict[str, Value]:
-    """What is told; nil where there is nothing to say."""
+    """Return the field values to publish; those that do not apply are nil."""
     return {
         "type": plan.type,
         "status": state.status,
@@ -83,7 +83,7 @@ def values(plan: Plan, state: State) -> dict[str, Value]:
 
 
 def writes(replica: Replica, plan: Plan, state: State) -> list[Write]:
-    """What has to be written so that the mesh knows this; nothing if it does."""
+    """Return the writes that bring the record up to date, if any."""
     node, place = worknode_of(replica, plan.name, replica.author), folder(replica)
     found = folder_writes(replica.store, PROCESSES)
     if not replica.store.exists(node):
@@ -100,7 +100,7 @@ def writes(replica: Replica, plan: Plan, state: State) -> list[Write]:
 
 
 def told(node: Node) -> Iterator[Told]:
-    """What all nodes have said. Cost: O(processes that there ever were)."""
+    """Yield the process records of all nodes. Cost: O(all processes ever recorded)."""
     replica = node.replica
     for found in replica.store.tree.family(folder(replica)):
         birth = replica.store.births.get(found)
@@ -110,14 +110,14 @@ def told(node: Node) -> Iterator[Told]:
         title = sight.register(NS_PLAIN, "title")
         fields = {name: sight.register(NS_SELF, name) for name in _FIELDS}
         if birth.key_class == CLASS_OWN:
-            # Whom the key names, and who alone may write there.
+            # The creation key names the node, which is the only one that may write the record.
             yield Told(
                 found, NodeKey(birth.key[:32]), title if isinstance(title, str) else "", fields
             )
 
 
 def milliseconds_of(value: Value) -> int | None:
-    """An instant as it is written above."""
+    """Parse a timestamp in the format that `values` writes."""
     match value:
         case (tag, int(ms)) if tag == TAG_INSTANT:
             return ms

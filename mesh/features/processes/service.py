@@ -1,4 +1,4 @@
-"""The keeper of a running node: it takes up what the last run has left, and lasts as long."""
+"""The supervision service, which resumes the previous run's processes at startup."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ from mesh.observe.processes import lives
 
 
 def keeper_of(node: Node) -> Keeper:
-    """Raises Precondition if nobody looks after processes there."""
+    """Return the node's process supervisor. Raises Precondition if it has none."""
     found = node.services.find(Keeper)
     if found is None:
         raise Precondition(
-            "the node is not running, so it looks after nothing", hint="start it: mesh up"
+            "the node is not running, so it cannot supervise processes", hint="start it: mesh up"
         )
     return found
 
 
 async def supervise(node: Node, allowed: Callable[[], Sequence[str]]) -> None:
-    """Look after the processes of *node* until it stops, which ends them."""
+    """Supervise the processes of *node* until it stops, and then stop them."""
     (node.home.path / FOLDER).mkdir(mode=0o700, exist_ok=True)
     keeper = None
     try:
         async with trio.open_nursery() as nursery:
             keeper = Keeper(node, nursery, allowed)
             for plan, state in read_all(node):
-                _take_up(keeper, plan, state)
+                _resume(keeper, plan, state)
             node.services.add(keeper)
             while True:
                 await keeper.tell()
@@ -45,11 +45,11 @@ async def supervise(node: Node, allowed: Callable[[], Sequence[str]]) -> None:
                 await keeper.tell()
 
 
-def _take_up(keeper: Keeper, plan: Plan, state: State) -> None:
-    """Go on with one process as the last run of the node has left it."""
+def _resume(keeper: Keeper, plan: Plan, state: State) -> None:
+    """Resume supervising a process from the state that the node's previous run saved."""
     node, known = keeper.node, state.process
     if known is None or not lives(known):
-        # The node may have been killed between the start of a process and its note.
+        # The node may have been killed between starting a process and recording it.
         state.process = launch.orphan(node, plan) if plan.is_ours else None
     if state.process is None and (
         not state.is_wanted or not plan.is_ours or plan.restart == "never"
@@ -69,5 +69,5 @@ def _take_up(keeper: Keeper, plan: Plan, state: State) -> None:
         keeper.remember(plan, state)
         return
     if not state.is_wanted:
-        # The node was killed while it stopped this one.
+        # The node was killed while it was stopping this process.
         kept.scope.cancel()

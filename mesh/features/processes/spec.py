@@ -1,8 +1,8 @@
 """
-What a process is and how it is to run, kept in the home for the next start of the node.
+Process specifications and their state, saved in the home across node restarts.
 
-The file has the words and the environment as they are, so it is as private as the node's key. What
-the mesh is told is in `mesh.features.processes.record`.
+The file contains the unmasked command and environment, so it is as private as the node's key.
+`mesh.features.processes.record` defines what is published to the mesh.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from mesh.storage.fsync import full_fsync
 FOLDER: Final = "processes"
 Restart = Literal["always", "on-failure", "never"]
 Status = Literal["starting", "running", "stopping", "stopped", "failed"]
-#: Those in which there is a process, or soon will be.
+#: Statuses in which a process exists or is about to.
 THERE: Final = frozenset({"starting", "running", "stopping"})
 
 
 @frozen
 class Health:
-    """Where a process answers on this machine, and how often it is asked."""
+    """The local port of a health probe, and its interval."""
 
     port: int
-    #: Asked for by HTTP; empty: it is enough that somebody takes the connection.
+    #: The HTTP path to request; if empty, accepting the connection is enough.
     path: str = ""
     every_s: float = 30.0
 
 
 @frozen
 class Plan:
-    """How a process is to run. One that was started by others has no command to start again."""
+    """How to run a process. One that was started externally has no command to restart it with."""
 
     name: str
     type: str
@@ -58,26 +58,26 @@ class Plan:
 
 @define
 class State:
-    """What has become of it."""
+    """The current state of a supervised process."""
 
     status: Status = "starting"
     process: Process | None = None
-    #: Whether it runs again when the node does.
+    #: Whether to start it again when the node starts.
     is_wanted: bool = True
     started_ms: int = 0
     ended_ms: int = 0
     code: int | None = None
     reason: str = ""
-    #: Starts after the first one.
+    #: The number of starts after the first.
     restarts: int = 0
 
 
 def write(folder: Path, plan: Plan, state: State) -> None:
     """
-    Keep both; whole or as it was.
+    Save *plan* and *state* atomically.
 
     Raises:
-        OSError: The disk refused.
+        OSError: The file cannot be written.
     """
     process = None if state.process is None else state.process.text()
     told = {"plan": asdict(plan), "state": {**asdict(state, recurse=False), "process": process}}
@@ -90,7 +90,7 @@ def write(folder: Path, plan: Plan, state: State) -> None:
 
 
 def read_all(node: Node) -> list[tuple[Plan, State]]:
-    """What the last run of the node has kept. One that cannot be read is left out, and said."""
+    """Load the processes that the previous run saved. Unreadable files are logged and skipped."""
     found = []
     for path in sorted((node.home.path / FOLDER).glob("*.json")):
         try:
@@ -112,7 +112,7 @@ def _read(told: dict[str, Any]) -> tuple[Plan, State]:
 
 
 def remove(folder: Path, name: str) -> None:
-    """Forget it, with its output."""
+    """Delete a process's saved state and its log."""
     for ending in (".json", ".log", ".log.1"):
         with suppress(OSError):
             (folder / f"{name}{ending}").unlink(missing_ok=True)

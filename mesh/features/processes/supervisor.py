@@ -1,8 +1,8 @@
 """
-Looks after the processes of this node: starts them, watches them, and starts them again.
+The process supervisor, which starts, monitors and restarts this node's processes.
 
-What is wanted outlives the node: at a start the processes of the last run are found again, if the
-node was killed, or are started anew. An orderly stop of the node ends them.
+A clean shutdown stops them. At startup, the processes that should be running are reattached if they
+survived a killed node, and are otherwise started again.
 """
 
 from __future__ import annotations
@@ -22,24 +22,24 @@ from mesh.features.processes.spec import FOLDER, THERE, Plan, State, remove, wri
 from mesh.node.node import Node
 from mesh.observe.processes import Usage, identity, lives, usage
 
-#: Processes of one node that are remembered, running or not.
+#: Maximum number of processes that a node tracks, running or not.
 PROCESSES_MAX: Final = 256
-#: How often each is looked at: whether it lives, and what it takes.
+#: How often each process is checked for liveness and resource use.
 LOOK_S: Final = 1.0
-#: Starts in a row after failures, and the pause before the first of them; it doubles.
+#: Maximum consecutive restarts after failures, and the first delay, which then doubles.
 RESTARTS_MAX: Final = 5
 RESTART_S: Final = 1.0
-#: Whoever has run so long has not failed at its start. A guess.
+#: A process that has run this long did not fail at startup. An estimate.
 STEADY_S: Final = 60.0
-#: Times in a row that a process may not answer before it counts as failed.
+#: Consecutive failed health probes after which a process has failed.
 UNANSWERED_MAX: Final = 3
-#: How long a look at the processes waits for those that are being started.
+#: How long a listing waits for processes that are being started.
 BEGIN_S_MAX: Final = 5.0
 
 
 @frozen
 class _Ending:
-    """How a process has ended; whoever has used up his time is not started again."""
+    """How a process ended. One that exceeded its time limit is not restarted."""
 
     code: int | None = None
     reason: str = ""
@@ -52,48 +52,52 @@ class _Ending:
 
 @define(eq=False)
 class Kept:
-    """One process that is looked after."""
+    """One supervised process."""
 
     plan: Plan
     state: State
     usage: Usage | None = None
-    #: Whether it has answered when it was asked last; None if it is not asked.
+    #: The result of the last health probe; None if it has no probe.
     is_healthy: bool | None = None
     child: trio.Process | None = None
     scope: trio.CancelScope = field(factory=trio.CancelScope)
-    #: Set when the first try to start it is over, or none will be made.
+    #: Set when the first start attempt has finished, or when none will be made.
     begun: trio.Event = field(factory=trio.Event)
-    #: Set when nothing of it runs, and nothing will be started.
+    #: Set when the process and its descendants have ended and will not be restarted.
     over: trio.Event = field(factory=trio.Event)
 
 
 @define(eq=False)
 class Keeper:
-    """The processes of one running node."""
+    """The process supervisor of a running node."""
 
     node: Node
     nursery: trio.Nursery
-    #: Whole paths of what may be started; asked for each time, so that it may change.
+    #: Returns the absolute paths of allowed programs; called each time, since the setting can
+    #: change.
     allowed: Callable[[], Sequence[str]]
     kept: dict[str, Kept] = field(factory=dict)
-    #: Whose state the mesh does not know yet.
-    _untold: set[str] = field(factory=set)
+    #: Processes whose current state is not yet published.
+    _unpublished: set[str] = field(factory=set)
     _telling: trio.Lock = field(factory=trio.Lock)
 
     # -- what is asked for ----------------------------------------------------------------------
 
     def begin(self, plan: Plan, state: State) -> Kept:
         """
-        Look after one more, and start it if *state* knows no process.
+        Supervise a process, and start it unless *state* has a running one.
 
         Raises:
-            Conflict: One of that name is there.
-            BackPressure: There are too many.
-            Precondition: It may not be started here.
+            Conflict: A process of that name is active.
+            BackPressure: There are too many processes.
+            Precondition: The program is not allowed on this node.
         """
         known = self.kept.get(plan.name)
         if known is not None and not known.over.is_set():
-            raise Conflict(f"{plan.name} runs already", hint="mesh stop it, or choose another name")
+            raise Conflict(
+                f"{plan.name} is already running",
+                hint="stop it with `mesh stop`, or choose another name",
+            )
         if state.process is None:
             self.refuse(plan.command[0] if plan.command else "")
         if known is None and len(self.kept) >= PROCESSES_MAX:
@@ -103,43 +107,45 @@ class Keeper:
         return found
 
     def refuse(self, program: str) -> None:
-        """Raises Precondition if *program*, a whole path, may not be started here."""
+        """Raise Precondition if *program*, an absolute path, is not allowed on this node."""
         if program not in self.allowed():
             raise Precondition(
-                f"{program or 'nothing'} is not on the list of what may be started here",
-                hint="if it shall be, add it: mesh config set programs PATH…",
+                f"{program or 'nothing'} is not on the list of programs thon this node may start",
+                hint="to allow it: mesh config set programs PATH…",
             )
 
     def _forget_oldest(self) -> None:
         over = [kept for kept in self.kept.values() if kept.over.is_set()]
         if not over:
-            raise BackPressure(f"{PROCESSES_MAX} processes run already", hint="mesh stop one")
+            raise BackPressure(
+                f"{PROCESSES_MAX} processes are already running", hint="stop one with `mesh stop`"
+            )
         name = min(over, key=lambda kept: kept.state.ended_ms).plan.name
         del self.kept[name]
         remove(self.node.home.path / FOLDER, name)
 
     def remember(self, plan: Plan, state: State) -> None:
-        """One that does not run, and may be started again."""
+        """Track a stopped process, so that it can be restarted."""
         found = self.kept[plan.name] = Kept(plan, state)
         found.begun.set()
         found.over.set()
         self._note(found)
 
     def find(self, name: str) -> Kept:
-        """The process of this name. Raises NotFound."""
+        """Return the process of this name. Raises NotFound."""
         if name not in self.kept:
-            raise NotFound(f"no process {name!r:.80} at this node", hint="mesh ps --all")
+            raise NotFound(f"no process {name!r:.80} on this node", hint="mesh ps --all")
         return self.kept[name]
 
     async def launched(self) -> dict[str, Kept]:
-        """All by name, once those that are being started run: the node answers before they do."""
+        """Return all processes by name, after waiting for those that are still being started."""
         with trio.move_on_after(BEGIN_S_MAX):
             for kept in list(self.kept.values()):
                 await kept.begun.wait()
         return self.kept
 
     async def stop(self, kept: Kept) -> None:
-        """End it, for good; returns when nothing of it runs."""
+        """Stop a process permanently, and wait until it and its descendants have ended."""
         kept.state.is_wanted = False
         kept.scope.cancel()
         await kept.over.wait()
@@ -155,7 +161,7 @@ class Keeper:
                 await self._close(kept)
 
     async def _close(self, kept: Kept) -> None:
-        """Whoever has not ended by himself was told to, or the node stops."""
+        """Clean up after a process has exited or was stopped, or when the node shuts down."""
         plan, state = kept.plan, kept.state
         if state.status in THERE and (plan.is_ours or not state.is_wanted):
             state.status = "stopping"
@@ -168,7 +174,7 @@ class Keeper:
         kept.over.set()
 
     async def _run(self, kept: Kept) -> None:
-        """Keep it running as its plan says; returns when it is not to run again."""
+        """Run the process under its restart policy; return when it is not to be restarted."""
         plan, state, failures = kept.plan, kept.state, 0
         while True:
             began_s = trio.current_time()
@@ -192,16 +198,16 @@ class Keeper:
             self.node.log(Log("error", "process.failed", fields))
 
     async def _once(self, kept: Kept) -> _Ending:
-        """Start it, unless it was found running, and watch it until nothing of it runs."""
+        """Start the process unless it is already running, and monitor it until it has ended."""
         state = kept.state
         if state.process is None:
             state.started_ms, state.ended_ms = self.node.now().wall_ms, 0
-            # Before there is a process: what nobody has noted is found by its mark.
+            # Save first, so that after a crash an unrecorded process can be found by its marker.
             self._save(kept)
             try:
                 kept.child = await launch.start(self.node, kept.plan)
             except (OSError, MeshError) as error:
-                # Later its program may be missing for a moment, while it is upgraded.
+                # On a restart, the program may be missing only briefly, during an upgrade.
                 is_final = not state.restarts
                 return _Ending(reason=f"could not be started: {error}", is_final=is_final)
             state.process = identity(kept.child.pid)
@@ -213,7 +219,7 @@ class Keeper:
         return _Ending(code if ending.code is None else ending.code, ending.reason, ending.is_final)
 
     async def _watch(self, kept: Kept) -> _Ending:
-        """Return when it has ended, or must."""
+        """Return when the process has exited or must be stopped."""
         plan, process, unanswered = kept.plan, kept.state.process, 0
         assert process is not None, "it was started"
         asked_s = trio.current_time()
@@ -239,7 +245,7 @@ class Keeper:
                     return _Ending(reason=f"it did not answer {unanswered} times in a row")
 
     def _reached(self, kept: Kept) -> _Ending | None:
-        """The limit that it has reached, if any."""
+        """Return the resource limit that the process has exceeded, if any."""
         plan, taken = kept.plan, kept.usage
         ran_s = (self.node.now().wall_ms - kept.state.started_ms) / 1000
         if plan.time_s is not None and ran_s > plan.time_s:
@@ -253,7 +259,7 @@ class Keeper:
         return None
 
     async def _end(self, kept: Kept) -> int | None:
-        """See that nothing of it runs any more; its exit code, if it was our child."""
+        """Stop the process and its descendants; return its exit code if it was our child."""
         state, code = kept.state, None
         if state.process is not None:
             await launch.end(self.node, kept.plan, state.process)
@@ -269,20 +275,20 @@ class Keeper:
         try:
             write(self.node.home.path / FOLDER, kept.plan, kept.state)
         except OSError as error:
-            # It runs all the same; only the next start of the node will not know all of it.
+            # The process keeps running; only the node's next start will have stale information.
             fields = (("name", kept.plan.name), ("error", str(error)))
             self.node.log(Log("error", "process.not_saved", fields))
 
     def _note(self, kept: Kept) -> None:
         self._save(kept)
-        self._untold.add(kept.plan.name)
+        self._unpublished.add(kept.plan.name)
 
     async def tell(self) -> None:
-        """Write into the mesh what has changed. What it refuses is tried again."""
+        """Publish changed process states to the mesh. Refused writes are retried later."""
         async with self._telling:
-            for name in sorted(self._untold):
+            for name in sorted(self._unpublished):
                 kept = self.kept.get(name)
-                self._untold.discard(name)
+                self._unpublished.discard(name)
                 if kept is None:
                     continue
                 try:
@@ -290,6 +296,6 @@ class Keeper:
                     if found := writes(self.node.replica, kept.plan, kept.state):
                         await self.node.submit(found)
                 except MeshError as error:
-                    self._untold.add(name)
+                    self._unpublished.add(name)
                     fields = (("name", name), ("error", error.message))
                     self.node.log(Log("warning", "process.not_told", fields))

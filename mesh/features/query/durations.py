@@ -1,4 +1,4 @@
-"""How long tasks took, and what that tells of those to come."""
+"""Measured task durations, and predictions based on them."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from crdt.hlc import milliseconds
 from mesh.replica.replica import Replica
 from mesh.worknode.reading import look
 
-#: Tasks beside one from which its time is foretold, and how few tell nothing. Guesses.
+#: The most sibling tasks used for a prediction, and the fewest that allow one. Estimates.
 _BESIDE_MAX: Final = 256
 _BESIDE_MIN: Final = 3
 
 
 def took_s(replica: Replica, task: WorknodeId) -> int | None:
-    """Seconds from the claim to the result that stands; None while there is none."""
+    """Return the seconds from the claim to the winning result, or None if there is no result."""
     course = replica.store.course(task)
     if course.result is None:
         return None
@@ -31,10 +31,10 @@ def took_s(replica: Replica, task: WorknodeId) -> int | None:
 
 def expected_s(replica: Replica, task: WorknodeId) -> int | None:
     """
-    How long *task* will take, as those beside it tell.
+    Predict the duration of *task* from its siblings.
 
-    With an estimate it is that, times what others took of theirs; without one the median of what
-    they took. None if fewer than `_BESIDE_MIN` have ended.
+    If it has an estimate, scale that by the siblings' ratio of actual to estimated time; otherwise
+    use their median duration. Return None if fewer than `_BESIDE_MIN` have finished.
     """
     parent = replica.store.parent(task)
     if parent is None:

@@ -1,8 +1,7 @@
 """
-All that there is as text for other programs: JSON lines, a table for spreadsheets, an outline.
+Export of a subtree as JSON Lines, CSV or a Markdown outline.
 
-What people have written stays text there: a title that begins like a formula is none in a
-spreadsheet, and markup in a title is none in an outline.
+User text is escaped: a title cannot become a formula in a spreadsheet or markup in an outline.
 """
 
 from __future__ import annotations
@@ -25,16 +24,17 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json
 from mesh.worknode.view import WorknodeView, walk
 
-#: Worknodes of one part; after each others get their turn.
+#: Worknodes per chunk; other tasks run between chunks.
 _PART: Final = 50
-#: A spreadsheet takes a text that begins so for a formula, also in the wide forms of East Asia.
+#: Leading characters that make a spreadsheet read a cell as a formula, including the full-width
+#: forms.
 #: Source: OWASP, "CSV Injection".
 _FORMULA: Final = re.compile(r"[=+\-@\t\r\uff1d\uff0b\uff0d\uff20]")
-#: What means something within a line of CommonMark or HTML.
+#: Characters that are special within a line of CommonMark or HTML.
 _MARKUP: Final = re.compile(r"([\\`*_\[\]<>&~|$])")
-#: What makes a heading, a list or a rule of a line that begins so.
+#: Line prefixes that would start a heading, a list or a rule.
 _BEGINNING: Final = re.compile(r"^(\d*)([#+\-.)])")
-#: Controls steer whatever shows them; a table may have line breaks.
+#: Control characters could manipulate a terminal; line breaks are allowed in a table.
 _CONTROLS: Final = dict.fromkeys({*range(32), *range(127, 160)} - {*map(ord, "\t\n")}, "\ufffd")
 _COLUMNS: Final = (
     "id",
@@ -66,12 +66,12 @@ async def export(context: Context, args: ExportArgs) -> Export:
     """Stream a subtree in parts, or return it whole if the caller cannot receive a stream."""
     replica = context.node.replica
     top = resolve(replica, args["node"]) if args["node"] else replica.store.root
-    # At once, so that a move meanwhile can neither hide a Worknode nor show it twice.
+    # Walk without yielding, so that a concurrent move cannot hide or duplicate a Worknode.
     every = [(0, top), *walk(replica.store, top)]
     if not context.has_listener and len(every) > WORKNODES_MAX:
         raise UsageError(
-            f"{len(every)} Worknodes are too many for one answer",
-            hint="take them as they come (Accept: application/x-ndjson), or a part of the tree",
+            f"{len(every)} items are too many for one response",
+            hint="stream them (Accept: application/x-ndjson), or export a smaller subtree",
         )
     (head, write), parts = _FORMS[args["format"]], []
     for begin in range(0, len(every), _PART):
@@ -89,12 +89,12 @@ async def export(context: Context, args: ExportArgs) -> Export:
 
 
 def _lines(views: Iterator[tuple[int, WorknodeView]]) -> str:
-    """Each as `mesh show --json` has it."""
+    """Render each Worknode as one line, in the format of `mesh show --json`."""
     return "".join(json.dumps(view, ensure_ascii=False) + "\n" for _, view in views)
 
 
 def _table(views: Iterator[tuple[int, WorknodeView]]) -> str:
-    """Source: RFC 4180, "Common Format and MIME Type for CSV Files"."""
+    """Render CSV rows. Source: RFC 4180, "Common Format and MIME Type for CSV Files"."""
     out = io.StringIO()
     table = csv.writer(out)
     for _, view in views:
@@ -110,7 +110,7 @@ def _table(views: Iterator[tuple[int, WorknodeView]]) -> str:
 
 
 def _cell(value: Json) -> str | float | None:
-    """A value as a spreadsheet shows it, and never runs it."""
+    """Convert a value to a cell that a spreadsheet displays and never evaluates."""
     if value is None or isinstance(value, int | float):
         return value
     if isinstance(value, list):
@@ -120,7 +120,7 @@ def _cell(value: Json) -> str | float | None:
 
 
 def _outline(views: Iterator[tuple[int, WorknodeView]]) -> str:
-    """A list in a list, with boxes for tasks."""
+    """Render a nested Markdown list, with checkboxes for tasks."""
     found = []
     for depth, view in views:
         line = " ".join(str(view["title"] or view["short"]).translate(_CONTROLS).split())
@@ -138,7 +138,7 @@ def _outline(views: Iterator[tuple[int, WorknodeView]]) -> str:
     return "".join(found)
 
 
-#: What stands before everything, and how some Worknodes with their depth are written.
+#: For each format, its header and the function that renders (depth, Worknode) pairs.
 _FORMS: Final[dict[str, tuple[str, Callable[[Iterator[tuple[int, WorknodeView]]], str]]]] = {
     "jsonl": ("", _lines),
     "csv": (",".join(_COLUMNS) + "\r\n", _table),

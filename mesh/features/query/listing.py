@@ -1,4 +1,4 @@
-"""Operations that show many Worknodes: list and tree."""
+"""The `list` and `tree` operations."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_bytes, id_text
 from mesh.worknode.view import Glance, Views, WorknodeSummary, WorknodeView, walk
 
-#: After so many views, or lines, others get their turn.
+#: Views, or lines, to build between checkpoints.
 _TURN_VIEWS: Final = 50
 _TURN_LINES: Final = 500
-#: So many more than are wanted are gathered before they are sorted and cut.
+#: How many rows beyond the limit to collect before sorting and truncating.
 _SORTED_AT_ONCE: Final = 1_000
 
 _View = TypeVar("_View")
@@ -128,7 +128,7 @@ async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] |
 
 
 def brief(context: Context, found: Sequence[WorknodeId | None], limit: int) -> Brief:
-    """Return the first of *found* in few words. The default limit means `BRIEF_ROWS` here."""
+    """Return the first of *found* as brief rows. The default limit means `BRIEF_ROWS` here."""
     shown = found[: BRIEF_ROWS if limit == WORKNODES_MAX else limit]
     views = [Glance(context.views(), one) for one in shown if one is not None]
     items: list[BriefRow] = [
@@ -171,7 +171,7 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
         for name in (name for condition in conditions for name in condition.unknown):
             raise UsageError(
                 f"nothing was found, and no kind has a field {name!r:.60}",
-                hint=f"if it is one of yours: {NEW}{name}",
+                hint=f"for a custom field, use {NEW}{name}",
             )
     if order is None:
         return found
@@ -180,7 +180,7 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
 
 
 async def _walk(context: Context, query: Query) -> Iterator[tuple[int, WorknodeId]]:
-    """The Worknodes among which the wanted ones are, in their order."""
+    """Return the candidate Worknodes for *query* with their depths, in order."""
     found = None
     if query.text:
         found = await search(
@@ -218,12 +218,12 @@ def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
 
 
 def columns_of(names: str | None, door: Door) -> list[Named]:
-    """The fields that `--fields` names."""
+    """Parse the field names of `--fields`."""
     return [named(name.strip(), door) for name in (names or "").split(",") if name.strip()]
 
 
 def door_of(context: Context) -> Door:
-    """How this request is read: kinds, time, and names of other Worknodes."""
+    """Return the parsing context of this request: kinds, the time and Worknode name lookup."""
     replica = context.node.replica
     return Door(
         registry=KindRegistry.from_store(replica.store),
@@ -238,7 +238,7 @@ Keeps = Callable[[WorknodeId], bool]
 
 
 def _filter(context: Context, query: Query, door: Door) -> Keeps | None:
-    """What can be told before a Worknode's view is made; None if everything is wanted."""
+    """Return the filter to apply before building a Worknode's view, or None if all match."""
     kinds, status = door.registry, query.status
     kind = query.kind and kinds.meant(query.kind)
     is_mine = mine(context) if query.mine else None
@@ -247,7 +247,7 @@ def _filter(context: Context, query: Query, door: Door) -> Keeps | None:
 
     @cache
     def meant(status: str, name: str) -> str:
-        """What *status* is called by the Worknodes of this kind: a task that is done, completed."""
+        """Translate *status* to this kind's vocabulary; for a task, `done` means `completed`."""
         return as_choice(choice_of(status, kinds.statuses(name)) or status)
 
     def keeps(worknode_id: WorknodeId) -> bool:
@@ -264,7 +264,7 @@ def _filter(context: Context, query: Query, door: Door) -> Keeps | None:
 
 
 def _conditions(query: Query, door: Door) -> list[Predicate]:
-    """`where`, and the options that are short for a condition."""
+    """Return the predicates for `where` and for the options that abbreviate a condition."""
     texts = [] if query.where is None else [query.where]
     shorthands = {"priority": query.priority, "assignees": query.assignee, "labels": query.label}
     for name, value in shorthands.items():
@@ -284,18 +284,18 @@ def _conditions(query: Query, door: Door) -> list[Predicate]:
 
 @frozen
 class Order:
-    """Views in the order of one field; those without it come last."""
+    """A sort order by one field; views without that field come last."""
 
     by: Named
     is_reverse: bool
 
     @classmethod
     def of(cls, text: str, door: Door) -> Order:
-        """The order that `--sort` names."""
+        """Parse the value of `--sort`."""
         return cls(named(text.removeprefix("-"), door), text.startswith("-"))
 
     def first(self, views: list[Listed], limit: int) -> list[Listed]:
-        """The first of *views*, sorted; what is equal stays as it was."""
+        """Return the first *limit* of *views* after a stable sort."""
         have = [view for view in views if self.by.get(view) not in (None, "", [])]
         have.sort(key=lambda view: _key(self.by.get(view)), reverse=self.is_reverse)
         rest = [view for view in views if self.by.get(view) in (None, "", [])]
@@ -303,7 +303,7 @@ class Order:
 
 
 def _key(value: Json) -> tuple[int, float, str]:
-    """Numbers before texts, whatever else the field holds."""
+    """Return a sort key that puts numbers before text, whatever the field's type."""
     if isinstance(value, int | float):
         return (0, value, "")
     return (1, 0, searchable(str(value)))
@@ -315,7 +315,7 @@ def _cut(view: Mapping[str, Json], columns: list[Named]) -> ChosenFields:
 
 
 def _refuse_unknown(registry: KindRegistry, query: Query) -> None:
-    """Where nothing was found: whether anything could have been, or a word was mistyped."""
+    """After an empty result, raise UsageError if the query names something that does not exist."""
     kind, status = query.kind, query.status
     if kind is not None:
         registry.known(kind)
@@ -327,12 +327,12 @@ def _refuse_unknown(registry: KindRegistry, query: Query) -> None:
 def _past(
     every: Iterator[tuple[int, WorknodeId]], worknode_id: WorknodeId, named: str
 ) -> Iterator[tuple[int, WorknodeId]]:
-    """What comes behind *worknode_id*."""
+    """Return the Worknodes that come after *worknode_id*."""
     rest = dropwhile(lambda item: item[1] != worknode_id, every)
     if next(rest, None) is None:
         raise Precondition(
-            f"{named!r:.200} does not stand there now, so nothing comes behind it",
-            hint="begin anew, without --past",
+            f"cannot continue after {named!r:.200}: it is not in the results",
+            hint="start again without --past",
         )
     return rest
 
@@ -359,10 +359,10 @@ async def each_view(
     make: Make[_View],
 ) -> AsyncGenerator[tuple[int, _View], None]:
     """
-    (depth, view) of those of *worknodes* that are wanted, with turns for others in between.
+    Yield (depth, view) for the matching *worknodes*, with checkpoints in between.
 
-    The walk is done at once, so that a move meanwhile can neither hide a Worknode nor show it
-    twice; the views, which cost ten times as much, are made as things then are.
+    The tree is walked without yielding, so that a concurrent move cannot hide or duplicate a
+    Worknode. The views cost ten times as much and reflect the state when each is built.
     """
     views = context.views()
     turn = _TURN_VIEWS if make in {Views.view, Glance} else _TURN_LINES
@@ -372,12 +372,13 @@ async def each_view(
         if number % turn == 0:
             await trio.lowlevel.checkpoint()
             await context.node.settled()
-            # Asked anew: after a commit that failed the one before shows what is not on disk.
+            # Fetch them again: after a failed commit the old replica shows data that is not on
+            # disk.
             views = context.views()
 
 
 def briefly(context: Context) -> Make[WorknodeLine]:
-    """What people are shown of it, which is had at once."""
+    """Return a function that builds the short row of a listing, which is cheaper than a view."""
 
     def make(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
         line = catalogue(context.node).line(views.replica, worknode_id, views.kinds)

@@ -1,4 +1,4 @@
-"""What came of the work below a Worknode: counts, times, sums, and who has done it."""
+"""The `report` operation: counts, durations, totals and contributors for a subtree."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ class Report(TypedDict):
 
 @define
 class _Totals:
-    """What is counted on the way through the tree."""
+    """The totals accumulated while walking the tree."""
 
     since_ms: int
     until_ms: int
@@ -105,7 +105,7 @@ class _Totals:
 
 
 async def report(context: Context, args: ReportArgs) -> Report:
-    """Look at each Worknode once. Cost: O(Worknodes below)."""
+    """Build the report in one pass. Cost: O(Worknodes in the subtree)."""
     replica, now_ms = context.node.replica, context.node.now().wall_ms
     root = resolve(replica, args["node"]) if args["node"] else replica.store.root
     since = begin_of(args["since"], now_ms, LocalZone()) if args["since"] else 0
@@ -150,7 +150,7 @@ async def report(context: Context, args: ReportArgs) -> Report:
     }
 
 
-#: Fields that are worth adding up: money, above all.
+#: Fields whose values are summed, such as amounts of money.
 _ADDED: Final = frozenset({"amount"})
 
 
@@ -171,7 +171,7 @@ def _add_task(context: Context, found: _Totals, view: Glance) -> None:
         return
     if course.result is not None:
         claim = claim_behind(replica, task_id, course.result)
-        # Only people's claims last without being heard.
+        # Only people's claims have no lease, so a lease identifies an agent.
         who, is_agent, at_ms = who_holds(context, claim), claim.value != 0, _at(course.result.hlc)
     else:
         cell = replica.store.cell(task_id, (*STATUS, REGISTER))
@@ -194,17 +194,17 @@ def _at(hlc: int) -> int:
 
 
 def _weekday(word: str) -> int | None:
-    """Which day of the week it names, also by its first letters."""
+    """Return the weekday that *word* names or abbreviates, if any."""
     is_named = len(word) >= _WEEKDAY_CHARACTERS_MIN
     return next((i for i, day in enumerate(WEEKDAYS) if is_named and day.startswith(word)), None)
 
 
 def begin_of(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
     """
-    When a span begins that people name: `this week`, `7d`, or a day, which begins at its midnight.
+    Parse the start of a period: `this week`, `7d`, or a day, which starts at its midnight.
 
     Raises:
-        UsageError: It names none, or one that is still to come.
+        UsageError: The text is not a period, or it starts in the future.
     """
     words = " ".join(text.lower().split())
     now = datetime.fromtimestamp(now_ms / 1_000, zone)
@@ -221,10 +221,12 @@ def begin_of(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
         found = parse_instant(text, now_ms, zone)
     except UsageError as error:
         named = ", ".join(_BEGINS)
-        raise UsageError(error.message, hint=f"write a day, 7d, or {named}") from None
+        raise UsageError(error.message, hint=f"use a day, 7d, or {named}") from None
     day = datetime.fromtimestamp(found / 1_000, zone)
     if (day.hour, day.minute, day.second) == (23, 59, 59):
         found = int(day.replace(hour=0, minute=0, second=0, microsecond=0).timestamp()) * 1_000
     if found > now_ms:
-        raise UsageError(f"{text!r:.60} is still to come", hint="name a day that was, or 7d")
+        raise UsageError(
+            f"{text!r:.60} is in the future", hint="use a past day, or a duration such as 7d"
+        )
     return found

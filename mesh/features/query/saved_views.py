@@ -1,4 +1,4 @@
-"""Questions that have a name, so that everybody can ask them again: Worknodes of kind view."""
+"""Saved queries, stored as Worknodes of the kind `view` so that every member can run them."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ class SavedView(TypedDict):
 
 
 async def save(context: Context, args: ViewSaveArgs) -> SavedView:
-    """Keep a question under its name, or change the one that has it."""
+    """Save a query under a name, replacing any query of that name."""
     replica, door = context.node.replica, door_of(context)
-    # What could not be asked is not kept.
+    # Validate the query before saving it.
     if args["where"] is not None:
         Predicate(args["where"], door)
     if args["sort"] is not None:
@@ -65,7 +65,7 @@ async def save(context: Context, args: ViewSaveArgs) -> SavedView:
 
 
 async def views(context: Context, args: ViewListArgs) -> list[SavedView]:
-    """Those that there are, by name."""
+    """List the saved queries by name."""
     return _all_views(context.node.replica)[: args["limit"]]
 
 
@@ -78,14 +78,14 @@ def _all_views(replica: Readable) -> list[SavedView]:
 
 
 async def show(context: Context, args: ViewShowArgs) -> list[Listed]:
-    """Ask the question of that name."""
+    """Run a saved query."""
     replica = context.node.replica
     view_id = worknode_id(
         folder_named(replica.store, FOLDER), CLASS_SHARED, shared_key(searchable(args["name"]))
     )
     if not replica.store.exists(view_id) or is_archived(replica.store, view_id):
         known = [one["name"] for one in _all_views(replica)]
-        hint = alternatives(args["name"], known) if known else "make one: mesh view save NAME"
+        hint = alternatives(args["name"], known) if known else "create one: mesh view save NAME"
         raise NotFound(f"no view {args['name']!r:.200}", hint=hint)
     saved = _read(replica, view_id)
     query = Query(

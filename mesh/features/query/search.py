@@ -14,7 +14,7 @@ from mesh.worknode.search_index import Catalogue
 
 
 def catalogue(node: Node) -> Catalogue:
-    """What *node* lists, to be asked for a line at once."""
+    """Return the node's search index without refreshing it, for looking up single rows."""
     found = node.services.find(Catalogue)
     if found is None or found.store is not node.replica.store:
         found = node.services.add(Catalogue(node.replica.store))
@@ -22,11 +22,11 @@ def catalogue(node: Node) -> Catalogue:
 
 
 async def refreshed(node: Node, turns: Turns | None = None) -> Catalogue:
-    """The catalogue with all that is held now, to be searched."""
+    """Return the search index after bringing it up to date with the store."""
     found, turns = catalogue(node), turns or Turns(node)
     for _ in found.refresh(node.replica):
         await turns.next()
-    # A commit that failed meanwhile puts another store in its place.
+    # A commit that failed in the meantime has replaced the store.
     return found if found.store is node.replica.store else await refreshed(node, turns)
 
 

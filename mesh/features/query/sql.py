@@ -84,7 +84,7 @@ async def sql(context: Context, args: SqlArgs) -> SqlResult:
     if query is None and save is not None:
         return await _save(context, Path(save))
     if query is None or save is not None:
-        raise UsageError("give a query, or --save FILE", hint='mesh sql "SELECT * FROM tasks"')
+        raise UsageError("pass a query, or --save FILE", hint='mesh sql "SELECT * FROM tasks"')
     async with context.services.get(_Queries).limiter:
         with tempfile.TemporaryDirectory(prefix="mesh-sql-") as folder:
             path = Path(folder) / "mesh.db"
@@ -97,10 +97,10 @@ async def _save(context: Context, path: Path) -> SavedDatabase:
         os.close(os.open(path, os.O_CREAT | os.O_EXCL, 0o600))
     except FileExistsError:
         raise Conflict(
-            f"{path} exists already", hint="give a new file, or remove that one"
+            f"{path} already exists", hint="choose another file name, or remove that file"
         ) from None
     except OSError as error:
-        raise StorageError(f"{path}: {error.strerror}", hint="give another place") from error
+        raise StorageError(f"{path}: {error.strerror}", hint="choose another path") from error
     with ExitStack() as half_done:
         half_done.callback(path.unlink)
         count = await _copy(context, path)
@@ -109,7 +109,7 @@ async def _save(context: Context, path: Path) -> SavedDatabase:
 
 
 async def _copy(context: Context, path: Path) -> int:
-    """Write all Worknodes of the tree into a new database; how many they are."""
+    """Copy all Worknodes of the tree into a new database, and return their number."""
     replica = context.node.replica
     every = [
         (0, replica.store.root),
@@ -126,7 +126,7 @@ async def _copy(context: Context, path: Path) -> int:
                 await trio.to_thread.run_sync(_put, database, waiting)
                 waiting = []
         await trio.to_thread.run_sync(_put, database, waiting)
-        # A script begins by committing what is open.
+        # `executescript` first commits the open transaction.
         await trio.to_thread.run_sync(database.executescript, _INDEXES)
     return len(every)
 
@@ -157,7 +157,7 @@ def _row(depth: int, view: WorknodeView) -> tuple[Cell, ...]:
 
 
 def _values(fields: Mapping[str, Json]) -> Iterator[tuple[str, Cell]]:
-    """A row for each member of a set."""
+    """Yield (field, value) pairs, with one pair for each member of a set."""
     for name, value in fields.items():
         if name != "comments":
             for one in value if isinstance(value, list) else (value,):
@@ -203,6 +203,6 @@ async def _query(path: Path, query: str) -> SqlResult:
     if "error" in reply:
         raise UsageError(
             f"SQLite says: {reply['error']}",
-            hint="give one SELECT; the tables are worknodes, tasks, fields, comments and links",
+            hint="use a single SELECT; the tables are worknodes, tasks, fields, comments and links",
         )
     return {"columns": reply["columns"], "rows": reply["rows"]}

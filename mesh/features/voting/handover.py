@@ -1,4 +1,4 @@
-"""Exclusive tasks whose voters leave: others decide about them, as the ones before have signed."""
+"""Handover of exclusive tasks to new voters, authorized by a majority of the previous ones."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mesh.worknode.voters import named
 
 
 async def publish(context: Context, task: WorknodeId, found: bytes) -> bool:
-    """Let all know that others decide about *task* now, if *found* says so."""
+    """Publish the handover of *task* to new voters, if *found* certifies one."""
     try:
         Succession.decode(found)
     except FormError:
@@ -28,10 +28,11 @@ async def publish(context: Context, task: WorknodeId, found: bytes) -> bool:
 
 async def pass_on(context: Context, place: WorknodeId) -> int:
     """
-    Have those who are named now decide about the open exclusive tasks at or below *place*.
+    Hand the open exclusive tasks in the subtree *place* over to its current voters.
 
     Returns:
-        How many stay with their voters: somebody holds them, or too few of those are here.
+        The number of tasks that keep their voters, because they are claimed or those have no
+            majority.
     """
     silent: set[tuple[NodeKey, ...]] = set()
     turns, stay = Turns(context.node), 0
@@ -57,7 +58,7 @@ async def _pass_on(context: Context, task: WorknodeId, silent: set[tuple[NodeKey
     except Conflict:
         return False
     except Unavailable:
-        # Each further task of theirs would take as long to wait for in vain.
+        # Skip this group's other tasks, each of which would wait for the same timeout.
         silent.add(seat.keys)
         return False
     assert isinstance(found, bytes), "what the voters have signed"

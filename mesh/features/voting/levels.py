@@ -1,4 +1,4 @@
-"""Levels: how sure a field's value is to be before it stands; saying so, and showing it."""
+"""Operations that set and show the consistency level of fields."""
 
 from __future__ import annotations
 
@@ -38,16 +38,16 @@ from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
 from mesh.worknode.voters import named
 
-#: Namespaces of fields about which voters can decide: whoever may write may publish a decision.
+#: Namespaces whose fields voters can decide; anyone who may write can publish a decision.
 _DECIDABLE: Final = frozenset({NS_PLAIN, NS_WORK})
-#: Types of fields whose writes can wait here, and spread together.
+#: Field types whose writes can be buffered locally and replicated in a batch.
 _WAITING: Final = frozenset({"register", "counter", "log"})
-#: Fields that other commands than `mesh update` write, and beside tasks the kinds of which.
+#: Fields written by commands other than `mesh update`, and the non-task kinds that have them.
 _BY_COMMANDS: Final = frozenset({"status", "progress", "branch", "not_before"})
 _WITH_COMMANDS: Final = frozenset(
     {"agent", "alert", "decision", "issue", "message", "plan", "process", "trigger", "view"}
 )
-#: Levels for which voters are named.
+#: Levels that need voters.
 DECIDED: Final = frozenset({"consensus", "auto"})
 
 
@@ -81,7 +81,7 @@ class Levels(TypedDict, total=False):
 
 
 async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
-    """Say how sure a field's value is to be, for what stands at or below a place."""
+    """Set the consistency level of a field for a subtree."""
     replica = context.node.replica
     place = resolve(replica, args["under"]) if args["under"] else replica.store.root
     name, field = _named_field(context, args["field"])
@@ -91,25 +91,25 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
         _, keys = named(replica.store, place)
         if not keys:
             raise Precondition(
-                "nobody is named who could decide about it",
-                hint="name three nodes that mostly run: mesh voters add NODE",
+                "no voters are set for this subtree",
+                hint="add three nodes that are usually online: mesh voters add NODE",
             )
         register = look(replica, place).register(NS_CONFIG, LEVEL_PREFIX + name)
         known = level_from(register, place)
-        # What was written in between without them stands until their first decision.
+        # A value written without the voters remains in effect until their first decision.
         groups = known.groups if known is not None and known.name == args["level"] else ()
         if known is None or known.keys != keys or not groups:
             groups = (*groups, Voters(os.urandom(WORKNODE_BYTES), keys).encode())
     value: Value = Level(args["level"], place, groups).to_value()
-    if args["level"] == USUAL and not _is_said_above(replica, place, name):
+    if args["level"] == USUAL and not _is_set_above(replica, place, name):
         value = None
     write = SetRegister(place, NS_CONFIG, LEVEL_PREFIX + name, value)
     await context.submit([write])
     return await levels_list(context, args)
 
 
-def _is_said_above(replica: Replica, place: WorknodeId, name: str) -> bool:
-    """Whether something else would hold there if nothing were said."""
+def _is_set_above(replica: Replica, place: WorknodeId, name: str) -> bool:
+    """Whether *place* would inherit a different level if it had none of its own."""
     wider = name.rpartition(".")[2]
     said = [dict(levels_at(replica.store, at)) for at in above(replica.store, place)]
     return any({name, wider} & one.keys() for one in said) or (
@@ -118,37 +118,40 @@ def _is_said_above(replica: Replica, place: WorknodeId, name: str) -> bool:
 
 
 def _named_field(context: Context, text: str) -> tuple[str, Field]:
-    """`KIND.FIELD`, or `FIELD` for all kinds, as the register is called, and what that field is."""
+    """Parse `KIND.FIELD`, or `FIELD` for all kinds, into its register name and definition."""
     registry = door_of(context).registry
     kind, dot, name = text.rpartition(".")
     known = registry.known(kind) if dot else registry.get("")
     field = field_of(known, name)
     called = f"{known.name}.{field.name}" if dot else field.name
     if len((LEVEL_PREFIX + called).encode()) > NAME_BYTES_MAX:
-        raise UsageError(f"{called!r:.80} is too long a name", hint="give the field alone")
+        raise UsageError(f"{called!r:.80} is too long", hint="use the field name without its kind")
     return called, field
 
 
 def _refuse_unfit(name: str, field: Field, level: str) -> None:
     if level == "local" and field.type not in _WAITING:
-        raise UsageError(f"{name} is a {field.type}: its writes spread at once", hint="eventual")
+        raise UsageError(
+            f"{name} is a {field.type}: its writes always replicate immediately",
+            hint="use the level eventual",
+        )
     if level not in DECIDED:
         return
     if field.type != "register" or field.ns not in _DECIDABLE:
         raise UsageError(
-            f"{name} is no field for voters: it does not hold one value that all may write",
+            f"voters cannot decide {name}: it is not a single value that all members may write",
             hint="see `mesh kind list`",
         )
     kind = name.rpartition(".")[0]
     if field.name in _BY_COMMANDS and kind in {"", *CLAIMABLE, *_WITH_COMMANDS}:
         raise UsageError(
-            f"{name} is written by commands of its own, and they ask nobody",
-            hint="who holds a task can be decided by voters: mesh create --exclusive",
+            f"{name} is written by dedicated commands, which do not consult voters",
+            hint="to have voters decide who claims a task: mesh create --exclusive",
         )
 
 
 async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel]:
-    """What was said for a place, there or above it."""
+    """List the levels that are set on a Worknode or inherited from its ancestors."""
     replica = context.node.replica
     place = resolve(replica, args["under"]) if args["under"] else replica.store.root
     found: dict[str, Level] = {}
@@ -160,7 +163,7 @@ async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel
 def chosen(
     context: Context, worknode_id: WorknodeId, name: str, level: Level
 ) -> tuple[LevelName, str]:
-    """How a field is written now, and why."""
+    """Return the level that a write to the field would use now, and the reason."""
     replica = context.node.replica
     if level.name != "auto":
         return level.name, f"as all below {short_id(replica, level.place)}"
@@ -174,21 +177,21 @@ def chosen(
 
 
 def shown(context: Context, level: Level) -> LevelView:
-    """A level as people and programs see it."""
+    """Describe a level for output."""
     label = context.labels()
     return {
         "level": level.name,
         "under": id_text(level.place),
         "decided_by": [label(key) or key.hex()[:8] for key in level.keys],
         "can_decide": can_decide(context, level.keys),
-        # Who was named since does not vote on it until it is said anew.
+        # Voters added later do not vote on this field until its level is set again.
         "as_named": not level.keys
         or named(context.node.replica.store, level.place)[1] == level.keys,
     }
 
 
 def levels_of(context: Context, worknode_id: WorknodeId) -> Levels:
-    """`levels` of a Worknode's fields, by name; nothing where all are written as usual."""
+    """Return the `levels` key for a Worknode's fields, or nothing if all use the default."""
     store = context.node.replica.store
     found = levels_for(store, worknode_id, kind_of(store, worknode_id))
     levels: dict[str, EffectiveLevel] = {}

@@ -32,8 +32,8 @@ from mesh.worknode.task_state import LOST
 from mesh.worknode.text import id_text
 from mesh.worknode.voters import FIELD, named, named_at
 
-#: Where it is left to the mesh, voters decide from so many double starts or changes on, and such a
-#: share of the last ones. Guesses: a link that broke once is no reason to wait for others.
+#: In automatic mode, use voters once conflicts reach this count and this share of recent tasks or
+#: changes. Estimates: a single dropped link does not justify waiting for a majority.
 TWICE_MIN: Final = 3
 TWICE_SHARE: Final = 0.05
 #: Stuck tasks that `voters list` names; it counts all of them.
@@ -141,7 +141,7 @@ def _member(context: Context, words: str, among: Sequence[NodeKey] = ()) -> Node
     if len(found) > 1:
         raise Conflict(
             f"{words!r:.80} is ambiguous: it matches {len(found)} members",
-            hint="give the id instead",
+            hint="use the id instead",
         )
     return found.pop()
 
@@ -183,7 +183,7 @@ async def _voters_view(context: Context, subtree: WorknodeId) -> VotersView:
 async def why_exclusive(
     context: Context, parent: WorknodeId, *, kind: str, has_key: bool, is_requested: bool
 ) -> str | None:
-    """Why voters are to decide about a task that is being created; None if they are not."""
+    """Return why a new task should be exclusive, or None if it should not."""
     if is_requested:
         return "as asked"
     if kind not in CLAIMABLE or has_key:
@@ -201,7 +201,7 @@ async def why_exclusive(
 
 
 async def _why_now(context: Context, parent: WorknodeId) -> str | None:
-    """Whether agents often begin the same task, and a majority could keep them from it."""
+    """Return a reason if agents often start the same task and a majority could prevent it."""
     replica = context.node.replica
     last = (await recollection(context.node)).ended(ENDED_MAX)
     courses = [replica.store.course(task) for task in last]
@@ -213,15 +213,15 @@ async def _why_now(context: Context, parent: WorknodeId) -> str | None:
 
 def pays(context: Context, keys: Collection[NodeKey], twice: int, of: int) -> bool:
     """
-    Whether it is time to ask voters, where that is left to the mesh.
+    Whether automatic mode should use voters now.
 
-    People or agents got in each other's way often, *twice* in *of* times, and a majority is there.
+    It should if conflicts are frequent (*twice* out of *of*) and a majority is reachable.
     """
     return is_often(twice, of) and can_decide(context, keys)
 
 
 def is_often(twice: int, of: int) -> bool:
-    """Whether that is more than a link that broke once."""
+    """Whether conflicts are too frequent to be explained by a single dropped link."""
     return twice >= max(TWICE_MIN, TWICE_SHARE * of)
 
 
@@ -230,16 +230,16 @@ def exclusive(
 ) -> list[Write]:
     """Return the writes that create *composed* as an exclusive task with the voters *keys*."""
     if has_key:
-        # Else anybody could have created it, and named other voters.
-        raise UsageError("an exclusive task has no --key", hint="leave out one of the two")
+        # With a key, any member could have created the same task with other voters.
+        raise UsageError("an exclusive task cannot have a --key", hint="omit --key or --exclusive")
     create, *fields = composed.writes
     assert isinstance(create, Create), "it comes first"
     if create.kind not in CLAIMABLE:
-        raise UsageError(f"nobody claims a {create.kind}", hint="only tasks are exclusive")
+        raise UsageError(f"a {create.kind} cannot be claimed", hint="only tasks can be exclusive")
     if not keys:
         raise Precondition(
-            "nobody is named who could decide about it",
-            hint="name three nodes that mostly run: mesh voters add NODE",
+            "no voters are set for this subtree",
+            hint="add three nodes that are usually online: mesh voters add NODE",
         )
     group = Voters(os.urandom(WORKNODE_BYTES), keys)
     said = SetRegister(composed.node, NS_SELF, VOTERS[1], group.encode())
@@ -248,7 +248,7 @@ def exclusive(
 
 
 def deciders(context: Context, task_id: WorknodeId) -> list[str] | None:
-    """The voters of an exclusive task; of another None, since its agents decide by themselves."""
+    """Return the voters of an exclusive task, or None for an ordinary task."""
     record = context.node.replica.store.worknodes.get(task_id)
     if record is None or not record.is_exclusive:
         return None
@@ -258,11 +258,11 @@ def deciders(context: Context, task_id: WorknodeId) -> list[str] | None:
 
 async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     """
-    What claims the task, with the permit of its voters if it is exclusive.
+    Return the writes that claim a task, including the voters' permit if it is exclusive.
 
     Raises:
-        Conflict: Somebody else holds it.
-        Unavailable: No majority could be reached; the task is not claimed.
+        Conflict: Another agent has claimed it.
+        Unavailable: No majority is reachable; the task is not claimed.
     """
     replica = context.node.replica
     record = replica.store.worknodes.get(claim.node)
@@ -273,12 +273,12 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
         return [claim]
     holder = course.holder
     is_alone = holder is None or replica.author_of(holder.at) != caller.author
-    # Another session may have its permit, and not have claimed yet.
+    # Another session may have received a permit and not yet written its claim.
     is_alone = is_alone and context.node.tasks.taking.count(claim.node) <= 1
     seat = record.seats[-1]
     if not seat.keys:
         raise Precondition(
-            f"nobody can decide about {short_id(replica, claim.node)}: it names no voters",
+            f"{short_id(replica, claim.node)} cannot be claimed: it is exclusive but has no voters",
             hint=f"replace it: mesh voters recover {short_id(replica, claim.node)}",
         )
     found = await context.node.request(
@@ -286,11 +286,11 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     )
     assert isinstance(found, bytes), "a permit"
     if await publish(context, claim.node, found):
-        # Others decide about it by now, which this node had not heard.
+        # The task was handed over to other voters, and this node has only just learned it.
         return await claim_writes(context, claim)
     over = None if holder is None else holder.at
     return [
         AddToSet(claim.node, NS_WORK, PERMITS[1], found),
-        # Silence shows nothing: whoever holds it may still be at it.
+        # An unresponsive holder may still be working, so the lease never expires.
         ClaimTask(claim.node, 0, over=over, attempt=seat.base + Permit.decode(found).index),
     ]

@@ -134,7 +134,7 @@ async def test_the_file_shows_it_to_who_believes_nobody(tmp_path: Path) -> None:
         assert found["file"] == str(target)
         with pytest.raises(Conflict, match="exists"):
             await mesh.anna.do("audit", what="carl", export=str(target))
-        with pytest.raises(UsageError, match="whole path"):
+        with pytest.raises(UsageError, match="must be absolute"):
             await mesh.anna.do("audit", what="carl", export="carl.json")
         text = target.read_text()
         assert verifier.verify(json.loads(text)) == []

@@ -92,9 +92,9 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
             "approve",
             "own",
         ]
-        with pytest.raises(UsageError, match="what may a ghost do"):
+        with pytest.raises(UsageError, match="ghost needs permissions"):
             await mesh.anna.do("role", name="ghost", model="opus")
-        with pytest.raises(UsageError, match="lets nobody in"):
+        with pytest.raises(UsageError, match="must allow `read`"):
             await mesh.anna.do("role", name="ghost", allow="write")
         with pytest.raises(UsageError, match="no permission"):
             await mesh.anna.do("role", name="ghost", allow="fly")
@@ -108,10 +108,10 @@ async def test_who_is_out_or_has_founded_the_mesh_is_granted_nothing(tmp_path: P
     async with mesh_of(tmp_path) as mesh:
         task = await mesh.anna.new("task")
         await mesh.join("carl")
-        with pytest.raises(UsageError, match="which Worknode"):
+        with pytest.raises(UsageError, match="needs an item or a role"):
             await mesh.anna.do("grant", who="carl")
         await mesh.anna.do("revoke", who="carl", yes=True)
-        with pytest.raises(Precondition, match="no member any more"):
+        with pytest.raises(Precondition, match="no longer a member"):
             await mesh.anna.do("grant", who="carl", on=task)
         with pytest.raises(Precondition, match="founded"):
             await mesh.anna.do("grant", who="anna", on=task)

@@ -66,7 +66,7 @@ async def test_the_nearest_path_counts_and_it_ends_with_a_person(tmp_path: Path)
     async with desk(tmp_path) as mesh:
         place = await mesh.new("web", kind="project")
         task = await mesh.new("x", under=place)
-        with pytest.raises(Precondition, match="nobody has said"):
+        with pytest.raises(Precondition, match="no escalation path"):
             await mesh.do("escalate", node=task)
         with pytest.raises(UsageError, match="must be a person"):
             await mesh.do("escalation_set", whom=["@anna", "all"])

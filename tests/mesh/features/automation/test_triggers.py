@@ -221,17 +221,17 @@ async def test_what_a_trigger_would_do_is_said_before(tmp_path: Path, clock: Clo
 @pytest.mark.parametrize(
     ("asked", "says"),
     [
-        ({}, "when is it to fire"),
+        ({}, "needs a schedule"),
         ({"type": "cron", "when": "9 o'clock", "create": "x"}, "is not a valid schedule"),
         ({"type": "cron", "when": "@daily", "zone": "Mars", "create": "x"}, "no time zone"),
-        ({"type": "cron", "when": "@daily"}, "what is it to do"),
-        ({"type": "cron", "when": "@daily", "set": [["priority", "1"]]}, "--set is for"),
+        ({"type": "cron", "when": "@daily"}, "needs an action"),
+        ({"type": "cron", "when": "@daily", "set": [["priority", "1"]]}, "--set applies only"),
         ({"type": "cron", "when": "@daily", "create": "x", "set": [["due", "soonish"]]}, "due"),
-        ({"type": "cron", "when": "@daily", "create": "x", "where": "due"}, "looks at no"),
+        ({"type": "cron", "when": "@daily", "create": "x", "where": "due"}, "takes no condition"),
         ({"type": "event", "when": "sttus = failed", "create": "x"}, "no field"),
         ({"type": "event", "when": "wobble > 3", "create": "x"}, "no kind has a field"),
         ({"type": "idle", "when": "long", "create": "x"}, "not a span"),
-        ({"type": "idle", "when": "4h", "notify": ["nobody"]}, "nobody is called"),
+        ({"type": "idle", "when": "4h", "notify": ["nobody"]}, "no recipient is named"),
     ],
 )
 async def test_mistakes_are_said_as_it_is_added(
@@ -329,7 +329,7 @@ async def test_a_test_names_the_next_firings_and_what_a_pause_would_call_for(
         idle = await mesh.do("trigger_add", type="idle", when="4h", notify=["all"], text="asleep?")
         (firing,) = (await mesh.do("trigger_test", node=idle["id"]))["firings"]
         assert firing["makes"] == ["asleep?"]
-        with pytest.raises(Precondition, match="is no trigger"):
+        with pytest.raises(Precondition, match="is not a trigger"):
             await mesh.do("trigger_test", node=await mesh.new("x"))
 
 

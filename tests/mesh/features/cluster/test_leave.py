@@ -23,7 +23,7 @@ async def test_a_new_name_is_shown_everywhere_and_stays(tmp_path: Path) -> None:
         assert (await bob.do("status"))["name"] == "robert"
         assert [peer["name"] for peer in await mesh.anna.do("peers")] == ["robert"]
         assert {row["by"][:6] for row in await mesh.anna.do("history", node=task)} == {"robert"}
-        with pytest.raises(Conflict, match="another member is 'anna'"):
+        with pytest.raises(Conflict, match="already named 'anna'"):
             await bob.do("rename", name="anna")
         assert (await mesh.anna.do("revoke", who="robert", dry_run=True))["name"][:6] == "robert"
         olga = await mesh.join("olga", role="observer")
@@ -46,7 +46,7 @@ async def test_who_leaves_gives_back_its_tasks_and_is_dialled_no_more(tmp_path: 
 
 async def test_nobody_leaves_by_mistake_with_what_only_he_has(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        with pytest.raises(Precondition, match="nobody else"):
+        with pytest.raises(Precondition, match="only member"):
             await mesh.anna.do("leave", yes=True)
         bob = await mesh.join("bob")
         with pytest.raises(Precondition, match="founded the mesh"):

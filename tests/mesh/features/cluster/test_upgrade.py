@@ -33,12 +33,12 @@ def test_equal_versions_work_together() -> None:
 @pytest.mark.parametrize(
     ("other", "said"),
     [
-        (evolve(SAME, features=FEATURES & ~1), "sees neither claims nor revocations"),
-        (evolve(SAME, features=FEATURES & ~2), "lends no log"),
+        (evolve(SAME, features=FEATURES & ~1), "ignores claims and revocations"),
+        (evolve(SAME, features=FEATURES & ~2), "no bulk transfer"),
         (evolve(SAME, features=FEATURES | 1 << 40), "upgrade this one"),
-        (evolve(SAME, rules=RULES_VERSION - 1), "other rules, .*upgrade it"),
-        (evolve(SAME, rules=RULES_VERSION + 1), "other rules, .*upgrade this one"),
-        (evolve(SAME, proto_min=PROTO_MAX + 1, proto_max=PROTO_MAX + 1), "no link"),
+        (evolve(SAME, rules=RULES_VERSION - 1), "different rules, .*upgrade it"),
+        (evolve(SAME, rules=RULES_VERSION + 1), "different rules, .*upgrade this one"),
+        (evolve(SAME, proto_min=PROTO_MAX + 1, proto_max=PROTO_MAX + 1), "cannot connect"),
     ],
 )
 def test_each_difference_is_said(other: Hello, said: str) -> None:

@@ -65,7 +65,7 @@ async def test_events_are_chosen_and_called_otherwise(tmp_path: Path) -> None:
             while told["type"] != "release.ready":
                 told = await following.next()
         assert (told["node"], told["data"]) == (high, {"version": 7})
-        with pytest.raises(Precondition, match="web takes no 'x'"):
+        with pytest.raises(Precondition, match="web does not accept the event 'x'"):
             await mesh.do("emit", type="x", about=high)
         with pytest.raises(Precondition, match="with host, version"):
             await mesh.do("emit", type="build.done", about=high, data='{"host": "a"}')
@@ -78,7 +78,7 @@ async def test_events_are_chosen_and_called_otherwise(tmp_path: Path) -> None:
 async def test_mistakes_and_rights(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as members:
         place = await members.anna.new("web", kind="project")
-        with pytest.raises(UsageError, match="outside of everything"):
+        with pytest.raises(UsageError, match="root cannot have a membrane"):
             await members.anna.do("membrane_set", node="/")
         with pytest.raises(NotFound):
             await members.anna.do("membrane_remove", node=place)

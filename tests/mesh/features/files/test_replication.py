@@ -202,7 +202,7 @@ async def test_leaving_waits_for_sole_copies(tmp_path: Path) -> None:
         file = await attach(ben, "/", DATA)
         await mesh.agree(anna, ben)
         assert (await ben.do("leave"))["sole_copies"] == 1
-        with pytest.raises(Unavailable, match=r"report\.txt|has all that was written"):
+        with pytest.raises(Unavailable, match=r"report\.txt|has all of this node's writes"):
             await ben.do("leave", yes=True, timeout=1)
         async with replicating(anna):
             assert (await ben.do("leave", yes=True, timeout=WAIT_S))["done"]

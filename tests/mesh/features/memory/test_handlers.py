@@ -68,7 +68,7 @@ async def test_errors_are_found_by_a_pattern(tmp_path: Path) -> None:
         began = time.process_time()
         assert await mesh.do("error_find", matching="(a|a?)+$b") == []
         assert time.process_time() - began < 2, "it does not look back"
-        with pytest.raises(UsageError, match="is no pattern"):
+        with pytest.raises(UsageError, match="not a valid pattern"):
             await mesh.do("error_find", matching="(")
 
 

@@ -65,7 +65,7 @@ async def test_it_goes_with_a_task_to_whoever_holds_it(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")
         told = await mesh.do("tell", "boss", to=task[:8], text="in blue")
-        assert told["to"] == ["who holds x"]
+        assert told["to"] == ["the holder of x"]
         assert await texts(mesh, "a") == []
         await mesh.do("claim", node=task)
         assert await texts(mesh, "a") == ["in blue"]
@@ -82,5 +82,5 @@ async def test_each_reads_what_is_for_all(tmp_path: Path) -> None:
 
 async def test_nobody_is_a_mistake(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
-        with pytest.raises(NotFound, match="nobody is called 'nobody'"):
+        with pytest.raises(NotFound, match="no recipient is named 'nobody'"):
             await mesh.do("tell", to="nobody", text="x")

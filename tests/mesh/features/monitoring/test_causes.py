@@ -47,7 +47,7 @@ async def raised(node: Node, name: str, folder: str = "") -> tuple[str, str]:
 async def test_a_disk_that_takes_nothing(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node, disk_is_full(node):
         what, remedy = await raised(node, "storage")
-        assert "the disk takes nothing" in what and "free space" in remedy
+        assert "cannot write to the disk" in what and "free up space" in remedy
 
 
 async def test_a_node_that_answers_nobody(tmp_path: Path) -> None:
@@ -65,13 +65,13 @@ async def test_a_node_that_answers_nobody(tmp_path: Path) -> None:
             await trio.sleep(0.1)
             what, _ = await raised(node, "node")
             goes_on.set()
-        assert "no answer within 1 s" in what
+        assert "no response within 1 s" in what
 
 
 @pytest.mark.parametrize(
     ("name", "bound", "said"),
     [
-        ("space", ("SPACE_BYTES_MIN", 1 << 62), "free space"),
+        ("space", ("SPACE_BYTES_MIN", 1 << 62), "free up space"),
         ("memory", ("MEMORY_BYTES_MAX", 1), "mesh down, mesh up"),
     ],
 )
@@ -89,12 +89,12 @@ async def test_a_node_that_may_not_write(tmp_path: Path) -> None:
         store.commit([PutMeta(META_BLOCKED, b"it was copied")])
     async with up(home) as node:
         assert await raised(node, "log") == (
-            "this node does not write: it was copied",
-            "mesh doctor says what to do",
+            "this node cannot write: it was copied",
+            "run mesh doctor",
         )
 
 
 async def test_a_folder_for_back_ups_that_is_gone(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node:
         what, remedy = await raised(node, "backups", str(tmp_path / "gone"))
-        assert "no back-up can be made" in what and "mount" in remedy
+        assert "cannot make a backup" in what and "mount" in remedy

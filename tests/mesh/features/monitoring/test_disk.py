@@ -9,7 +9,7 @@ import pytest
 
 from capability.entry import Header
 from crdt.hlc import pack
-from mesh.features.monitoring.disk import _a_day
+from mesh.features.monitoring.disk import _daily_growth
 from mesh.replica.state import paged_index
 from mesh.replica.state.entry_index import EntryTable
 
@@ -31,11 +31,11 @@ def node(*ago_h: float) -> Any:
 @pytest.mark.parametrize("at_once", [2, 4_096])
 def test_growth_is_that_of_the_last_days(at_once: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paged_index, "PAGE_ENTRIES", at_once)
-    assert _a_day(node(48, 40, 24, 1), 100.0) == 200
+    assert _daily_growth(node(48, 40, 24, 1), 100.0) == 200
     # Of a week the days before it are no part.
-    assert _a_day(node(*([2_000] * 50), *([24] * 14)), 100.0) == 200
+    assert _daily_growth(node(*([2_000] * 50), *([24] * 14)), 100.0) == 200
 
 
 def test_an_hour_says_nothing_of_a_day() -> None:
-    assert _a_day(node(0.5, 0.1), 100.0) is None
-    assert _a_day(node(), 0.0) is None
+    assert _daily_growth(node(0.5, 0.1), 100.0) is None
+    assert _daily_growth(node(), 0.0) is None

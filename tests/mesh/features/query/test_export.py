@@ -70,7 +70,7 @@ async def test_much_comes_in_parts_or_not_at_all(
     async with desk(tmp_path) as mesh:
         for number in range(70):
             await mesh.new(str(number))
-        with pytest.raises(UsageError, match="71 Worknodes are too many"):
+        with pytest.raises(UsageError, match="71 items are too many"):
             await export(mesh)
         parts: list[str] = []
 

@@ -183,12 +183,12 @@ async def test_local_writes_wait_and_spread_together(tmp_path: Path) -> None:
 
 async def test_what_cannot_be_is_said(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        with pytest.raises(Precondition, match="nobody is named"):
+        with pytest.raises(Precondition, match="no voters are set"):
             await mesh.anna.do("levels_set", field="live", level="consensus")
         for field, level, why in (
-            ("task.status", "consensus", "commands of its own"),
-            ("labels", "consensus", "no field for voters"),
-            ("labels", "local", "spread at once"),
+            ("task.status", "consensus", "dedicated commands"),
+            ("labels", "consensus", "voters cannot decide"),
+            ("labels", "local", "replicate immediately"),
             ("shopp.live", "local", "no kind"),
         ):
             with pytest.raises(UsageError, match=why):

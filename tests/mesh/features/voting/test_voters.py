@@ -116,14 +116,14 @@ async def test_what_no_majority_has_signed_holds_nowhere(tmp_path: Path) -> None
 async def test_who_votes_is_named_first(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
-        with pytest.raises(Precondition, match="nobody is named"):
+        with pytest.raises(Precondition, match="no voters are set"):
             await anna.new("deploy", exclusive=True)
         with pytest.raises(NotFound):
             await anna.do("voters_add", who="nobody")
         await anna.do("voters_add", who=anna.node.node_key.hex()[:8])
-        with pytest.raises(UsageError, match="no --key"):
+        with pytest.raises(UsageError, match="cannot have a --key"):
             await anna.new("deploy", exclusive=True, key="x")
-        with pytest.raises(UsageError, match="nobody claims"):
+        with pytest.raises(UsageError, match="cannot be claimed"):
             await anna.new("deploy", exclusive=True, kind="document")
         # One voter is a majority of one.
         task = await anna.new("deploy", exclusive=True)
