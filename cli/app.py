@@ -1,7 +1,7 @@
 """
-What every command shares: the global options, and the two ways of speaking.
+State shared by every command: the global options, and text or JSON output.
 
-One JSON document goes to standard output, or text for people. Errors, notes and progress go to
+Standard output gets one JSON document, or text for people. Errors, notes and progress go to
 standard error.
 """
 
@@ -22,16 +22,16 @@ from mesh.storage.home import Home, default_home
 
 #: Work that takes longer than this shows its progress, if standard error is a terminal.
 PROGRESS_AFTER_S: Final = 1.0
-#: C0 and C1 controls and DEL, but for tabs and ends of lines; each shows as a replacement.
-_STEERING: Final = dict.fromkeys({*range(32), *range(127, 160)} - {*map(ord, "\t\n")}, "\ufffd")
+#: Maps C0 and C1 controls and DEL, except tab and newline, to the replacement character.
+_CONTROLS: Final = dict.fromkeys({*range(32), *range(127, 160)} - {*map(ord, "\t\n")}, "\ufffd")
 
 
 class OutputClosed(Exception):
-    """Whoever read standard output has seen enough, as in `mesh list | head`."""
+    """The reader of standard output has closed it, as in `mesh list | head`."""
 
 
 class App:
-    """The global options of one run of the command, and its output."""
+    """The global options and the output of one invocation."""
 
     __slots__ = ("_began_s", "_home", "_warnings", "_width", "is_json", "session", "warned")
 
@@ -50,17 +50,17 @@ class App:
 
     @property
     def is_home_named(self) -> bool:
-        """Whether the command was given a home, and does not take the default."""
+        """Whether the home was set with `--home`."""
         return self._home is not None
 
     def set_home(self, path: Path) -> None:
         """Use *path* instead of the default home."""
         self._home = path
 
-    # -- speaking -------------------------------------------------------------------------------
+    # -- output ---------------------------------------------------------------------------------
 
     def done(self, data: object, text: str = "", *, code: int = 0) -> None:
-        """Print the result: the envelope under --json, else *text*; *code* is how it will exit."""
+        """Print the envelope under --json, otherwise *text*. *code* is the exit code."""
         self.clear_progress()
         interrupts.answering()
         if self.is_json:
@@ -71,7 +71,7 @@ class App:
         interrupts.decided(code)
 
     def line(self, data: object, text: str) -> None:
-        """Print one item of a stream; an error is one, too."""
+        """Print one item of a stream, which may be an error."""
         self.clear_progress()
         if not self.is_json:
             _print(printable(text))
@@ -81,15 +81,15 @@ class App:
             _print_json({"schema_version": SCHEMA_VERSION, "data": data})
 
     def raw(self, text: str) -> None:
-        """Steer the terminal; *text* has been made printable where it is anybody's."""
+        """Print *text* unfiltered. The caller must pass users' text through `printable`."""
         _print(text, end="")
 
     def note(self, text: str) -> None:
-        """Say something beside the result, once."""
+        """Print a note to standard error, once."""
         if text not in self.warned:
             self.warned.add(text)
             self.clear_progress()
-            _say(text)
+            _print_stderr(text)
 
     def warning(self, text: str) -> None:
         """Print an operation's warning to standard error, and add it to the JSON envelope."""
@@ -98,27 +98,27 @@ class App:
             self.note(printable(f"mesh: warning: {text}"))
 
     def warn(self, error: MeshError) -> None:
-        """Say an error of one part, beside the result of the others."""
+        """Print the error of one item in a command that handles several."""
         self.clear_progress()
-        _say(in_words(self, error)[0])
+        _print_stderr(in_words(self, error)[0])
 
     def progress(self, text: str) -> None:
-        """Replace the line of progress; none on quick work, or without a terminal."""
+        """Replace the progress line. Prints nothing for quick commands or without a terminal."""
         is_long = time.monotonic() - self._began_s >= PROGRESS_AFTER_S
         if is_long and sys.stderr.isatty():
-            # A line that wraps is not replaced, but followed by the next. 0: the width is unknown.
+            # A line that wraps cannot be overwritten. A width of 0 means unknown.
             columns = os.get_terminal_size(sys.stderr.fileno()).columns
             text = text[: columns - 1] if columns else text
             print("\r" + text.ljust(self._width), end="", file=sys.stderr, flush=True)
             self._width = len(text)
 
     def clear_progress(self) -> None:
-        """Remove the line of progress."""
+        """Erase the progress line."""
         if self._width:
             print("\r" + " " * self._width + "\r", end="", file=sys.stderr, flush=True)
             self._width = 0
 
-    # -- asking ---------------------------------------------------------------------------------
+    # -- calls ----------------------------------------------------------------------------------
 
     def call(
         self,
@@ -130,29 +130,29 @@ class App:
         told: Callable[[Any], None] | None = None,
     ) -> Any:
         """
-        Do operation *name* on the running node, or on the home itself if none runs.
+        Run an operation on the node, or directly on the home if the node is not running.
 
         Args:
-            name: Of the operation.
-            arguments: JSON values; those that are None are left out.
-            is_write: Whether to say that it spreads later, when no node runs.
-            timeout_s: How long to wait for the answer.
-            told: Gets what the operation tells on its way.
+            name: The operation's name.
+            arguments: JSON values; those that are None are omitted.
+            is_write: Whether to note that it replicates later, if the node is not running.
+            timeout_s: How long to wait for the response.
+            told: Receives the operation's progress reports or stream items.
 
         Raises:
-            MeshError: What the operation answered.
+            MeshError: The operation failed.
         """
         from cli.client import dispatch  # noqa: PLC0415 - `--help` needs no sockets
 
-        given = {key: value for key, value in (arguments or {}).items() if value is not None}
+        args = {key: value for key, value in (arguments or {}).items() if value is not None}
         if self.session:
-            given["session"] = self.session
-        return dispatch.call(self, name, given, is_write=is_write, timeout_s=timeout_s, told=told)
+            args["session"] = self.session
+        return dispatch.call(self, name, args, is_write=is_write, timeout_s=timeout_s, told=told)
 
 
 def printable(text: str) -> str:
-    """*text* without what steers a terminal: titles and names may be anybody's."""
-    return text.translate(_STEERING)
+    """Return *text* without terminal control characters, which any title or name may contain."""
+    return text.translate(_CONTROLS)
 
 
 def _print_json(document: object) -> None:
@@ -172,8 +172,8 @@ def _print(text: str, *, end: str = "\n") -> None:
         raise answer_lost(error) from None
 
 
-def _say(text: str) -> None:
-    """Write *text* to standard error; if that takes nothing, what the command does goes on."""
+def _print_stderr(text: str) -> None:
+    """Print *text* to standard error. A failure there does not stop the command."""
     try:
         print(text, file=sys.stderr, flush=True)
     except OSError:
@@ -181,16 +181,16 @@ def _say(text: str) -> None:
 
 
 def answer_lost(error: OSError) -> MeshError:
-    """What people are told when standard output refuses, as on a full disk."""
+    """Return the error for a failed write to standard output, as on a full disk."""
     discard(sys.stdout)
     return LocalError(
-        f"the answer cannot be written to standard output: {error.strerror}",
-        hint="what the command did is done; look it up with another place for the output",
+        f"cannot write the result to standard output: {error.strerror}",
+        hint="the command itself took effect; to see the result, redirect the output elsewhere",
     )
 
 
 def discard(stream: TextIO) -> None:
-    """Let *stream* lead nowhere: what its buffer still holds would fail again at the end."""
+    """Redirect *stream* to /dev/null, so that flushing its buffer at exit does not fail again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
@@ -205,7 +205,7 @@ def _envelope(error: MeshError) -> dict[str, Any]:
 
 
 def in_words(app: App, error: MeshError) -> tuple[str, str]:
-    """People's text for standard error, and the envelope for standard output under --json."""
+    """Return the text for standard error, and under --json the envelope for standard output."""
     text = f"mesh: {error.message}"
     if error.hint:
         text += f" — {error.hint}"
@@ -213,13 +213,13 @@ def in_words(app: App, error: MeshError) -> tuple[str, str]:
 
 
 def print_error(app: App, error: MeshError) -> None:
-    """Say *error* in both ways."""
+    """Print *error* as text and, under --json, as an envelope."""
     app.clear_progress()
     err, out = in_words(app, error)
     if out:
         try:
             _print(out)
         except (OutputClosed, MeshError):
-            # The exit code says it, whoever listens.
+            # The exit code still reports the error.
             discard(sys.stdout)
-    _say(err)
+    _print_stderr(err)

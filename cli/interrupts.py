@@ -1,12 +1,12 @@
 """
-What an interrupt (Ctrl-C) does: it ends the process, with one line and an exit code.
+Ctrl-C handling: an interrupt ends the process with one line and an exit code.
 
-Python's own way is an exception between any two instructions, also within an import, a callback or
-another library's clean-up, where it is swallowed or shown with a traceback. Here nothing is raised,
-unless a command has asked for it because it has something to undo: what was acknowledged is on
-disk, and whatever was not stands as after a crash, from which every start recovers.
+By default Python raises an exception between any two instructions, even inside an import, a
+callback or a library's cleanup, where it is swallowed or printed with a traceback. Here nothing is
+raised unless a command asks for it because it has something to undo. That is safe: acknowledged
+writes are on disk, and the rest is left as after a crash, from which every start recovers.
 
-Nothing but the standard library's smallest is imported here: it is the first of all modules.
+This module is loaded first, so it imports only the lightest standard modules.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ __all__ = [
     "raising",
 ]
 
-#: As for every error that no other code names; see `mesh help exit-codes`.
+#: The generic error code; see `mesh help exit-codes`.
 FAILED: Final = 1
 INTERRUPTED: Final = "interrupted"
 
@@ -41,39 +41,39 @@ _ERR: Final = 2
 _Handler = Callable[[int, FrameType | None], object]
 
 
-class _Answer:
-    """How far the answer of the command has come."""
+class _Result:
+    """How much of the command's result has been printed."""
 
-    #: Something of it is on standard output: what follows there would not be understood.
+    #: Output has started, so anything appended to it would be unparseable.
     is_begun = False
-    #: The exit code, once nothing changes it any more.
+    #: The exit code, once it is final.
     code: int | None = None
 
 
-class _Leave:
+class _Exit:
     """A handler that ends the process."""
 
-    __slots__ = ("_code", "_said")
+    __slots__ = ("_code", "_output")
 
-    def __init__(self, code: int, said: tuple[tuple[int, bytes], ...] = ()) -> None:
+    def __init__(self, code: int, output: tuple[tuple[int, bytes], ...] = ()) -> None:
         self._code = code
-        self._said = said
+        self._output = output
 
     def __call__(self, *_: object) -> NoReturn:
-        if _Answer.code is not None:
-            os._exit(_Answer.code)
-        for descriptor, text in self._said:
-            if descriptor == _OUT and _Answer.is_begun:
+        if _Result.code is not None:
+            os._exit(_Result.code)
+        for descriptor, text in self._output:
+            if descriptor == _OUT and _Result.is_begun:
                 continue
             try:
-                # Behind the "^C" that the terminal shows.
+                # Start a new line after the terminal's "^C".
                 start = b"\n" if descriptor == _ERR and os.isatty(descriptor) else b""
                 os.write(descriptor, start + text)
             except OSError:
-                # Whoever read it has gone.
+                # The reader has gone.
                 continue
-        if not self._said and os.isatty(_ERR):
-            # Else the shell's prompt stands behind the "^C".
+        if not self._output and os.isatty(_ERR):
+            # Otherwise the shell's prompt would follow the "^C".
             with suppress(OSError):
                 os.write(_ERR, b"\n")
         os._exit(self._code)
@@ -81,42 +81,42 @@ class _Leave:
 
 def install() -> None:
     """
-    From now on an interrupt ends the process; not if whoever started it has them ignored.
+    Make an interrupt end the process, unless the parent has set it to be ignored.
 
-    Without this the rest of this module does nothing, and Python's own way remains.
+    Until this is called, the rest of this module has no effect and Python's default applies.
     """
-    # As `nohup` and `&` do.
+    # `nohup` and `&` ignore it.
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-        signal.signal(signal.SIGINT, _Leave(FAILED, _lines(f"mesh: {INTERRUPTED}")))
+        signal.signal(signal.SIGINT, _Exit(FAILED, _lines(f"mesh: {INTERRUPTED}")))
 
 
 @contextmanager
 def ending(code: int, err: str = "", out: str = "") -> Iterator[None]:
-    """Within, an interrupt ends the process with *code*, and says *err* and *out*."""
-    with _handling(_Leave(code, _lines(err, out))):
+    """Within this block, an interrupt prints *err* and *out* and exits with *code*."""
+    with _handling(_Exit(code, _lines(err, out))):
         yield
 
 
 @contextmanager
 def raising() -> Iterator[None]:
-    """Within, an interrupt raises KeyboardInterrupt: there is something to undo."""
+    """Within this block, an interrupt raises KeyboardInterrupt, so that the caller can clean up."""
     with _handling(_raise):
         yield
 
 
 def answering() -> None:
-    """From now on an interrupt adds nothing to standard output: there the answer begins."""
-    _Answer.is_begun = True
+    """Note that output has started; an interrupt no longer writes to standard output."""
+    _Result.is_begun = True
 
 
 def decided(code: int) -> None:
-    """What comes of the command is known: an interrupt changes it no more, and says nothing."""
-    _Answer.code = code
+    """Fix the exit code; an interrupt now exits with it silently."""
+    _Result.code = code
 
 
 @contextmanager
 def held() -> Iterator[None]:
-    """Within, an interrupt waits: what is done must not be half done. Microseconds, no more."""
+    """Defer interrupts during a step that must not be left half done. Keep it very short."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         yield
@@ -125,7 +125,7 @@ def held() -> Iterator[None]:
 
 
 def ignore() -> None:
-    """It is done; while Python takes itself down, an interrupt would only change the exit code."""
+    """Ignore interrupts during interpreter shutdown, where they would only change the exit code."""
     if _is_ours():
         signal.signal(signal.SIGINT, signal.SIG_IGN)
 
@@ -147,13 +147,13 @@ def _raise(*_: object) -> NoReturn:
 
 
 def _is_ours() -> bool:
-    """Whether `install` has been called, and interrupts are heeded, and not by another."""
+    """Whether one of this module's handlers is installed."""
     handler = signal.getsignal(signal.SIGINT)
-    return isinstance(handler, _Leave) or handler is _raise
+    return isinstance(handler, _Exit) or handler is _raise
 
 
 def _lines(err: str, out: str = "") -> tuple[tuple[int, bytes], ...]:
-    """What to write where; a stream that was closed at the start may be another file by now."""
+    """Return what to write where. Skips streams closed at start: their number may be reused."""
     streams = ((_OUT, out, sys.__stdout__), (_ERR, err, sys.__stderr__))
     return tuple(
         (descriptor, f"{text}\n".encode(stream.encoding, "replace"))

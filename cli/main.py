@@ -1,4 +1,4 @@
-"""The frame of every command: its output, what an interrupt does, and errors as exit codes."""
+"""The wrapper around every command: it sets up output and interrupts, and maps errors to codes."""
 
 from __future__ import annotations
 
@@ -16,27 +16,27 @@ from mesh.core.errors import Denied, LocalError, MeshError, UsageError
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run one command and exit with its code."""
-    given = list(sys.argv[1:] if arguments is None else arguments)
+    argv = list(sys.argv[1:] if arguments is None else arguments)
     app = App()
-    # Also when the arguments cannot be parsed, the answer has the form that was asked for.
-    before_dashes = given[: given.index("--")] if "--" in given else given
+    # Honour --json even if the arguments cannot be parsed.
+    before_dashes = argv[: argv.index("--")] if "--" in argv else argv
     app.is_json = "--json" in before_dashes
-    # Closed by the caller, as in `mesh list >&-`, they are None.
+    # They are None if the caller closed them, as in `mesh list >&-`.
     sys.stdin = sys.stdin or Path(os.devnull).open()  # noqa: SIM115 - until the end
     sys.stdout = sys.stdout or Path(os.devnull).open("w")  # noqa: SIM115 - as above
     sys.stderr = sys.stderr or Path(os.devnull).open("w")  # noqa: SIM115 - as above
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
-            # A terminal that cannot show "✓" shows "?", which is better than a traceback.
+            # A terminal that cannot show "✓" gets "?" instead of a traceback.
             stream.reconfigure(errors="replace")
     if app.is_json and hasattr(sys.stdout, "reconfigure"):
-        # Programs read it, and JSON is UTF-8.
+        # JSON is always UTF-8, whatever the locale.
         sys.stdout.reconfigure(encoding="utf-8")
     err, out = in_words(app, LocalError(interrupts.INTERRUPTED))
     with interrupts.ending(interrupts.FAILED, err, out):
-        code = _run(app, given)
-        if code == UsageError.exit_code and _is_hook(given):
-            # To coding agents 2 means that what they are about to do is refused.
+        code = _run(app, argv)
+        if code == UsageError.exit_code and _is_hook(argv):
+            # Coding agents take exit code 2 from a hook as a denial of the tool call.
             code = LocalError.exit_code
     try:
         sys.stdout.flush()
@@ -82,11 +82,11 @@ def _fail(app: App, error: MeshError) -> int:
 
 
 def _explained(error: Exception) -> MeshError:
-    """An error of the floors below as people are told it."""
+    """Convert an exception from a lower layer into an error for the user."""
     from capability.errors import CapabilityError, TicketError  # noqa: PLC0415 - rarely needed
 
     if isinstance(error, TicketError):
-        # Its words end with the remedy.
+        # Its message ends with the hint.
         message, _, hint = str(error).rpartition("; ")
         return UsageError(message or hint, hint=hint)
     if isinstance(error, CapabilityError):
@@ -98,6 +98,6 @@ def _explained(error: Exception) -> MeshError:
 
         traceback.print_exception(error)
     return LocalError(
-        f"this is a mistake of the program: {type(error).__name__}: {error}",
-        hint="MESH_DEBUG=1 shows where; please report it",
+        f"internal error: {type(error).__name__}: {error}",
+        hint="MESH_DEBUG=1 prints the traceback; please report it",
     )

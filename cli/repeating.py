@@ -1,4 +1,4 @@
-"""What a command shows again and again, until it is interrupted."""
+"""The refresh loop behind `--watch`."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from cli import interrupts
 from cli.app import App, printable
 from mesh.core.errors import MeshError, Unavailable, Unknown
 
-#: The quickest that is asked for; each time costs the node a millisecond or so.
+#: The shortest interval. Each refresh costs the node about a millisecond.
 INTERVAL_S_MIN = 0.1
-#: A node that does not answer for so long is said not to.
+#: After this long, the node is reported as not responding.
 _ANSWER_S = 5.0
 
 
 def repeat(app: App, interval_s: float, look: Callable[[], tuple[Any, str]]) -> None:
-    """Show what *look* gives, as data and as text; that the node is away is an answer, too."""
+    """Show the data and text from *look* until interrupted. Errors are shown, not raised."""
     app.home.open(app.home.path)
     with interrupts.ending(0):
         while True:
@@ -30,10 +30,10 @@ def repeat(app: App, interval_s: float, look: Callable[[], tuple[Any, str]]) -> 
 
 def ask(app: App, operation: str) -> Any:
     """
-    Ask the running node; the home is never opened, which would keep a node from starting.
+    Call the running node. Never opens the home, which would keep a node from starting.
 
     Raises:
-        Unavailable: It does not run, or does not answer.
+        Unavailable: The node is not running or not responding.
     """
     from cli.client import socket as client  # noqa: PLC0415 - what `--help` saves
 
@@ -45,7 +45,9 @@ def ask(app: App, operation: str) -> Any:
         pass
     except Unknown:
         raise Unavailable("the node does not answer", hint="wait, or see its log") from None
-    raise Unavailable("the node is not running", hint="start it: mesh up; this goes on then")
+    raise Unavailable(
+        "the node is not running", hint="start it: mesh up; this command then resumes"
+    )
 
 
 def _show(app: App, interval_s: float, look: Callable[[], tuple[Any, str]]) -> None:
@@ -65,8 +67,8 @@ def _now() -> str:
 
 
 def _redraw(app: App, text: str) -> None:
-    """Write over what is shown, line by line, so that nothing flickers."""
+    """Overwrite the screen line by line, which avoids flicker."""
     columns, lines = shutil.get_terminal_size()
-    # Of what does not fit the end stays: it says what is wrong.
+    # If the text does not fit, keep the end, which lists the problems.
     shown = [line[:columns] for line in printable(text).split("\n")][-lines:]
     app.raw("\x1b[H" + "\n".join(f"{line}\x1b[K" for line in shown) + "\x1b[J")

@@ -1,7 +1,8 @@
 """
-Where the `mesh` command begins: an interrupt ends it with one line, also while it is being loaded.
+The entry point of `mesh`.
 
-Nothing but this is imported before that is so.
+It installs the interrupt handler before importing anything else, so that Ctrl-C ends the command
+cleanly even while it is loading.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ def main() -> NoReturn:
     """Load the command and run it."""
     interrupts.install()
     if "up" in sys.argv or "join" in sys.argv:
-        from cli.daemon.prefork import launch_ahead  # noqa: PLC0415 - for these alone
+        from cli.daemon.prefork import launch_ahead  # noqa: PLC0415 - only for these commands
 
-        # The command tries again, and says what is wrong.
+        # The command retries, and reports the error.
         with contextlib.suppress(OSError):
             launch_ahead(sys.argv[1:])
     from cli import main as command  # noqa: PLC0415 - after the above
@@ -38,9 +39,9 @@ def main() -> NoReturn:
 
 
 def _leave(reason: BaseException | None) -> None:
-    """End at once: to take all modules down again is a tenth of a short command."""
+    """Exit immediately. Interpreter shutdown would take a tenth of a short command's time."""
     if isinstance(reason, SystemExit) and isinstance(reason.code, int):
-        atexit._run_exitfuncs()  # noqa: SLF001 - as Python does it at its end
+        atexit._run_exitfuncs()  # noqa: SLF001 - as Python does at exit
         for stream in (sys.stdout, sys.stderr):
             with contextlib.suppress(OSError, ValueError):
                 stream.flush()

@@ -1,4 +1,4 @@
-"""Which way an operation goes: to the running node, or to the home itself if none runs."""
+"""Routing of an operation: to the running node, or directly to the home if none is running."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from mesh.storage.errors import HomeInUse
 if TYPE_CHECKING:
     from cli.app import App
 
-#: A home whose lock is held and whose socket nobody serves is starting, stopping, or in the hands
-#: of another command: all of them are over soon.
+#: How long to wait for a home that is locked but not served. Its node is starting or stopping, or
+#: another command is using it, and each of those ends soon.
 BUSY_S_MAX: Final = 10.0
 _POLL_S: Final = 0.05
 _REPORTED: Final = frozenset({"result", "reason", "note", "text"})
 
-OFFLINE_NOTE: Final = "the node is not running: written here, it spreads after `mesh up`"
+OFFLINE_NOTE: Final = "the node is not running: saved locally, it replicates after `mesh up`"
 
 
 def call(
@@ -57,7 +57,9 @@ def call(
             result = _direct(app, name, arguments, told)
         except HomeInUse as error:
             if time.monotonic() >= give_up_s:
-                raise Unavailable(error.message, hint="wait for it, or end that process") from error
+                raise Unavailable(
+                    error.message, hint="wait for it, or stop that process"
+                ) from error
             time.sleep(_POLL_S)
             continue
         if is_write:
@@ -79,7 +81,7 @@ def _masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
 def _direct(
     app: App, name: str, arguments: Mapping[str, Any], told: Callable[[Any], None] | None
 ) -> Any:
-    # Asking for the lock first costs nothing; loading the node to learn that it runs costs 0.5 s.
+    # Trying the lock first is free; importing the node only to find it locked costs 0.5 s.
     app.home.lock().release()
     from mesh.api.offline import perform  # noqa: PLC0415 - trio and the node, only when needed
     from mesh.core.progress import reported_to  # noqa: PLC0415 - as above

@@ -1,4 +1,4 @@
-"""A command that is a row of the table: words become arguments, the node is asked, and answers."""
+"""Execution of a generated command: build the arguments, call the node, print the result."""
 
 from __future__ import annotations
 
@@ -21,29 +21,29 @@ if TYPE_CHECKING:
     from cli.app import App
     from mesh.operations.spec import Argument, Operation
 
-#: In a stream nothing may happen for days.
+#: A stream may be idle for days.
 _FOREVER_S: Final = 366 * 86_400.0
-#: Of these people are shown a line each, which the node has at hand.
+#: Listings whose text output needs only summaries, which the node has cached.
 _LISTED: Final = frozenset({"list", "ready", "search", "tree", "view_show"})
-#: How what is said of the end of a task is given; what stands behind the task is another one.
-_SAID_BY: Final = {"done": "--result", "fail": "--reason", "release": "--note"}
+#: The option for the outcome's text. A word after the task would be taken for another task.
+_OUTCOME_OPTIONS: Final = {"done": "--result", "fail": "--reason", "release": "--note"}
 #: These default to the project that `mesh link` has recorded in the current repository.
 _IN_PROJECT: Final = frozenset({"continue", "create", "prime", "ready"})
 
 
 def arguments_of(operation: Operation, typed: Mapping[str, Any]) -> dict[str, Any]:
     """
-    The arguments of a call, from what was *typed*; what was not is left out.
+    Convert parsed values to the arguments of a call, omitting those that were not given.
 
     Args:
-        operation: Whose arguments they are.
-        typed: By the argument's name a value, or of what is repeatable several; by `NAME_file` the
-            text of the file that was named in its place.
+        operation: The operation to call.
+        typed: Values by argument name, with several for a repeatable one. `NAME_file` holds the
+            text of the file that `--file` named.
 
     Raises:
-        UsageError: A pair has no `=`, or a value came twice.
+        UsageError: A pair has no `=`, or a value was given twice.
     """
-    given = {}
+    args = {}
     if operation.name in {"update", "edit"}:
         typed = _with_fields(typed)
     for argument in operation.arguments:
@@ -55,18 +55,20 @@ def arguments_of(operation: Operation, typed: Mapping[str, Any]) -> dict[str, An
             value = [_pair(argument, text) for text in value or ()]
             value += [] if file is None else [[argument.file, file]]
         elif argument.is_several and value is not None:
-            # One is asked for by itself: its answer is no list.
+            # Send a single value as such, so that the result is not a list.
             value = value[0] if len(value) == 1 else list(value)
         elif argument.type == "texts":
             value = list(value or ())
         elif file is not None:
             if value is not None:
-                raise UsageError(f"{argument.name} is given twice", hint="as text, or by --file")
+                raise UsageError(
+                    f"{argument.name} is given twice", hint="pass it as text or with --file"
+                )
             value = file
         # 0 is a value.
         if value is not None and value is not False and value != []:
-            given[argument.name] = value
-    return _with_zone(operation, given)
+            args[argument.name] = value
+    return _with_zone(operation, args)
 
 
 def _with_zone(operation: Operation, args: dict[str, Any]) -> dict[str, Any]:
@@ -79,7 +81,7 @@ def _with_zone(operation: Operation, args: dict[str, Any]) -> dict[str, Any]:
 
 
 def _with_fields(typed: Mapping[str, Any]) -> Mapping[str, Any]:
-    """`mesh update TASK status=done`, as people write it: what has the form of a field is one."""
+    """Treat FIELD=VALUE words as `--set`, as in `mesh update TASK status=done`."""
     words = typed.get("node") or ()
     fields = [word for word in words[1:] if "=" in word and word.partition("=")[0].isidentifier()]
     nodes = [word for word in words if word not in fields]
@@ -87,42 +89,44 @@ def _with_fields(typed: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _pair(argument: Argument, text: str) -> list[str]:
-    """NAME=VALUE in its two parts."""
+    """Split NAME=VALUE."""
     name, sign, value = text.partition("=")
     if not sign or not name.strip():
         raise UsageError(f"{text!r:.80} is not {argument.value}", hint="for example priority=1")
     return [name.strip(), value]
 
 
-def ask(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    """Do *operation* and show what came of it. Returns the exit code."""
+def ask(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Run *operation*, print its result, and return the exit code."""
     if operation.is_stream:
-        return _follow(app, operation, given)
-    if operation.acts or given.get("mine") or _names_caller(given):
-        _introduce(app, operation, given)
-    if operation.name in _IN_PROJECT and "under" not in given and (project := linked_project()):
-        given["under"] = project
-    if isinstance(given.get("node"), list):
-        _find_each(app, operation, given["node"])
-    has_more = given.get("claim") or given.get("explain")
+        return _follow(app, operation, args)
+    if operation.acts or args.get("mine") or _names_caller(args):
+        _identify(app, operation, args)
+    if operation.name in _IN_PROJECT and "under" not in args and (project := linked_project()):
+        args["under"] = project
+    if isinstance(args.get("node"), list):
+        _find_each(app, operation, args["node"])
+    has_more = args.get("claim") or args.get("explain")
     if operation.name in _LISTED and not app.is_json and not has_more:
-        given["answer"] = "short"
+        args["answer"] = "short"
     try:
-        data = _call(app, operation, given)
+        data = _call(app, operation, args)
     except HomeMissing:
         if not operation.is_quiet:
             raise
         app.done(None)
         return 0
     if any(
-        argument.is_several and isinstance(given.get(argument.name), list)
+        argument.is_several and isinstance(args.get(argument.name), list)
         for argument in operation.arguments
     ):
         return _show_each(app, operation, data)
     app.done(data, renderer_of(operation)(data))
-    if operation.name == "claim" and given.get("person") and given.get("process"):
-        app.note("yours while the program runs that asked; for longer: export MESH_SESSION=NAME")
-    _say_if_cut(app, operation, given, data)
+    if operation.name == "claim" and args.get("person") and args.get("process"):
+        app.note(
+            "the claim lasts until the calling program exits; to keep it: export MESH_SESSION=NAME"
+        )
+    _note_truncation(app, operation, args, data)
     return 0
 
 
@@ -132,96 +136,95 @@ def _names_caller(args: Mapping[str, Any]) -> bool:
     return not {"me", "@me"}.isdisjoint([assignees] if isinstance(assignees, str) else assignees)
 
 
-def _call(app: App, operation: Operation, given: dict[str, Any]) -> Any:
-    """The answer; a title that names nothing may stand for an id."""
+def _call(app: App, operation: Operation, args: dict[str, Any]) -> Any:
+    """Call the node, retrying with ids in place of titles that were not found."""
     while True:
         try:
-            return _call_once(app, operation, given)
+            return _call_once(app, operation, args)
         except MeshError as error:
             if error.code != NotFound.code:
                 raise
             if (explained := blaming_link(error)) is not error:
                 raise explained from None
-            from cli.client import titles  # noqa: PLC0415 - only after a mistake
+            from cli.client import titles  # noqa: PLC0415 - only after an error
 
-            given = titles.with_ids(app, operation, given, error)
+            args = titles.with_ids(app, operation, args, error)
 
 
-def _call_once(app: App, operation: Operation, given: dict[str, Any]) -> Any:
-    def call(given: dict[str, Any]) -> Any:
+def _call_once(app: App, operation: Operation, args: dict[str, Any]) -> Any:
+    def call(args: dict[str, Any]) -> Any:
         name = operation.sent_as or operation.name
-        return app.call(name, given, is_write=operation.effect == "write")
+        return app.call(name, args, is_write=operation.effect == "write")
 
     if not is_person(app.session):
-        return call(given)
+        return call(args)
     from cli.client import legacy_claims  # noqa: PLC0415 - for people only
 
     return (
-        legacy_claims.call(app, call, given)
-        if operation.name in legacy_claims.ENDS
-        else call(given)
+        legacy_claims.call(app, call, args) if operation.name in legacy_claims.ENDS else call(args)
     )
 
 
 def _find_each(app: App, operation: Operation, nodes: list[str]) -> None:
     """
-    Before anything is done, put ids in the place of titles that people type.
+    Resolve titles to ids before anything is written.
 
-    A task is not to end without its result, either: words behind it may be one, and no next task.
+    This also keeps a task from being finished without its result, when the result was typed as a
+    positional argument and would otherwise be taken for a second task.
     """
     for at, text in enumerate(nodes):
-        if sys.stdin.isatty() or (operation.name in _SAID_BY and " " in text.strip()):
+        if sys.stdin.isatty() or (operation.name in _OUTCOME_OPTIONS and " " in text.strip()):
             try:
                 nodes[at] = _call(app, OPERATIONS["show"], {"node": text})["id"]
             except MeshError as error:
-                # A running node's answer is of no class of its own.
+                # Compare codes: errors from a running node are all of class `Answered`.
                 if error.code != NotFound.code:
                     raise
                 hint = f"nothing was done; {error.hint}"
-                if at and " " in text.strip() and operation.name in _SAID_BY:
-                    option = _SAID_BY[operation.name]
-                    hint = f"nothing was done; what came of it goes behind {option}"
+                if at and " " in text.strip() and operation.name in _OUTCOME_OPTIONS:
+                    option = _OUTCOME_OPTIONS[operation.name]
+                    hint = f"nothing was done; to record that text, put it after {option}"
                 raise NotFound(error.message, hint=hint) from None
 
 
-def _introduce(app: App, operation: Operation, given: dict[str, Any]) -> None:
-    """Say who asks, where nobody has named the session."""
+def _identify(app: App, operation: Operation, args: dict[str, Any]) -> None:
+    """Add the caller's identity and location, detecting the session if none was named."""
     taken = {argument.name for argument in operation.arguments}
     if not app.session:
-        from cli.client.session import find_session  # noqa: PLC0415 - only where somebody acts
+        from cli.client.session import find_session  # noqa: PLC0415 - only if needed
 
         app.session, process = find_session(app.home.path)
         if "process" in taken:
-            given["process"] = process
+            args["process"] = process
     if "branch" in taken and (branch := current_branch()) is not None:
-        given["branch"] = branch
+        args["branch"] = branch
     if "folder" in taken:
-        given["folder"] = os.getcwd()  # noqa: PTH109 - `Path.cwd` makes two objects of it
+        args["folder"] = os.getcwd()  # noqa: PTH109 - `Path.cwd` makes two objects of it
     if "person" in taken and (is_person(app.session) or sys.stdin.isatty()):
-        given["person"] = True
+        args["person"] = True
 
 
-def _follow(app: App, operation: Operation, given: dict[str, Any]) -> int:
+def _follow(app: App, operation: Operation, args: dict[str, Any]) -> int:
     render = renderer_of(operation)
     with interrupts.ending(0):
         try:
             app.call(
                 operation.name,
-                given,
+                args,
                 timeout_s=_FOREVER_S,
                 told=lambda item: app.line(item, render(item)),
             )
         except Unknown:
-            # Nothing is asked for that may or may not have happened.
+            # A stream writes nothing, so there is no uncertain outcome to report.
             raise Unavailable(
-                "the node has stopped", hint="mesh up, then go on from the last cursor: --cursor C"
+                "the node has stopped", hint="mesh up, then resume from the last cursor: --cursor C"
             ) from None
     return 0
 
 
 def _show_each(app: App, operation: Operation, data: list[dict[str, Any]]) -> int:
-    """One list of results; what was refused is also said as an error, and decides the code."""
-    from cli.client.socket import Answered  # noqa: PLC0415 - beside its use
+    """Print one result per item. Failures also go to standard error; the first sets the code."""
+    from cli.client.socket import Answered  # noqa: PLC0415 - imported late
 
     refused = [Answered(item["error"], item["status"]) for item in data if "error" in item]
     code = refused[0].exit_code if refused else 0
@@ -232,12 +235,12 @@ def _show_each(app: App, operation: Operation, data: list[dict[str, Any]]) -> in
     return code
 
 
-def _say_if_cut(app: App, operation: Operation, given: dict[str, Any], data: Any) -> None:
-    """A list that is as long as the node makes them, and was not asked to be, may go on."""
+def _note_truncation(app: App, operation: Operation, args: dict[str, Any], data: Any) -> None:
+    """Note that a listing may be incomplete if it reached the default limit."""
     bounds = {argument.name: argument.default for argument in operation.arguments}
     if (
         "past" in bounds
-        and "limit" not in given
+        and "limit" not in args
         and isinstance(data, list)
         and len(data) >= bounds["limit"]
     ):

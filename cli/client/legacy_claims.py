@@ -1,9 +1,9 @@
 """
-Claims that a terminal has made before people were known by their names.
+Claims made at a terminal before people were identified by their user names.
 
-An earlier version took a person for the process of his shell, unless he had given a name there.
-What these hold is his to finish or to give back, after an upgrade too: where he is refused, it is
-asked for them.
+Earlier versions identified a person by the shell's process, or by an explicit session name. The
+person must still be able to finish or release those claims after an upgrade, so a call that is
+refused is retried under the old sessions.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from mesh.core.sessions import label
 if TYPE_CHECKING:
     from cli.app import App
 
-#: By these a claim ends.
+#: The operations that end a claim.
 ENDS: Final = frozenset({"done", "fail", "handoff", "release"})
 
 
-def call(app: App, ask: Callable[[dict[str, Any]], Any], given: dict[str, Any]) -> Any:
-    """What *ask* answers the person, or else whom he was taken for."""
-    # What comes next is the person's.
-    again = {name: value for name, value in given.items() if name != "claim_next"}
+def call(app: App, ask: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
+    """Call *ask* as the person, falling back to their old sessions on a conflict."""
+    # The next task must be claimed by the person, not by an old session.
+    again = {name: value for name, value in args.items() if name != "claim_next"}
     try:
-        data = ask(given)
+        data = ask(args)
     except MeshError as error:
         if error.code != Conflict.code or (found := _ask_others(app, ask, again)) is None:
             raise
@@ -39,13 +39,13 @@ def call(app: App, ask: Callable[[dict[str, Any]], Any], given: dict[str, Any]) 
     return data
 
 
-def _ask_others(app: App, ask: Callable[[dict[str, Any]], Any], given: dict[str, Any]) -> Any:
-    """The first answer that is no error, None if there is none."""
+def _ask_others(app: App, ask: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
+    """Return the first successful result under an old session, or None."""
     person = app.session
     try:
         for app.session in (find_session(is_by_process=True)[0], label(person)):
             with suppress(MeshError):
-                return ask(given)
+                return ask(args)
     finally:
         app.session = person
     return None

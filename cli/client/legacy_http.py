@@ -1,4 +1,4 @@
-"""HTTP over the socket of a node of an earlier version, which understands nothing else."""
+"""An HTTP client for the socket of an older node, which speaks nothing else."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from mesh.operations.version import JSON_TYPE, LINES_TYPE, OPERATIONS_PATH, VERSION, VERSION_HEADER
 
-#: One line of a stream; a Worknode with its fields fits.
+#: The limit for one line of a stream; enough for an item with all its fields.
 _LINE_BYTES_MAX: Final = 16 * 1024 * 1024
 
 
@@ -30,7 +30,7 @@ def call(
     *,
     told: Callable[[Any], None] | None,
 ) -> dict[str, Any]:
-    """The answer as a line of JSON gives it. Raises OSError or ValueError if it breaks off."""
+    """Return the response in the JSON lines format. Raises OSError or ValueError if cut short."""
     connection = _UnixConnection(connected)
     headers = {
         "Content-Type": JSON_TYPE,
@@ -38,7 +38,7 @@ def call(
         VERSION_HEADER: VERSION,
     }
     try:
-        # A node that refuses early does not read to the end; its answer is there all the same.
+        # A node that rejects a request early stops reading, but its response can still be read.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             connection.request("POST", OPERATIONS_PATH + name, json.dumps(arguments), headers)
         with connection.getresponse() as response:

@@ -19,7 +19,7 @@ from mesh.core import sessions
 from mesh.observe.processes import Found, look, reads_terminal, user_of
 from mesh.storage.home import default_home
 
-#: Variables by which coding agents tell their commands the session, and what each is called.
+#: The variables in which coding agents pass their session id, and each agent's name.
 _IDS: Final = {
     "CLAUDE_CODE_SESSION_ID": "claude-code",
     "CODEX_SESSION_ID": "codex",
@@ -28,8 +28,8 @@ _IDS: Final = {
     "CURSOR_SESSION_ID": "cursor",
     "OPENCODE_SESSION_ID": "opencode",
 }
-#: Variables by which agents say that it is them who type, also into a terminal.
-_MARKS: Final = (
+#: Variables that show that an agent is typing, even at a terminal.
+_AGENT_MARKERS: Final = (
     "AI_AGENT",
     "AUGMENT_AGENT",
     "CLAUDECODE",
@@ -42,7 +42,7 @@ _MARKS: Final = (
     "GOOSE_TERMINAL",
     "OPENCODE",
 )
-#: Programs that run one command and are nobody by themselves.
+#: Programs that only run another command, and so are never the caller.
 _WRAPPERS: Final = frozenset(
     [
         "doas",
@@ -69,9 +69,9 @@ _WRAPPERS: Final = frozenset(
 _SHELLS: Final = frozenset(
     ["ash", "bash", "csh", "dash", "elvish", "fish", "ksh", "mksh", "nu", "sh", "tcsh", "zsh"]
 )
-#: Options of shells whose value is the next word.
+#: Shell options that take the next word as their value.
 _VALUED: Final = frozenset({"--init-command", "--init-file", "--rcfile", "-O", "+O"})
-#: Begin the name of the process that serves one connection: `sshd: ana@pts/0`.
+#: Name prefixes of the process that serves one SSH connection: `sshd: ana@pts/0`.
 _REMOTE: Final = ("dropbear", "sshd")
 _ANCESTORS_MAX: Final = 64
 
@@ -100,10 +100,10 @@ def find_session(home: Path | None = None, *, is_by_process: bool = False) -> tu
 
 
 def _user_typing(found: Found) -> str | None:
-    """Who types into *found*, or from another machine; None if that is no person's shell."""
-    if any(map(os.environ.get, _MARKS)):
+    """Return the user of an interactive shell or SSH connection; None for any other process."""
+    if any(map(os.environ.get, _AGENT_MARKERS)):
         return None
-    # What comes by `ssh HOST mesh …` has no shell, and its process ends with this very command.
+    # `ssh HOST mesh …` has no interactive shell, and its process ends with this command.
     program = found.command[0].partition(":")[0] if found.command else ""
     is_remote = program.rpartition("/")[2].startswith(_REMOTE)
     if not is_remote and not (_is_typed(found) and reads_terminal(found.process)):
@@ -113,39 +113,39 @@ def _user_typing(found: Found) -> str | None:
 
 
 def _name(user: int) -> str:
-    """What the machine calls a user; whoever has become root by `sudo` is still himself."""
+    """Return a user's name; for root under `sudo`, that of the invoking user."""
     import pwd  # noqa: PLC0415 - for people only
 
     if user == 0 and (known := os.environ.get("SUDO_USER")):
         return known
     try:
         return pwd.getpwuid(user).pw_name
-    except KeyError:  # As in a container that was given a number.
+    except KeyError:  # As in a container run with a numeric user.
         return f"user-{user}"
 
 
 def _find_process() -> Found | None:
     above = list(_ancestors(os.getppid()))
-    somebody = next((each for each in above if not _is_nobody(each)), None)
-    # Behind `docker exec` nobody is to be seen, and what runs the one line ends with it.
+    caller = next((each for each in above if not _is_wrapper(each)), None)
+    # Under `docker exec` no caller is visible, and the one-line shell ends with this command.
     is_from_outside = not above or above[-1].parent == 0
-    return above[0] if somebody is None and not is_from_outside else somebody
+    return above[0] if caller is None and not is_from_outside else caller
 
 
-def _is_nobody(found: Found) -> bool:
+def _is_wrapper(found: Found) -> bool:
     if found.program in _WRAPPERS:
         return True
-    # `bash -lc 'mesh claim …'` runs one line; a shell with a script, or at a terminal, is somebody.
+    # `bash -lc 'mesh claim …'` is a wrapper; a script or an interactive shell is a caller.
     return found.program in _SHELLS and _reads(found.command[1:]) == "line"
 
 
 def _is_typed(found: Found) -> bool:
-    """Whether it is a shell that takes its commands from its input."""
+    """Whether it is a shell that reads commands from standard input."""
     return found.program in _SHELLS and _reads(found.command[1:]) == "keys"
 
 
 def _reads(words: tuple[str, ...]) -> Literal["line", "script", "keys"]:
-    """What a shell with these arguments does: one line (`-c`), a script, or what is typed."""
+    """Classify a shell by its arguments: one line (`-c`), a script, or interactive."""
     left = iter(words)
     for word in left:
         if word in {"-", "--"}:
@@ -162,8 +162,8 @@ def _reads(words: tuple[str, ...]) -> Literal["line", "script", "keys"]:
 def _ancestors(pid: int) -> Iterator[Found]:
     for _ in range(_ANCESTORS_MAX):
         found = look(pid) if pid > 0 else None
-        # The first process starts all others, and is nobody, unless somebody types into it: a
-        # container may have no more than a shell.
+        # PID 1 is every process's ancestor, so it is not a caller unless it is an interactive
+        # shell, as in a container.
         if found is None or (pid == 1 and not _is_typed(found)):
             return
         yield found

@@ -1,8 +1,8 @@
 """
-The plain blocking client of a node's socket: a line of JSON out, lines of JSON back.
+The blocking client for a node's socket: one JSON line out, JSON lines back.
 
-Most commands are over in the time that Python takes to load an HTTP client, so none is loaded here
-but for a node of an earlier version.
+Most commands finish in the time that Python takes to import an HTTP client, so one is loaded only
+for a node of an earlier version.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import errno
 import json
 import time
 
-# What `socket` is made of: that itself takes a tenth of the whole command to load.
+# Use the C module directly: importing `socket` takes a tenth of a command's time.
 from _socket import AF_UNIX, SOCK_STREAM, socket
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -24,22 +24,22 @@ from mesh.operations.version import VERSION
 if TYPE_CHECKING:
     from pathlib import Path
 
-#: How long a command waits for its answer; a little longer than the node waits for its disk.
+#: How long to wait for a response; slightly longer than the node waits for its disk.
 ANSWER_S: Final = 35.0
 _CONNECT_RETRY_S: Final = 0.05
 _READ_BYTES: Final = 256 * 1024
-#: Milliseconds in a C `int`.
+#: The longest timeout whose milliseconds fit in a C `int`.
 _POLL_S_MAX: Final = (2**31 - 1) / 1_000
 
 
 class NotRunning(Exception):
-    """Nobody listens on the socket; the operation was not sent."""
+    """Nothing listens on the socket; the operation was not sent."""
 
 
 class Answered(MeshError):
-    """An error that the node gave, with its own code and exit code."""
+    """An error returned by the node, with its own code and exit code."""
 
-    # The classes of `mesh.core.errors` carry these for their class, here they are of one answer.
+    # These are class attributes in `mesh.core.errors`, but per instance here.
     code: str  # type: ignore[misc]
     exit_code: int  # type: ignore[misc]
     retryable: bool  # type: ignore[misc]
@@ -73,7 +73,7 @@ def connect(path: Path | str, timeout_s: float) -> socket:
         except OSError as error:
             _raise_if_sandboxed(error)
             raise
-        # More milliseconds than `poll` takes would wrap round, and a year become 18 days.
+        # A longer timeout would overflow in `poll`, turning a year into 18 days.
         connection.settimeout(timeout_s if timeout_s <= _POLL_S_MAX else None)
         try:
             connection.connect(str(path))
@@ -123,43 +123,43 @@ def call(
     on_warning: Callable[[str], None] | None = None,
 ) -> Any:
     """
-    Do one operation on the node that listens at *path*.
+    Run one operation on the node that listens at *path*.
 
     *warn* receives notes about the connection, and the operation's warnings unless *on_warning*
     takes them.
 
     Raises:
-        NotRunning: Nobody listens there; nothing was sent.
-        Answered: The node's own error.
-        Unknown: It was sent, and no whole answer came: it may or may not have happened.
+        NotRunning: Nothing listens there; nothing was sent.
+        Answered: The node returned an error.
+        Unknown: It was sent but no complete response came, so it may or may not have happened.
     """
     wait_s = ANSWER_S if timeout_s is None else timeout_s
     try:
-        found = _by_lines(path, name, arguments, wait_s, told)
-        if found is None:
+        response = _by_lines(path, name, arguments, wait_s, told)
+        if response is None:
             from cli.client import legacy_http  # noqa: PLC0415 - see above
 
-            found = legacy_http.call(connect(path, wait_s), name, arguments, told=told)
+            response = legacy_http.call(connect(path, wait_s), name, arguments, told=told)
     except TimeoutError as error:
         raise Unknown(
             f"no answer within {wait_s:g} s: it may or may not have happened",
-            hint="look whether it did before you try again",
+            hint="check whether it did before you try again",
         ) from error
     except (OSError, ValueError) as error:
         raise Interrupted(
             "the node went away before it answered: it may or may not have happened",
-            hint="see `mesh status`, and look whether it did before you try again",
+            hint="see `mesh status`, and check whether it did before you try again",
         ) from error
-    if (version := found.get("version")) != VERSION:
+    if (version := response.get("version")) != VERSION:
         warn(
             f"the running node is version {version or '(unknown)'}, this command is {VERSION}: "
             "restart it with `mesh down` and `mesh up`"
         )
-    if "error" in found:
-        raise Answered(found["error"], found["status"])
-    for warning in found.get("warnings", ()):
+    if "error" in response:
+        raise Answered(response["error"], response["status"])
+    for warning in response.get("warnings", ()):
         (on_warning or warn)(warning)
-    return found["data"]
+    return response["data"]
 
 
 def _by_lines(
@@ -169,13 +169,13 @@ def _by_lines(
     wait_s: float,
     told: Callable[[Any], None] | None,
 ) -> dict[str, Any] | None:
-    """The answer; None if the node speaks HTTP alone, and has done nothing."""
+    """Return the response, or None if the node speaks only HTTP and so has done nothing."""
     request = {"op": name, "arguments": arguments, "tell": told is not None}
     connection = connect(path, wait_s)
     try:
-        # Who refuses early does not read to the end; the answer is there all the same.
+        # A node that rejects a request early stops reading, but its response can still be read.
         with suppress(BrokenPipeError, ConnectionResetError):
-            # The empty line is the end of a request for who takes it for HTTP.
+            # The blank line ends the request for a node that parses it as HTTP.
             connection.sendall(json.dumps(request).encode() + b"\n\n")
         for line in _lines(connection):
             if line.startswith(b"HTTP/"):
@@ -191,7 +191,7 @@ def _by_lines(
 
 
 def _lines(connection: socket) -> Iterator[bytes]:
-    """What comes, line by line; a last one that breaks off is none."""
+    """Yield the received lines, dropping an incomplete last one."""
     parts: list[bytes] = []
     while data := connection.recv(_READ_BYTES):
         first, *more = data.split(b"\n")

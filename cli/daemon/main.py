@@ -1,9 +1,8 @@
 """
-The node's process, which `mesh up` and `mesh join` start (`cli.daemon.prefork`).
+The node's process, which `mesh up` and `mesh join` start (see `cli.daemon.prefork`).
 
-On a socket the parent hands it the home's lock, which stays with this process, and the options as
-one line of JSON. What became of the start goes back as one line, so that the parent can say it with
-a remedy.
+The parent sends it the home's lock, which it keeps, and the options as one JSON line over a socket.
+It replies with the outcome of the start, so that the parent can report an error with a remedy.
 """
 
 from __future__ import annotations
@@ -26,36 +25,36 @@ from mesh.core.errors import LocalError, MeshError, Precondition
 from mesh.core.limits import BEAT_MS
 from mesh.core.progress import Report, reported_to
 
-Told = Callable[[Mapping[str, Any]], None]
+OnReady = Callable[[Mapping[str, Any]], None]
 
-#: Python looks for circles of garbage after so many new objects, and not after 700: a node makes
-#: hardly any, and a seventh of the time in which it takes entries in went into that search. Costs
-#: 1 MB. The interpreter is the host's where a node is embedded, so it is set here alone.
+#: Garbage collection thresholds, raised from Python's 700. A node creates few cycles, and
+#: collection took a seventh of the time spent applying entries. This costs 1 MB. It is set only
+#: here, because an embedded node does not own its interpreter.
 COLLECT_AFTER: Final = (50_000, 20, 100)
-#: How often it looks whether its home is still its own. A guess.
+#: How often the node checks that its home still exists.
 HOME_S: Final = 10.0
 
 
 class Options(NamedTuple):
-    """How a node is to run; see `mesh up --help`."""
+    """The node's options; see `mesh up --help`."""
 
     home: str
     listen: tuple[tuple[str, int], ...] = ()
     peers: tuple[tuple[str, int], ...] = ()
-    #: None: where it listens.
+    #: None advertises the listening addresses.
     advertise: tuple[tuple[str, int], ...] | None = None
-    #: Where programs with tokens and the page come in.
+    #: Addresses of the web UI and the HTTP API.
     http: tuple[tuple[str, int], ...] = ()
     mdns: bool = True
     region: str = ""
     record: str = ""
     beat_s: float = BEAT_MS / 1000
-    #: Where to write a back-up each hour; nowhere if it is empty.
+    #: The folder for hourly backups; empty disables them.
     backup_folder: str = ""
-    #: Where figures are to be had by HTTP, None: nowhere.
+    #: The address of the metrics endpoint; None disables it.
     metrics: tuple[str, int] | None = None
-    #: What people have said of the above, now or at an earlier start; kept once the node runs.
-    #: None if the home has it so already.
+    #: The explicit settings, from this or an earlier start, to save once the node is running. None
+    #: if they are already saved.
     said: dict[str, Any] | None = None
 
     def encode(self) -> str:
@@ -72,19 +71,19 @@ class Options(NamedTuple):
         return cls(**found)
 
 
-def run(options: Options, ready: Told, progress: Report = lambda _: None) -> None:
+def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> None:
     """
     Run the node until it is asked to stop.
 
     Args:
-        options: How it is to run.
-        ready: Called once, when the node can be spoken to, with its `node_id` and `listen`.
-        progress: Called before that, from any thread, with how far a long start has come.
+        options: The node's options.
+        ready: Called once, with `node_id` and `listen`, when the node accepts calls.
+        progress: Called before that, from any thread, with the progress of a long start.
 
     Raises:
-        MeshError: It could not start, or could not go on.
+        MeshError: The node could not start or continue.
     """
-    # What is loaded until it runs is no garbage, and to look for some took a tenth of the start.
+    # Start-up creates no garbage, and collecting took a tenth of its time.
     gc.disable()
     import trio  # noqa: PLC0415 - the client commands import this module's `Options` alone
 
@@ -94,7 +93,7 @@ def run(options: Options, ready: Told, progress: Report = lambda _: None) -> Non
     supervisor, is_starting = Supervisor.take(), True
 
     def report(text: str) -> None:
-        # A node that runs reads its log again after a failure; nobody waits for that here.
+        # A running node may reread its log after a failure, but no one waits for that here.
         if is_starting:
             supervisor.tell(f"STATUS={text}")
             progress(text)
@@ -111,7 +110,7 @@ def run(options: Options, ready: Told, progress: Report = lambda _: None) -> Non
         raise _first(group) from group
 
 
-async def _run(options: Options, supervisor: Supervisor, ready: Told, report: Report) -> None:
+async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report: Report) -> None:
     import trio  # noqa: PLC0415 - as above
 
     from mesh.api.background import lasting  # noqa: PLC0415 - as above
@@ -138,7 +137,7 @@ async def _run(options: Options, supervisor: Supervisor, ready: Told, report: Re
         web = await bind_web(node, options.http)
         with bind_socket(node.home) as listener:
             async with trio.open_nursery() as nursery:
-                # Whoever reads that it is ready may stop it at once.
+                # Handle signals before reporting readiness: the caller may stop the node at once.
                 await nursery.start(_stop_on_signals, stop)
                 await nursery.start(stay_in, node.home.lock_path)
                 if options.said is not None:
@@ -147,7 +146,7 @@ async def _run(options: Options, supervisor: Supervisor, ready: Told, report: Re
                     settings.save(node.home.path, options.said)
                 if options.metrics is not None:
                     nursery.start_soon(_serve_metrics, node, options.metrics)
-                nursery.start_soon(_show_life, supervisor)
+                nursery.start_soon(_ping_watchdog, supervisor)
                 ready(
                     {
                         "node_id": node.node_key.hex(),
@@ -157,31 +156,31 @@ async def _run(options: Options, supervisor: Supervisor, ready: Told, report: Re
                     }
                 )
                 supervisor.tell("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
-                # Loaded while whoever has waited goes on; a call waits at the socket meanwhile.
+                # Import these after reporting readiness; calls queue at the socket meanwhile.
                 for what, run in _beside(node, options).items():
                     nursery.start_soon(lasting, node, what, run)
                 collect_garbage()
-                # Returns after `stop`, when it has given its last answers.
+                # Returns after `stop`, once the last responses are sent.
                 await serve(node, listener, stop, web)
                 supervisor.tell("STOPPING=1")
                 nursery.cancel_scope.cancel()
 
 
-def _report_loan(report: Report, came: int) -> None:
+def _report_loan(report: Report, received: int) -> None:
     from cli.output.processes import size  # noqa: PLC0415 - for a new member alone
 
-    report(f"{size(came)} of the log have come")
+    report(f"received {size(received)} of the log")
 
 
 def collect_garbage() -> None:
-    """From now on, and not among all that a start has loaded, which stays."""
+    """Enable garbage collection, exempting everything that was loaded at the start."""
     gc.set_threshold(*COLLECT_AFTER)
     gc.freeze()
     gc.enable()
 
 
 def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[None]]]:
-    """What the node does by itself, by what it is for."""
+    """Return the node's background services by name."""
     from cli.daemon import settings  # noqa: PLC0415 - as above
     from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
     from mesh.features.automation.runner import control  # noqa: PLC0415 - as above
@@ -209,12 +208,12 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
         "alerts": partial(watch_over, node, now, options.backup_folder),
     }
     if options.backup_folder:
-        secret = partial(_said, now, "backup_passphrase_file")
+        secret = partial(_setting, now, "backup_passphrase_file")
         found["back-ups"] = partial(back_up_hourly, node, Path(options.backup_folder), secret)
     return found
 
 
-def _said(now: Callable[[], Mapping[str, Any]], name: str) -> str:
+def _setting(now: Callable[[], Mapping[str, Any]], name: str) -> str:
     return str(now().get(name, ""))
 
 
@@ -226,27 +225,27 @@ async def _serve_metrics(node: Any, address: tuple[str, int]) -> None:
 
 async def stay_in(lock: Path, task_status: Any) -> None:
     """
-    Return never, and fail once the home of this *lock* was deleted, moved or replaced.
+    Run forever, raising once the home of *lock* is deleted, moved or replaced.
 
-    No command reaches such a node any more, and it would hold its port, and go on with a key that
-    may run again from a back-up.
+    No command can reach such a node. It would keep its port, and keep using a key that may be
+    running again from a backup.
     """
     import trio  # noqa: PLC0415 - as above
 
-    # In a thread: a slow disk must not hold up the links.
+    # In a thread, so that a slow disk does not stall peer connections.
     held = await trio.to_thread.run_sync(_file_at, lock)
     task_status.started()
     while True:
         await trio.sleep(HOME_S)
         if await trio.to_thread.run_sync(_file_at, lock) != held:
             raise Precondition(
-                f"the home {lock.parent} was taken away while its node ran",
-                hint="put it back, or restore a back-up, then: mesh up",
+                f"the home {lock.parent} was removed while its node was running",
+                hint="put it back, or restore a backup, then: mesh up",
             )
 
 
 def _file_at(path: Path) -> tuple[int, int] | None:
-    """Which file has this name; None if there is none."""
+    """Return the device and inode at *path*, or None if it does not exist."""
     try:
         found = path.stat()
     except FileNotFoundError:
@@ -254,8 +253,8 @@ def _file_at(path: Path) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
-async def _show_life(supervisor: Supervisor) -> None:
-    """Tell the service manager that this loop still turns, as often as it asks for."""
+async def _ping_watchdog(supervisor: Supervisor) -> None:
+    """Ping the service manager's watchdog, which shows that the event loop is running."""
     import trio  # noqa: PLC0415 - as above
 
     while supervisor.beat_s:
@@ -273,7 +272,7 @@ async def _stop_on_signals(stop: Any, task_status: Any) -> None:
 
 
 def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """The error that people are told: of several the first, out of all its groups."""
+    """Return the first error in nested exception groups, which is the one reported."""
     error: BaseException = group
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
@@ -281,20 +280,20 @@ def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The background process; its first argument is the number of its socket."""
-    gc.disable()  # As `run` says.
+    """Run the background process. The first argument is its socket's descriptor."""
+    gc.disable()  # See `run`.
     from mesh.storage.home import Home, HomeLock  # noqa: PLC0415 - for this process alone
 
-    # The parent has its own to load meanwhile. What fails here fails again in `run`, and is told.
+    # Import while the parent does the same. A failure recurs in `run` and is reported there.
     with suppress(Exception):
         import_module("mesh.node.node")
     parent = socket.socket(fileno=int((sys.argv[1:] if arguments is None else arguments)[0]))
     locks = socket.recv_fds(parent, 1, 1)[1]
     with parent.makefile() as lines:
-        told_line = lines.readline()
-    if not locks or not told_line.endswith("\n"):
+        options_line = lines.readline()
+    if not locks or not options_line.endswith("\n"):
         return 0
-    options, pipe = Options.decode(told_line), parent.detach()
+    options, pipe = Options.decode(options_line), parent.detach()
     Home(Path(options.home)).keep(HomeLock(locks[0]))
 
     def say(document: Mapping[str, Any]) -> None:
@@ -309,15 +308,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
             pipe = -1
 
     try:
-        # It outlives the folder in which the command was typed.
+        # The node may outlive the caller's working directory.
         os.chdir("/")
         run(options, lambda data: tell({"data": data}), lambda text: say({"progress": text}))
     except MeshError as error:
         tell({"error": _described(error), "exit_code": error.exit_code})
         return error.exit_code
-    except Exception as error:  # noqa: BLE001 - the parent says it, or the log does
-        told = LocalError(f"the node failed: {type(error).__name__}: {error}")
-        tell({"error": _described(told), "exit_code": 1})
+    except Exception as error:  # noqa: BLE001 - reported by the parent and in the log
+        failure = LocalError(f"the node failed: {type(error).__name__}: {error}")
+        tell({"error": _described(failure), "exit_code": 1})
         _log(options, error)
         return 1
     return 0

@@ -1,5 +1,5 @@
 """
-The node's process before it knows how to run: it loads its program while the command loads its own.
+Early launch of the node's process, so that it imports its code while the command does.
 
 This saves a seventh of the time of `mesh up`. The process does nothing until `cli.daemon.spawn`
 sends it the options and the home's lock, and it exits if the command ends first.
@@ -27,7 +27,7 @@ _TREE_MARKERS: Final = ("MESH_PROCESS", "MESH_WORKER")
 
 
 class Launched(NamedTuple):
-    """The process, and this end of the line to it."""
+    """The node's process, and this end of the socket to it."""
 
     process: subprocess.Popen[bytes]
     line: socket.socket
@@ -37,12 +37,12 @@ _AHEAD: Final[list[Launched]] = []
 
 
 def launch(home: str) -> Launched:
-    """The process that was launched ahead, else a new one; `ps` shows *home* with it."""
+    """Return the prelaunched process, or start one. *home* is passed only so that `ps` shows it."""
     if _AHEAD:
         return _AHEAD.pop()
     ours, theirs = socket.socketpair()
     with theirs:
-        # Arguments, no shell; a session of its own, so that the terminal's end is not its end.
+        # A new session, so that the process survives the terminal.
         process = subprocess.Popen(  # noqa: S603 - our own interpreter, a fixed list
             [sys.executable, "-P", "-c", _RUN, str(theirs.fileno()), home],
             env={name: value for name, value in os.environ.items() if name not in _TREE_MARKERS},
@@ -56,7 +56,7 @@ def launch(home: str) -> Launched:
 
 
 def launch_ahead(words: Sequence[str]) -> None:
-    """Launch it if *words* look like a start in the background; a wrong guess costs time alone."""
+    """Prelaunch if *words* look like a background start. A wrong guess only costs time."""
     home, command, left = os.environ.get("MESH_HOME", ""), "", iter(words)
     for word in left:
         name, sign, value = word.partition("=")
@@ -66,7 +66,7 @@ def launch_ahead(words: Sequence[str]) -> None:
             home = value if sign else next(left, "")
         elif not word.startswith("-"):
             command = command or word
-    # The line would get the number of a standard stream that is closed.
+    # If a standard stream were closed, the socket would take its descriptor.
     if command in {"up", "join"} and sys.stdin and sys.stdout and sys.stderr:
         _AHEAD.append(launch(home and os.path.realpath(home)))
         atexit.register(_dismiss)

@@ -1,7 +1,7 @@
 """
-The files by which systemd and launchd start a node, and the commands that make them known.
+Service files for systemd and launchd, and the commands that register them.
 
-Nothing here is run or written: `cli.commands.service` does that.
+Nothing is run or written here; `cli.commands.service` does that.
 """
 
 from __future__ import annotations
@@ -18,27 +18,27 @@ from typing import Final
 
 from attrs import frozen
 
-#: A node whose loop stands still for so long is started anew. A slow disk does not stop the loop.
+#: The watchdog restarts a node whose event loop stalls this long. A slow disk does not stall it.
 WATCHDOG_S: Final = 120
-#: Between a failure and the next start.
+#: The delay before a restart after a failure.
 RESTART_S: Final = 10
-#: `mesh`, where the command itself has no file of that name.
+#: Runs `mesh` when no executable of that name exists.
 _PROGRAM: Final = "import worknode_mesh; worknode_mesh.main()"
 
 
 @frozen
 class Service:
-    """One way to have a node started, for one home."""
+    """The service definition for one home."""
 
     name: str
     path: Path
     text: str
-    #: Run one after the other; of `remove` failures do not count: it may be stopped already.
+    #: Commands, run in order. Failures of `remove` are ignored: it may already be stopped.
     install: tuple[tuple[str, ...], ...]
     remove: tuple[tuple[str, ...], ...]
     #: Its exit code and output go to `is_running`.
     status: tuple[str, ...]
-    #: After the file is gone.
+    #: Run after the file is deleted.
     forget: tuple[tuple[str, ...], ...] = ()
     #: A regular expression that the output of `status` matches while the service runs.
     running_pattern: str = ""
@@ -49,8 +49,8 @@ class Service:
 
 
 def service_of(home: Path, *, is_system: bool, platform: str = sys.platform) -> Service:
-    """The service of the node in *home*: of this user, or of the machine."""
-    # A machine may have many nodes, and a home has one path.
+    """Return the user or system service for the node in *home*."""
+    # A machine may run many nodes, so derive the name from the home's path.
     name = f"worknode-mesh-{blake2b(os.fsencode(home), digest_size=4).hexdigest()}"
     command = (*_mesh(), "--home", str(home), "up", "--foreground")
     make = _launchd if platform == "darwin" else _systemd
@@ -107,7 +107,7 @@ WantedBy={"multi-user" if is_system else "default"}.target
 
 
 def _quoted(word: str) -> str:
-    """A word as systemd.syntax(7) and systemd.service(5) read it, whatever is in it."""
+    """Quote a word for systemd.syntax(7) and systemd.service(5)."""
     for plain, escaped in (("\\", "\\\\"), ('"', '\\"'), ("%", "%%"), ("$", "$$"), ("\n", "\\n")):
         word = word.replace(plain, escaped)
     return f'"{word}"'
@@ -121,7 +121,7 @@ def _launchd(name: str, home: Path, command: Sequence[str], *, is_system: bool) 
         "Label": name,
         "ProgramArguments": list(command),
         "RunAtLoad": True,
-        # After a failure; `mesh down` is none.
+        # Restart only after a failure, not after `mesh down`.
         "KeepAlive": {"SuccessfulExit": False},
         "ThrottleInterval": RESTART_S,
         "StandardErrorPath": str(home / "service.log"),

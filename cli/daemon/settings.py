@@ -1,9 +1,9 @@
 """
-The settings of a home: `config.toml`. People edit it, and `mesh up` keeps there what it was told.
+The settings of a home, in `config.toml`. Users edit it, and `mesh up` saves its options there.
 
-Only what somebody has said stands there. A node that was once told to listen on loopback would else
-listen on every interface after the next reboot. The environment comes before the file and is not
-kept; what is typed comes before both. A profile changes the defaults, and so comes after all.
+The file contains only explicit choices. Saving them matters: a node started on loopback would
+otherwise listen on every interface after a reboot. In order of precedence: flags, the environment
+(which is not saved), the file, the profile, and the defaults.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 
 FILE: Final = "config.toml"
-#: Where earlier versions kept it; read until something is written.
+#: The file of earlier versions, read until the settings are next written.
 FORMER: Final = "up.json"
-#: Of the file. A guess: a thousand times what people write.
+#: The size limit of the file; about a thousand times a typical one.
 _CHARACTERS_MAX: Final = 262_144
 FILES_QUOTA_MB: Final = 10 * 1024
 _NOTHING: Final = "none"
-_HEAD: Final = "How this node starts: `mesh config get` lists what may stand here."
+_HEAD: Final = "This node's settings. `mesh config get` lists them all."
 
 
 class Setting(NamedTuple):
-    """One name. `read` takes what stands in the file or in a variable, or raises."""
+    """One setting. `read` converts a value from the file or the environment, or raises."""
 
     read: Callable[[Any], Any]
     default: Any
     help: str
     is_list: bool = False
-    #: Whether it is an option of `mesh up`, which `--reset` forgets.
+    #: Whether it is an option of `mesh up`, which `--reset` discards.
     is_of_up: bool = True
-    #: Whether a running node looks at it each time, and not only as it starts.
+    #: Whether a change applies to a running node, without a restart.
     is_live: bool = False
 
 
@@ -52,7 +52,7 @@ def _addresses(kind: AddressType) -> Callable[[Any], tuple[Address, ...]]:
     def read(value: Any) -> tuple[Address, ...]:
         if not isinstance(value, list | tuple):
             raise TypeError('a list is expected, such as ["127.0.0.1:7340"]')
-        # Pairs come from earlier versions, and from the command to its node.
+        # Pairs come from earlier versions, and from the command that starts the node.
         pairs = [tuple(one) if isinstance(one, list) else one for one in value]
         return tuple(kind.convert(one, None, None) for one in pairs)
 
@@ -64,12 +64,12 @@ def _yes_or_no(value: Any) -> bool:
 
 
 def _folder(value: Any) -> str:
-    # Whether it is there is not asked: a disk that is away must not keep the node from starting.
+    # Do not check that it exists: an unmounted disk must not keep the node from starting.
     return str(Path(str(value)).expanduser().absolute()) if value else ""
 
 
 def _programs(value: Any) -> tuple[str, ...]:
-    """Whole paths: a name alone would mean whatever stands first on somebody's path."""
+    """Return absolute paths, because a bare name would depend on the caller's PATH."""
     if not isinstance(value, list | tuple):
         raise TypeError('a list is expected, such as ["/usr/bin/claude"]')
     found = []
@@ -82,14 +82,14 @@ def _programs(value: Any) -> tuple[str, ...]:
 
 
 def _own_address(value: Any) -> Address:
-    """One of this machine alone: whoever reaches it needs no right."""
+    """Require a loopback address, because the endpoint has no authentication."""
     host, port = ADDRESS.convert(tuple(value) if isinstance(value, list) else value, None, None)
     try:
         is_own = host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
         is_own = False
     if not is_own:
-        raise ValueError(f"{host} is not this machine alone; write 127.0.0.1:{port}")
+        raise ValueError(f"{host} is not a loopback address; use 127.0.0.1:{port}")
     return host, port
 
 
@@ -100,7 +100,7 @@ def _channels(value: Any) -> tuple[str, ...]:
         raise TypeError('a list is expected, such as ["console"]')
     for one in value:
         if not is_channel(str(one)):
-            raise ValueError(f"{str(one)!r:.80} is no way to tell anybody")
+            raise ValueError(f"{str(one)!r:.80} is not an alert channel")
     return tuple(map(str, value))
 
 
@@ -109,42 +109,54 @@ def _profile(value: Any) -> str:
 
 
 PRODUCTION: Final = "production"
-#: The defaults of each profile, as they would stand in the file.
+#: The defaults of each profile, in the file's format.
 PROFILES: Final[Mapping[str, Mapping[str, Any]]] = {
     "development": {"listen": ["127.0.0.1:0"], "mdns": False},
     PRODUCTION: {"metrics": "127.0.0.1:9464", "alerts": ["console"]},
 }
 
 SETTINGS: Final[Mapping[str, Setting]] = {
-    "profile": Setting(_profile, None, "Other defaults: development, production.", is_of_up=False),
-    "listen": Setting(_addresses(LISTEN), [LISTEN_DEFAULT], "Where it listens.", is_list=True),
-    "peers": Setting(_addresses(ADDRESS), [], "Where members listen.", is_list=True),
-    "advertise": Setting(
-        _addresses(ADDRESS), None, "What others are told to dial, if not that.", is_list=True
+    "profile": Setting(
+        _profile, None, "A set of defaults: development, production.", is_of_up=False
     ),
-    "mdns": Setting(_yes_or_no, True, "Whether to look for members in the network."),
+    "listen": Setting(
+        _addresses(LISTEN), [LISTEN_DEFAULT], "Addresses to listen on.", is_list=True
+    ),
+    "peers": Setting(_addresses(ADDRESS), [], "Addresses of members.", is_list=True),
+    "advertise": Setting(
+        _addresses(ADDRESS),
+        None,
+        "Addresses for peers to dial, if not those of `listen`.",
+        is_list=True,
+    ),
+    "mdns": Setting(_yes_or_no, True, "Whether to discover members on the local network."),
     "beat_s": Setting(
         lambda value: SecondsType(BEAT_MS_MIN / 1000).convert(value, None, None),
         BEAT_MS / 1000,
-        "How often others are told that it is alive.",
+        "The heartbeat interval, in seconds.",
     ),
     "region": Setting(
-        lambda value: RegionType().convert(value, None, None), "", "Where this node is."
+        lambda value: RegionType().convert(value, None, None), "", "This node's region."
     ),
-    "http": Setting(_addresses(HERE), [], "Where programs with tokens come in.", is_list=True),
+    "http": Setting(_addresses(HERE), [], "Addresses of the web UI and HTTP API.", is_list=True),
     "programs": Setting(
-        _programs, [], "What `mesh spawn` may start.", is_list=True, is_of_up=False, is_live=True
+        _programs,
+        [],
+        "Programs that `mesh spawn` may start.",
+        is_list=True,
+        is_of_up=False,
+        is_live=True,
     ),
     "metrics": Setting(
         _own_address,
         None,
-        "Where Prometheus may ask for figures: 127.0.0.1:9464.",
+        "The Prometheus metrics address: 127.0.0.1:9464.",
         is_of_up=False,
     ),
     "alerts": Setting(
         _channels,
         [],
-        "Who is told what is wrong: console, file:/PATH, https://…, mailto:WHOM.",
+        "Alert channels: console, file:/PATH, https://…, mailto:ADDRESS.",
         is_list=True,
         is_of_up=False,
         is_live=True,
@@ -152,7 +164,7 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "mail_server": Setting(
         str,
         "localhost",
-        "Who takes mail: smtp://USER:PASSWORD@HOST:587.",
+        "The mail server: smtp://USER:PASSWORD@HOST:587.",
         is_of_up=False,
         is_live=True,
     ),
@@ -164,12 +176,12 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         is_live=True,
     ),
     "backup_folder": Setting(
-        _folder, "", "Where a back-up is written each hour, and kept for 7 days.", is_of_up=False
+        _folder, "", "The folder for hourly backups, which are kept for 7 days.", is_of_up=False
     ),
     "backup_passphrase_file": Setting(
         _folder,
         "",
-        "Has the passphrase with which these are sealed.",
+        "The file with the backups' passphrase.",
         is_of_up=False,
         is_live=True,
     ),
@@ -178,10 +190,10 @@ SETTINGS: Final[Mapping[str, Setting]] = {
 
 def load(home: Path) -> dict[str, Any]:
     """
-    What stands in the file, in the form in which a node takes it.
+    Return the file's settings, converted for the node.
 
     Raises:
-        UsageError: A name or a value there is none; the message says which.
+        UsageError: A name or value is invalid; the message says which.
     """
     path, found = _read(home)
     for problem in problems(path, found):
@@ -190,13 +202,13 @@ def load(home: Path) -> dict[str, Any]:
 
 
 def _read(home: Path) -> tuple[Path, dict[str, Any]]:
-    """The file that counts, and what stands in it."""
+    """Return the settings file in use and its raw contents."""
     path = home / FILE
     former = home / FORMER
     try:
         has_either = path.exists() or former.exists()
     except PermissionError:
-        return path, {}  # Whoever opens the home says that it may not be looked into.
+        return path, {}  # Opening the home reports this error.
     if not has_either:
         return path, {}
     try:
@@ -206,61 +218,61 @@ def _read(home: Path) -> tuple[Path, dict[str, Any]]:
         found = json.loads(_text(path))
         return path, {name: value for name, value in found.items() if name in SETTINGS}
     except (OSError, ValueError, AttributeError, UsageError) as error:
-        raise _wrong(path, str(error)) from error
+        raise _invalid(path, str(error)) from error
 
 
 def _text(path: Path) -> str:
-    """Also as editors of Windows save it."""
+    """Read the file, including the encodings of Windows editors."""
     with path.open(encoding="utf-8") as file:
         return read_text(file, characters_max=_CHARACTERS_MAX)
 
 
-def of_profile(said: Mapping[str, Any]) -> dict[str, Any]:
-    """The defaults of the profile that *said* names."""
-    found = PROFILES.get(said.get("profile", ""), {})
+def of_profile(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the defaults of the profile that *values* selects."""
+    found = PROFILES.get(values.get("profile", ""), {})
     return {name: SETTINGS[name].read(value) for name, value in found.items()}
 
 
 def holding(kept: Mapping[str, Any]) -> dict[str, Any]:
-    """What holds where the file has *kept*. Raises UsageError."""
-    said = {**kept, **environment()}
-    return of_profile(said) | said
+    """Return the effective settings, given the file's values *kept*. Raises UsageError."""
+    values = {**kept, **environment()}
+    return of_profile(values) | values
 
 
-def lacking(holds: Mapping[str, Any]) -> list[UsageError]:
-    """What the profile asks for and cannot choose. A node starts without it all the same."""
-    if holds.get("profile") != PRODUCTION or holds.get("backup_folder"):
+def lacking(effective: Mapping[str, Any]) -> list[UsageError]:
+    """Return what the profile needs but has no default for. The node starts regardless."""
+    if effective.get("profile") != PRODUCTION or effective.get("backup_folder"):
         return []
     hint = "name a folder on another disk: mesh config set backup_folder DIR"
-    return [UsageError("the profile is production, and no back-ups are made", hint=hint)]
+    return [UsageError("the profile is production, but no backups are configured", hint=hint)]
 
 
-def _wrong(
-    path: Path, why: str, hint: str = "mend it, or begin anew: mesh up --reset"
+def _invalid(
+    path: Path, why: str, hint: str = "fix it, or start over: mesh up --reset"
 ) -> UsageError:
-    return UsageError(f"{path} does not say how to start: {why}", hint=hint)
+    return UsageError(f"{path} is invalid: {why}", hint=hint)
 
 
 def problems(path: Path, found: Mapping[str, Any]) -> Iterator[UsageError]:
-    """What is wrong with each name and value of a file."""
+    """Yield an error for each invalid name or value in a file."""
     for name, value in found.items():
         try:
             setting_of(name).read(value)
         except UsageError as error:
-            yield _wrong(path, error.message, error.hint)
+            yield _invalid(path, error.message, error.hint)
         except (click.ClickException, ValueError, TypeError) as error:
-            yield _wrong(path, f"{name}: {_words(error)}")
+            yield _invalid(path, f"{name}: {_words(error)}")
 
 
 def check(home: Path) -> list[UsageError]:
-    """All that is wrong with the file and with the environment."""
+    """Return all problems with the file and the environment."""
     try:
-        path, said = _read(home)
-        found = list(problems(path, said))
+        path, values = _read(home)
+        found = list(problems(path, values))
     except UsageError as error:
-        found, said = [error], {}
+        found, values = [error], {}
     try:
-        refuse_missing(str(said.get("backup_folder", "")))
+        refuse_missing(str(values.get("backup_folder", "")))
         environment()
     except UsageError as error:
         found.append(error)
@@ -268,22 +280,22 @@ def check(home: Path) -> list[UsageError]:
 
 
 def refuse_missing(folder: str) -> None:
-    """Raises UsageError if back-ups are to be written where no folder is."""
+    """Raise UsageError if the backup folder does not exist."""
     if folder and not Path(folder).expanduser().is_dir():
         raise UsageError(
-            f"backup_folder: {folder!r:.200} is no folder", hint="make it, or mount its disk"
+            f"backup_folder: {folder!r:.200} is not a folder", hint="create it, or mount its disk"
         )
 
 
 def now(home: Path) -> dict[str, Any]:
-    """What holds at this moment, for a running node; nothing while the file cannot be read."""
+    """Return the current settings for a running node; empty while the file is unreadable."""
     with suppress(UsageError):
         return holding(load(home))
     return {}
 
 
 def setting_of(name: str) -> Setting:
-    """The setting that is called so. Raises UsageError with the nearest name."""
+    """Return the setting *name*. Raises UsageError, suggesting the closest name."""
     if name in SETTINGS:
         return SETTINGS[name]
     from difflib import get_close_matches  # noqa: PLC0415 - rarely needed
@@ -294,11 +306,11 @@ def setting_of(name: str) -> Setting:
 
 
 def from_words(name: str, words: Sequence[str]) -> Any:
-    """The value that people type, or put into a variable. Raises UsageError."""
+    """Parse a value from the command line or the environment. Raises UsageError."""
     setting = setting_of(name)
     if not setting.is_list and len(words) != 1:
         raise UsageError(
-            f"{name} has one value, not {len(words)}", hint="quote it if it has blanks"
+            f"{name} has one value, not {len(words)}", hint="quote it if it contains spaces"
         )
     try:
         if setting.is_list:
@@ -313,12 +325,12 @@ def _words(error: Exception) -> str:
 
 
 def variable_of(name: str) -> str:
-    """The variable of the environment that comes before the file."""
+    """Return the environment variable that overrides a setting."""
     return f"MESH_{name.upper()}"
 
 
 def environment() -> dict[str, Any]:
-    """What the environment says; several addresses stand with commas. Raises UsageError."""
+    """Return the settings in the environment; lists are comma-separated. Raises UsageError."""
     found = {}
     for name, setting in SETTINGS.items():
         if text := os.environ.get(variable_of(name), ""):
@@ -331,7 +343,7 @@ def environment() -> dict[str, Any]:
 
 
 def shown(value: Any) -> Any:
-    """A value as it stands in the file: addresses as text."""
+    """Return a value in the file's format, with addresses as text."""
     if not isinstance(value, tuple | list):
         return value
     if len(value) == 2 and isinstance(value[1], int):
@@ -345,38 +357,38 @@ def _address(host: str, port: int) -> str:
 
 
 def beside(home: Path) -> dict[str, Any]:
-    """What stands there beside the options of `up`; nothing if the file cannot be read."""
+    """Return the saved settings that are not options of `up`; empty if the file is unreadable."""
     with suppress(UsageError):
         return {name: one for name, one in load(home).items() if not SETTINGS[name].is_of_up}
     return {}
 
 
-def has(home: Path, said: Mapping[str, Any]) -> bool:
-    """Whether exactly *said* stands in the file."""
+def has(home: Path, values: Mapping[str, Any]) -> bool:
+    """Whether the file contains exactly *values*."""
     with suppress(UsageError, OSError):
-        return load(home) == said and ((home / FILE).exists() or not said)
+        return load(home) == values and ((home / FILE).exists() or not values)
     return False
 
 
-def save(home: Path, said: Mapping[str, Any]) -> None:
-    """Keep *said* for later starts. A disk that refuses is no reason not to run."""
+def save(home: Path, values: Mapping[str, Any]) -> None:
+    """Save *values* for later starts, ignoring disk errors, which must not stop the node."""
     with suppress(OSError):
-        write(home, said)
+        write(home, values)
 
 
-def write(home: Path, said: Mapping[str, Any]) -> None:
+def write(home: Path, values: Mapping[str, Any]) -> None:
     """
-    Have exactly *said* in the file; people's comments and their order stay.
+    Make the file contain exactly *values*, preserving comments and order.
 
     Raises:
-        OSError: The disk refused; the file is as it was.
+        OSError: The write failed; the file is unchanged.
     """
     path, new = home / FILE, home / f"{FILE}.new"
-    # What came to the node as JSON has lists.
-    said = {name: SETTINGS[name].read(value) for name, value in said.items()}
-    if has(home, said):
+    # Values that reached the node as JSON contain lists instead of tuples.
+    values = {name: SETTINGS[name].read(value) for name, value in values.items()}
+    if has(home, values):
         return
-    import tomlkit  # noqa: PLC0415 - to write is rare
+    import tomlkit  # noqa: PLC0415 - writes are rare
     from tomlkit.exceptions import TOMLKitError  # noqa: PLC0415 - as above
 
     try:
@@ -384,9 +396,9 @@ def write(home: Path, said: Mapping[str, Any]) -> None:
     except (FileNotFoundError, UsageError, TOMLKitError):
         document = tomlkit.document()
         document.add(tomlkit.comment(_HEAD))
-    for name in [name for name in document if name not in said]:
+    for name in [name for name in document if name not in values]:
         del document[name]
-    for name, value in said.items():
+    for name, value in values.items():
         if document.get(name) != shown(value):
             document[name] = shown(value)
     new.write_text(tomlkit.dumps(document), encoding="utf-8")

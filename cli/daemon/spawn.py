@@ -1,4 +1,4 @@
-"""Starting the node's process, and learning in one line whether it runs."""
+"""Starting the node's process, and waiting for it to be ready or to stop."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ from mesh.core.errors import LocalError, Unknown
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home, HomeLock
 
-#: Of silence: a start that says how far it has come may take as long as it needs.
+#: The longest silence during a start. A start that reports progress has no limit.
 START_S_MAX: Final = 60.0
 STOP_S_MAX: Final = 15.0
-#: For one that has said that it stops: it writes down what it knows, on whatever disk.
+#: The wait for a stopping node, which may be saving its state to a slow disk.
 CLOSING_S_MAX: Final = 300.0
 _POLL_S: Final = 0.02
 
 
 def take(home: Home) -> HomeLock:
     """
-    The lock of a *home* on which a node is to run, after a command that has it for a moment.
+    Lock *home* for a node, waiting for any command that holds it briefly.
 
     Raises:
-        HomeInUse: A node runs there, or whoever has it does not give it back.
+        HomeInUse: A node is running there, or the lock was not released in time.
     """
     until_s = time.monotonic() + BUSY_S_MAX
     while True:
@@ -49,24 +49,25 @@ def take(home: Home) -> HomeLock:
 
 def start(options: Options, progress: Callable[[str], None] = lambda _: None) -> dict[str, Any]:
     """
-    Start a node in the background and wait until it can be spoken to.
+    Start a node in the background and wait until it accepts calls.
 
     Args:
-        options: How it is to run.
-        progress: Told how far a long start has come.
+        options: The node's options.
+        progress: Receives progress reports during a long start.
 
     Returns:
         Its `node_id`, `listen` and `pid`.
 
     Raises:
-        HomeInUse: As `take` says.
-        MeshError: Why it did not start.
-        Unknown: It has not said anything in time.
+        HomeInUse: See `take`.
+        MeshError: The node failed to start.
+        Unknown: The node did not report in time.
     """
-    # The node is given the lock, so that nobody comes between, and `mesh down` sees that it starts.
+    # Hand the lock to the node, so that no command gets in between and `mesh down` sees it
+    # starting.
     with take(Home(Path(options.home))) as lock:
         process, node = launch(options.home)
-        # If it has ended already, that is said below.
+        # If it has already exited, that is reported below.
         with suppress(ConnectionError):
             socket.send_fds(node, [b"\n"], [lock.fileno()])
             node.sendall(options.encode().encode() + b"\n")
@@ -77,24 +78,23 @@ def start(options: Options, progress: Callable[[str], None] = lambda _: None) ->
     if not line:
         if line is None:
             raise Unknown(
-                f"the node (process {process.pid}) has not said within {START_S_MAX:g} s that it "
-                "is ready",
-                hint=f"it goes on starting; see `mesh status` and {log}",
+                f"the node (process {process.pid}) was not ready within {START_S_MAX:g} s",
+                hint=f"it is still starting; see `mesh status` and {log}",
             )
-        # It has closed its end, by ending.
-        raise LocalError(f"the node ended at its start ({_ended(process)})", hint=f"see {log}")
-    told = json.loads(line)
-    if "error" in told:
+        # It closed the socket by exiting.
+        raise LocalError(f"the node exited during its start ({_ended(process)})", hint=f"see {log}")
+    reply = json.loads(line)
+    if "error" in reply:
         _ended(process)
-        error = Answered(told["error"], 500)
-        error.exit_code = told["exit_code"]
+        error = Answered(reply["error"], 500)
+        error.exit_code = reply["exit_code"]
         raise error
-    data: dict[str, Any] = told["data"]
+    data: dict[str, Any] = reply["data"]
     return data
 
 
 def _ended(process: subprocess.Popen[bytes]) -> str:
-    """How a process that is ending has ended; the system may take a moment to say so."""
+    """Describe how an exiting process ended, waiting briefly for its status."""
     try:
         return f"exit {process.wait(STOP_S_MAX)}"
     except subprocess.TimeoutExpired:
@@ -102,7 +102,7 @@ def _ended(process: subprocess.Popen[bytes]) -> str:
 
 
 def _read_line(descriptor: int) -> bytes | None:
-    """The last line that is there, else the next; None if none comes in time, empty at the end."""
+    """Return the last available line, waiting for one; None on timeout, empty at end of file."""
     data, until_s = b"", time.monotonic() + START_S_MAX
     while not data.endswith(b"\n"):
         ready, _, _ = select.select([descriptor], [], [], max(0.0, until_s - time.monotonic()))
@@ -122,9 +122,9 @@ def wait_until_stopped(
     home: Home, most_s: float = STOP_S_MAX, waits: Callable[[float], object] = lambda _: None
 ) -> bool:
     """
-    Wait until nobody holds the home's lock; False if somebody still does after *most_s*.
+    Wait until the home's lock is free; return False if it is still held after *most_s*.
 
-    *waits* is called meanwhile with the seconds since, and ends it by what is true.
+    *waits* is called at each poll with the elapsed seconds. A true result ends the wait with False.
     """
     began_s = time.monotonic()
     while True:

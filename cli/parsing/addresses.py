@@ -1,4 +1,4 @@
-"""HOST:PORT as people write it, as an option's type."""
+"""Click types for HOST:PORT addresses."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from typing import Final
 
 import click
 
-#: Where a node listens unless it is told otherwise: every interface, and one port that a firewall
-#: can be opened for. Not assigned to anybody.
+#: A node listens on every interface by default, on one fixed port so that a firewall can allow it.
+#: The port is unassigned.
 PORT_DEFAULT: Final = 7340
 LISTEN_DEFAULT: Final = f":{PORT_DEFAULT}"
 
@@ -15,7 +15,7 @@ Address = tuple[str, int]
 
 
 class AddressType(click.ParamType[Address]):
-    """HOST:PORT; brackets around an IPv6 host; :PORT or PORT alone means *anywhere*."""
+    """HOST:PORT, with brackets around an IPv6 host. :PORT or PORT alone uses *anywhere*."""
 
     name = "HOST:PORT"
 
@@ -35,40 +35,40 @@ class AddressType(click.ParamType[Address]):
         if host.startswith("[") and host.endswith("]"):
             host = host[1:-1]
         elif ":" in host:
-            self.fail(f"{text!r}: an IPv6 host stands in brackets, as in [::1]:{port}", param, ctx)
+            self.fail(f"{text!r}: put an IPv6 host in brackets, as in [::1]:{port}", param, ctx)
         return host or self._anywhere, int(port)
 
 
-#: Where the page is, and programs with tokens come in.
+#: The default address of the web UI and the HTTP API.
 HTTP_DEFAULT: Final = "127.0.0.1:7380"
 
-#: Where somebody is dialled; without a host that is this machine.
+#: An address to dial; without a host, this machine.
 ADDRESS: Final = AddressType("0.0.0.0")  # noqa: S104 - not bound to
-#: Where to listen; without a host on every interface. As `mesh.transport.tcp.EVERYWHERE`, which
-#: takes too long to import for each command.
+#: An address to listen on; without a host, every interface. This repeats
+#: `mesh.transport.tcp.EVERYWHERE`, which is too slow to import for every command.
 LISTEN: Final = AddressType("::")
 
 
 class HereType(AddressType):
-    """HOST:PORT of this machine alone."""
+    """A loopback HOST:PORT."""
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> Address:
         host, port = super().convert(value, param, ctx)
-        if not _is_here(host):
+        if not _is_loopback(host):
             self.fail(
-                f"{host}:{port} is open to others, and what is said there is not encrypted: "
-                f"take {HTTP_DEFAULT}, and let others in by `ssh -L`",
+                f"{host}:{port} is open to other machines, and HTTP is not encrypted: use "
+                f"{HTTP_DEFAULT}, and `ssh -L` for remote access",
                 param,
                 ctx,
             )
         return host, port
 
 
-def _is_here(host: str) -> bool:
-    """Whether nobody but this machine reaches *host*."""
-    from ipaddress import ip_address  # noqa: PLC0415 - beside its use
+def _is_loopback(host: str) -> bool:
+    """Whether *host* is a loopback address."""
+    from ipaddress import ip_address  # noqa: PLC0415 - imported late
 
     try:
         return host == "localhost" or ip_address(host).is_loopback
@@ -80,7 +80,7 @@ HERE: Final = HereType("127.0.0.1")
 
 
 class HttpType(click.ParamType[tuple[Address, ...]]):
-    """HOST:PORT of this machine alone, or `none`."""
+    """A loopback HOST:PORT, or `none`."""
 
     name = "HOST:PORT"
 

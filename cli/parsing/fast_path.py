@@ -1,9 +1,9 @@
 """
-The short way for calls that are typed plainly, which is how agents type them.
+A fast parser for simple command lines, such as those that agents type.
 
-To load click takes longer than to ask the node. So what is a row of the table, with options in
-their full form and values that fit, is read here; help, mistakes, files and completion are click's.
-A test holds the one to the other.
+Importing click takes longer than calling the node. This module therefore parses generated commands
+with fully spelled options and valid values, and leaves help, errors, files and completion to click.
+A test checks that the two parsers agree.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from cli.client.invoke import arguments_of, ask
 from mesh.operations.spec import Argument, Operation
 from mesh.operations.specs import GROUPS, OPERATIONS
 
-#: Commands that do more than to ask and to show, and shall begin as fast.
+#: Commands that have their own function but must start just as fast.
 RUNS: Final = {
     "hook": "cli.coding_agents.hook:run",
     "edit": "cli.commands.edit:run",
@@ -29,7 +29,7 @@ RUNS: Final = {
     "attach": "cli.commands.files:attach",
     "file_get": "cli.commands.files:get",
 }
-#: The options that every command has.
+#: The global options.
 _COMMON: Final = (
     Argument("json", "flag"),
     Argument("home"),
@@ -37,16 +37,16 @@ _COMMON: Final = (
 )
 
 
-#: Without the options that click knows, it asks and shows as the others do.
+#: Hand-written commands that behave like generated ones unless their extra options are used.
 _PLAIN: Final = frozenset({"status"})
 
 
 class _NotPlain(Exception):
-    """This is for click."""
+    """The command line needs click."""
 
 
 def parse(app: App, words: Sequence[str]) -> tuple[Operation, dict[str, Any]] | None:
-    """The operation that *words* ask for, and its arguments; None if click is to read them."""
+    """Return the operation and arguments that *words* request, or None if click must parse them."""
     if "_MESH_COMPLETE" in os.environ:
         return None
     try:
@@ -60,7 +60,7 @@ def parse(app: App, words: Sequence[str]) -> tuple[Operation, dict[str, Any]] | 
 
 
 def run_of(operation: Operation) -> Callable[[App, Operation, dict[str, Any]], int]:
-    """What does the command of a row."""
+    """Return the function that executes the command of *operation*."""
     if operation.name not in RUNS:
         return ask
     module, _, name = RUNS[operation.name].partition(":")
@@ -114,35 +114,35 @@ def _by_option(arguments: Sequence[Argument]) -> dict[str, Argument]:
     }
 
 
-def _take(argument: Argument, given: str | Iterator[str], typed: dict[str, Any]) -> None:
-    """Note the value of an option: what stood behind its `=`, or is the next word."""
+def _take(argument: Argument, source: str | Iterator[str], typed: dict[str, Any]) -> None:
+    """Store an option's value: the text after its `=`, or the next word."""
     if argument.type == "flag":
         typed[argument.name] = True
         return
-    text = given if isinstance(given, str) else next(given, "-")
+    text = source if isinstance(source, str) else next(source, "-")
     if text.startswith("-"):
         raise _NotPlain
     if argument.type in {"texts", "pairs"}:
-        typed.setdefault(argument.name, []).append(_fitting(argument, text))
+        typed.setdefault(argument.name, []).append(_converted(argument, text))
     else:
-        typed[argument.name] = _fitting(argument, text)
+        typed[argument.name] = _converted(argument, text)
 
 
 def _place(operation: Operation, places: list[str], typed: dict[str, Any]) -> None:
-    """Give the words without an option to those arguments that have none."""
+    """Assign the positional words to the positional arguments."""
     for argument in operation.arguments:
         if argument.place and places:
             if argument.takes_all:
                 typed[argument.name], places = places, []
             else:
-                typed[argument.name] = _fitting(argument, places.pop(0))
+                typed[argument.name] = _converted(argument, places.pop(0))
         if argument.required and argument.is_typed and argument.name not in typed:
             raise _NotPlain
     if places:
         raise _NotPlain
 
 
-def _fitting(argument: Argument, text: str) -> Any:
+def _converted(argument: Argument, text: str) -> Any:
     if argument.type == "number" or (argument.choices and text not in argument.choices):
         raise _NotPlain
     if argument.type != "int":

@@ -1,4 +1,4 @@
-"""Commands of click, made from rows of the table of operations."""
+"""Click commands generated from operation specs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Run = Callable[[App, Operation, dict[str, Any]], int]
 
 
 def command_of(operation: Operation, run: Run = ask) -> click.Command:
-    """The command of *operation*; *run* does it, where asking the node is not all there is."""
+    """Build the command for *operation*. *run* executes it; by default it just calls the node."""
 
     def call(app: App, **typed: Any) -> int:
         for argument in operation.arguments:
@@ -40,16 +40,16 @@ def command_of(operation: Operation, run: Run = ask) -> click.Command:
 
 
 def group_of(word: str, run_of: Callable[[Operation], Run]) -> click.Group:
-    """The commands that begin with *word*; *run_of* says what does each."""
+    """Build the command group *word*. *run_of* returns the function that executes each command."""
     rows = [row for row in OPERATIONS.values() if row.is_command and row.words[0] == word]
-    made_of = {row.words[1]: command_of(row, run_of(row)) for row in rows}
-    group = click.Group(word, made_of, help=GROUPS[word])
+    commands = {row.words[1]: command_of(row, run_of(row)) for row in rows}
+    group = click.Group(word, commands, help=GROUPS[word])
     made: click.Group = global_options(group)
     return made
 
 
 def by_hand(name: str) -> Callable[[Run], click.Command]:
-    """The command of operation *name*, with its options and help, and a function of its own."""
+    """Return a decorator that gives a hand-written function the options and help of *name*."""
     return lambda run: command_of(OPERATIONS[name], run)
 
 
@@ -68,7 +68,8 @@ def _parameters(argument: Argument) -> Iterator[click.Parameter]:
             [*argument.options, argument.name],
             type=_type_of(argument),
             required=argument.required,
-            # Not False, for which click takes a value that begins with a dash for an option.
+            # None rather than False, with which click takes a value starting with a dash for an
+            # option.
             is_flag=argument.type == "flag" or None,
             multiple=argument.type in {"texts", "pairs"},
             metavar=argument.value or None,
@@ -79,14 +80,14 @@ def _parameters(argument: Argument) -> Iterator[click.Parameter]:
             ["--file", f"{argument.name}_file"],
             type=click.File("r"),
             metavar="PATH",
-            help=f"The {argument.file}, from a file or -.",
+            help=f"Read the {argument.file} from a file, or - for standard input.",
         )
 
 
 def help_of(argument: Argument) -> str:
-    """What it is, and what is taken where it is not given."""
-    is_said = argument.default in (None, (), False) or argument.name == "limit"
-    return argument.help if is_said else f"{argument.help} Default: {argument.default}."
+    """Return an option's help, with its default."""
+    hides_default = argument.default in (None, (), False) or argument.name == "limit"
+    return argument.help if hides_default else f"{argument.help} Default: {argument.default}."
 
 
 def _type_of(argument: Argument) -> click.ParamType[Any] | None:

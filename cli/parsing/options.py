@@ -1,4 +1,4 @@
-"""The options that every command has, before and after its name."""
+"""The global options, accepted before or after a command's name."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import click
 
 from cli.app import App
 
-#: A command's function; a number that it returns is the exit code.
+#: A command's function. If it returns a number, that is the exit code.
 _Function = Callable[..., int | None]
 
 pass_app: Final[Callable[[_Function], _Function]] = click.make_pass_decorator(App, ensure=True)
@@ -32,14 +32,14 @@ def _on_session(context: click.Context, _: click.Parameter, value: str | None) -
 
 
 def global_options(command: Callable[..., Any]) -> Any:
-    """The options that stand before and after the name of any command."""
+    """Add the global options to *command*."""
     for option in (
         click.option(
             "--session",
             metavar="NAME",
             expose_value=False,
             callback=_on_session,
-            help="Act as this session of the node (MESH_SESSION).",
+            help="Act as this session (MESH_SESSION).",
         ),
         click.option(
             "--json",
@@ -48,16 +48,16 @@ def global_options(command: Callable[..., Any]) -> Any:
             expose_value=False,
             is_eager=True,
             callback=_on_json,
-            help="One JSON document on standard output, nothing else there.",
+            help="Print only one JSON document on standard output.",
         ),
         click.option(
             "--home",
-            # Whether it can be read is for the home to say, who knows the remedy.
+            # Leave the readability check to `Home`, whose error has a remedy.
             type=click.Path(path_type=Path, readable=False),
             metavar="DIR",
             expose_value=False,
             callback=_on_home,
-            help="The node's folder (MESH_HOME).",
+            help="The node's directory (MESH_HOME).",
         ),
     ):
         command = option(command)
@@ -65,7 +65,7 @@ def global_options(command: Callable[..., Any]) -> Any:
 
 
 def command(name: str, **settings: Any) -> Callable[[_Function], click.Command]:
-    """A command with the global options; its function gets the `App` first."""
+    """Declare a command with the global options. Its function receives the `App` first."""
 
     def wrap(function: _Function) -> click.Command:
         make: Callable[..., click.Command] = click.command(name, **settings)

@@ -1,4 +1,4 @@
-"""What several commands are given in one form: spans of seconds, and texts from files."""
+"""Shared parameter types, and reading text from a file."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 from mesh.core.errors import UsageError
 from mesh.core.regions import region_name
 
-#: Of one character in UTF-8, and in UTF-16 with its mark.
+#: The most bytes that a character takes in UTF-8 or UTF-16.
 _CHARACTER_BYTES_MAX: Final = 4
 
 
@@ -37,7 +37,7 @@ class SecondsType(click.ParamType[float]):
 
 
 class PercentType(click.IntRange):
-    """A whole number, with or without the sign `%`."""
+    """A whole number, with or without `%`."""
 
     def convert(self, value: int, param: click.Parameter | None, ctx: click.Context | None) -> int:
         number = str(value).strip().removesuffix("%").rstrip()
@@ -45,7 +45,7 @@ class PercentType(click.IntRange):
 
 
 class RegionType(click.ParamType[str]):
-    """A region's name as everybody writes it."""
+    """A region name, normalized."""
 
     name = "NAME"
 
@@ -60,21 +60,21 @@ class RegionType(click.ParamType[str]):
 
 def read_text(file: TextIO, *, characters_max: int) -> str:
     """
-    What stands in *file*: UTF-8, or UTF-16 with its mark, as Windows saves text.
+    Read *file* as UTF-8, or as UTF-16 if it has a byte order mark, as on Windows.
 
     Raises:
-        UsageError: It is no text, or too long.
+        UsageError: It is not text, or is too long.
     """
-    # Bytes, since the file's encoding has nothing to do with the locale.
+    # Read bytes: the file's encoding is independent of the locale.
     data = file.buffer.read(_CHARACTER_BYTES_MAX * (characters_max + 1))
     is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        # What is too long may end within a character.
+        # An overlong file may be cut within a character.
         text = codecs.getincrementaldecoder("utf-16" if is_utf16 else "utf-8-sig")().decode(data)
     except UnicodeDecodeError:
-        raise UsageError(f"{file.name} is not UTF-8", hint="give a file of plain text") from None
+        raise UsageError(f"{file.name} is not UTF-8", hint="use a plain text file") from None
     if len(text) > characters_max:
         raise UsageError(
-            f"{file.name} has more than {characters_max} characters", hint="give a shorter one"
+            f"{file.name} has more than {characters_max} characters", hint="use a shorter file"
         )
     return text.replace("\r\n", "\n")

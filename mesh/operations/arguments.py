@@ -1,4 +1,4 @@
-"""What an operation may be given, and the check of it, the same behind every door."""
+"""Argument validation, shared by every interface."""
 
 from __future__ import annotations
 
@@ -9,46 +9,48 @@ from typing import Any, Final, cast
 from mesh.core.errors import UsageError
 from mesh.operations.spec import Argument, ArgumentType
 
-#: Items of one list argument.
+#: The maximum length of a list argument.
 ITEMS_MAX: Final = 1_000
-#: Levels of lists and objects inside of a field's value.
+#: The maximum nesting of lists and objects in a field's value.
 VALUE_DEPTH_MAX: Final = 16
 
 
-#: What every operation takes besides its own: who asks, and how much of a Worknode it is to answer.
+#: Arguments that every operation accepts: the caller's session, and the detail of the result.
 COMMON: Final = (
     Argument("session", bytes_max=64),
     Argument("answer", default="full", choices=("full", "short")),
 )
 
 
-def check(arguments: Sequence[Argument], given: object) -> dict[str, Any]:
+def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
     """
-    All *arguments*, from what was *given* or with their defaults.
+    Validate *args* against *arguments*, and return them with the defaults filled in.
 
     Raises:
-        UsageError: One is missing, unknown or of the wrong form; the first of them is named.
+        UsageError: An argument is missing, unknown or malformed. The first such one is named.
     """
-    if not isinstance(given, Mapping):
-        raise UsageError("arguments are no JSON object", hint='give one, such as {"node": "/"}')
+    if not isinstance(args, Mapping):
+        raise UsageError(
+            "the arguments are not a JSON object", hint='send an object, such as {"node": "/"}'
+        )
     every = (*arguments, *COMMON)
     names = {argument.name for argument in every}
-    for name in given:
+    for name in args:
         if name not in names:
             known = ", ".join(sorted(names))
-            raise UsageError(f"no argument {name!r:.60}", hint=f"there are: {known}")
-    found = {}
+            raise UsageError(f"no argument {name!r:.60}", hint=f"the arguments are: {known}")
+    checked = {}
     for argument in every:
-        value = given.get(argument.name)
+        value = args.get(argument.name)
         if value is None:
             if argument.required:
                 raise UsageError(f"{argument.name} is missing", hint="it is required")
-            found[argument.name] = argument.default
+            checked[argument.name] = argument.default
         elif argument.is_several and isinstance(value, list):
-            found[argument.name] = _texts(argument, value)
+            checked[argument.name] = _texts(argument, value)
         else:
-            found[argument.name] = _CHECKS[argument.type](argument, value)
-    return found
+            checked[argument.name] = _CHECKS[argument.type](argument, value)
+    return checked
 
 
 def defaults(arguments: Sequence[Argument]) -> Any:
@@ -82,7 +84,7 @@ def _text(argument: Argument, value: object) -> str:
 def _number(argument: Argument, value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise _refuse(argument, value, "a number")
-    # A whole number may be too great to be compared as a float; JSON has NaN and infinities.
+    # JSON has NaN and infinities. Test only floats: a huge int would overflow `isfinite`.
     if isinstance(value, float) and not math.isfinite(value):
         raise _refuse(argument, value, "a number")
     low, high = argument.least, argument.most
@@ -117,8 +119,8 @@ def _texts(argument: Argument, value: object) -> tuple[str, ...]:
 
 
 def _pairs(argument: Argument, value: object) -> tuple[tuple[str, Any], ...]:
-    """Pairs, or an object, as people write it by hand; a list in it is several members."""
-    found = []
+    """Accept pairs or an object. Except in `set`, a list value gives one pair per item."""
+    checked = []
     if isinstance(value, dict):
         is_one = argument.name == "set"
         value = [
@@ -130,8 +132,8 @@ def _pairs(argument: Argument, value: object) -> tuple[tuple[str, Any], ...]:
         if not isinstance(item, list) or len(item) != 2:
             raise _refuse(argument, item, "[name, value]")
         _check_value(argument, item[1], VALUE_DEPTH_MAX)
-        found.append((_text(argument, item[0]), item[1]))
-    return tuple(found)
+        checked.append((_text(argument, item[0]), item[1]))
+    return tuple(checked)
 
 
 def _check_value(argument: Argument, value: object, levels: int) -> None:

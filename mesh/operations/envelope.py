@@ -1,4 +1,4 @@
-"""The envelope around every answer, and the HTTP status of an error."""
+"""The JSON envelope of every response, and the HTTP status of an error."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from capability.errors import CapabilityError
 from mesh.core.errors import Denied, MeshError, StorageError, Unknown
 from mesh.operations.version import SCHEMA_VERSION
 
-#: Of an exit code.
+#: HTTP statuses by exit code.
 STATUS: Final = {1: 500, 2: 400, 3: 404, 4: 409, 5: 412, 6: 403, 7: 503}
 #: Causes of a storage error that mean the caller named an unusable path.
 _BAD_PATH: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG})
@@ -34,23 +34,23 @@ def failure(error: MeshError) -> dict[str, Any]:
 
 
 def status_of(error: MeshError) -> int:
-    """The HTTP status; the exit code of a command follows from it."""
+    """Return the HTTP status of *error*, from which the CLI derives its exit code."""
     if isinstance(error, StorageError) and getattr(error.__cause__, "errno", None) in _BAD_PATH:
         return 422  # Not 400, whose exit code is 2: these errors have always exited with 1.
     return 504 if isinstance(error, Unknown) else STATUS.get(error.exit_code, 500)
 
 
 def as_mesh_error(error: Exception) -> MeshError:
-    """What a door answers to *error*; a mistake of the program shows no more than its name."""
+    """Convert *error* for a response. An internal error reveals only its class name."""
     if isinstance(error, MeshError):
         return error
     if isinstance(error, CapabilityError):
         return Denied(str(error))
     return MeshError(
-        f"the node made a mistake: {type(error).__name__}", hint="its log says more: node.log"
+        f"internal error in the node: {type(error).__name__}", hint="see node.log for details"
     )
 
 
 def dump(document: Mapping[str, Any]) -> bytes:
-    """One line of UTF-8 JSON."""
+    """Encode *document* as one line of UTF-8 JSON."""
     return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"

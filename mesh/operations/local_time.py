@@ -1,4 +1,4 @@
-"""The zone of this machine, by which days and times are meant that name none."""
+"""The local time zone, used for dates and times that do not specify one."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Final
 from zoneinfo import available_timezones
 
 _ZONE: Final = Path("/etc/localtime")
-_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - a tzinfo reckons without zones
+_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - tzinfo works with naive values
 
 
 class LocalZone(tzinfo):
-    """What the system says of each moment, so that a date in summer has summer's offset."""
+    """The system's zone, with the offset that applies at each instant."""
 
     def utcoffset(self, dt: datetime | None) -> timedelta | None:
         if dt is None:
@@ -22,10 +22,10 @@ class LocalZone(tzinfo):
         moment = time.localtime(time.mktime((*dt.timetuple()[:8], -1)))
         return timedelta(seconds=moment.tm_gmtoff)
 
-    def dst(self, dt: datetime | None) -> timedelta | None:  # noqa: ARG002 - its form
+    def dst(self, dt: datetime | None) -> timedelta | None:  # noqa: ARG002 - tzinfo's signature
         return None
 
-    def tzname(self, dt: datetime | None) -> str | None:  # noqa: ARG002 - its form
+    def tzname(self, dt: datetime | None) -> str | None:  # noqa: ARG002 - tzinfo's signature
         return None
 
     def fromutc(self, dt: datetime) -> datetime:
@@ -34,7 +34,7 @@ class LocalZone(tzinfo):
 
 
 def zone_name() -> str:
-    """What this machine's zone is called everywhere, such as `Europe/Berlin`; UTC if unknown."""
+    """Return the IANA name of the local zone, such as `Europe/Berlin`; UTC if it is unknown."""
     names = (
         os.environ.get("TZ", "").removeprefix(":"),
         str(_ZONE.resolve()).partition("zoneinfo/")[2],

@@ -1,4 +1,4 @@
-"""Long work in short pieces, so that whoever asks for something meanwhile hardly waits."""
+"""Time slicing for long computations, so that concurrent calls are barely delayed."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ import trio
 from crdt.classes import define, field
 from mesh.node.node import Node
 
-#: Worknodes that the backlog reads between two looks at the clock.
+#: Items that the backlog reads between two checks of the clock.
 READ_AT_ONCE: Final = 16
-#: A piece; a call waits for some ten of them, one each time it gives its turn to others.
+#: The length of a slice. A call waits for about ten slices, one at each of its checkpoints.
 PIECE_S: Final = 0.002
-#: A piece is put off until nobody has asked for so long, once; most are answered by then.
+#: Background work waits once per slice for this much idle time; most calls finish within it.
 QUIET_S: Final = 0.02
 
 
 @define
 class Turns:
     """
-    The turns of one long piece of work on *node*.
+    The time slices of one long computation on *node*.
 
     Attributes:
-        is_patient: Nobody waits for it, so calls and peers go first.
+        is_patient: Whether it is background work, which gives way to calls and peers.
     """
 
     node: Node
@@ -32,7 +32,7 @@ class Turns:
     _began_s: float = field(factory=perf_counter)
 
     async def next(self) -> None:
-        """To be called often: lets others have their turn as soon as a piece is done."""
+        """Yield to other tasks if the current slice is used up. Call this often."""
         if perf_counter() - self._began_s < PIECE_S:
             return
         if self.is_patient:
@@ -43,9 +43,10 @@ class Turns:
 
 async def caught_up(node: Node, turns: Turns) -> None:
     """
-    Have the backlog know all that has changed.
+    Bring the backlog up to date, in slices.
 
-    After a start that is every open task. Who asked for one of them would hold up the links by it.
+    After a start, that means reading every open task, which would stall the peer connections if one
+    query did it all at once.
     """
     while not node.tasks.refresh(READ_AT_ONCE):
         await turns.next()

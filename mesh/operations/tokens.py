@@ -23,7 +23,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.storage.fsync import full_fsync
 
 FILE: Final = "tokens.json"
-#: Tokens of one home. A guess: more than one machine has programs.
+#: Tokens per home; more than one machine plausibly needs.
 TOKENS_MAX: Final = 256
 _PREFIX: Final = "mesh_"
 #: Name prefixes of the web UI's single-use sign-in codes, and of its browsers' tokens.
@@ -33,7 +33,7 @@ PAGE_PREFIX: Final = "page-"
 
 @frozen
 class Token:
-    """What its bearer may do, until when, and as which session."""
+    """A token's permissions, lifetime and session."""
 
     name: str
     digest: str
@@ -66,7 +66,7 @@ def _hash(secret: str) -> str:
 
 @define(eq=False)
 class Tokens:
-    """All tokens of one home; the file is read again when it has changed."""
+    """The tokens of one home. The file is reloaded when it changes."""
 
     _path: Path
     _found: dict[str, Token] = field(factory=dict)
@@ -74,11 +74,11 @@ class Tokens:
 
     @classmethod
     def of(cls, home: Path) -> Tokens:
-        """Those of the home in this folder."""
+        """Return the tokens of *home*."""
         return cls(home / FILE)
 
     def find(self, secret: str, now_ms: int) -> Token | None:
-        """The token, if it is one and holds still."""
+        """Return the token with this secret, or None if it is unknown or has expired."""
         token = self._all().get(_hash(secret))
         return token if token is not None and token.expires_ms > now_ms else None
 
@@ -109,10 +109,12 @@ class Tokens:
         expires_ms: int,
         under: str = "",
     ) -> tuple[str, Token]:
-        """A new one, which only its holder has from now on. Raises Conflict, BackPressure."""
+        """Create a token; return its secret, which is not stored. Raises Conflict, BackPressure."""
         valid = self.valid(now_ms)
         if any(token.name == name for token in valid):
-            raise Conflict(f"there is a token {name!r}", hint="take another name, or revoke it")
+            raise Conflict(
+                f"a token named {name!r} already exists", hint="choose another name, or revoke it"
+            )
         if len(valid) >= TOKENS_MAX:
             raise BackPressure(f"there are {TOKENS_MAX} tokens", hint="mesh token revoke NAME")
         secret = _PREFIX + secrets.token_urlsafe(32)
@@ -143,7 +145,7 @@ class Tokens:
             self._found, self._version = {}, ()
         except (OSError, ValueError, TypeError) as error:
             raise StorageError(
-                f"{self._path} cannot be read: {error}", hint="remove it, and make new tokens"
+                f"{self._path} cannot be read: {error}", hint="remove it, and create new tokens"
             ) from error
         return self._found
 
@@ -166,5 +168,5 @@ def _token(found: dict[str, Any]) -> Token:
 
 
 def unknown(names: tuple[str, ...], words: tuple[str, ...]) -> list[str]:
-    """Those of *names* that are neither one of the *words* nor an operation."""
+    """Return the *names* that are neither in *words* nor operations."""
     return [name for name in names if name not in words and name not in OPERATIONS]

@@ -1,4 +1,4 @@
-"""How client and node speak to each other on this machine; light to import, for the client."""
+"""Constants of the local client protocol. Cheap to import, because every client does."""
 
 from typing import Final
 
@@ -13,12 +13,12 @@ __all__ = [
     "VERSION_HEADER",
 ]
 
-#: Of the envelope, on the socket and on standard output. Keys are added, never changed.
+#: The version of the envelope, on the socket and standard output. Keys are only ever added.
 SCHEMA_VERSION: Final = 1
-#: The header in which client and node tell each other their `VERSION`.
+#: The header in which client and node exchange their `VERSION`.
 VERSION_HEADER: Final = "Mesh-Version"
-#: The path below which operations stand.
+#: The URL prefix of operations.
 OPERATIONS_PATH: Final = "/v1/op/"
-#: A body of one JSON document, and one of several, one a line.
+#: Media types: one JSON document, or one per line.
 JSON_TYPE: Final = "application/json"
 LINES_TYPE: Final = "application/x-ndjson"

@@ -287,7 +287,7 @@ def test_a_node_that_ends_at_its_start_is_said_to_have(
     """And not to be slow: its end of the pipe closes a moment before the system has its code."""
     monkeypatch.setattr(sys, "executable", "/bin/false")
     for _ in range(5):
-        with pytest.raises(LocalError, match=r"the node ended at its start \(exit 1\)"):
+        with pytest.raises(LocalError, match=r"the node exited during its start \(exit 1\)"):
             spawn.start(Options(home=str(founded.home), listen=(), peers=()))
 
 

@@ -50,7 +50,7 @@ def test_a_terminal_is_the_users_and_a_script_is_its_own(tmp_path: Path) -> None
 
 def above(monkeypatch: pytest.MonkeyPatch, *commands: str, first: int = 70, user: int = 0) -> str:
     """The session below these *commands*, the nearest first, if each shell has a terminal."""
-    for name in (*session._IDS, *session._MARKS, "SUDO_USER"):
+    for name in (*session._IDS, *session._AGENT_MARKERS, "SUDO_USER"):
         monkeypatch.delenv(name, raising=False)
     chain = {
         first - at: Found(Process(first - at, "1"), first - at - 1, tuple(command.split("_")))

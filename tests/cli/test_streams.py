@@ -45,7 +45,7 @@ def test_an_answer_that_cannot_be_written_is_said_in_one_line(founded: Machine) 
     for words in ("create Kept", "--json create Kept", "help exit-codes"):
         run = in_shell(founded, f"mesh {words} >/dev/full")
         assert run.returncode == 1, run
-        assert run.stderr.splitlines()[-1].startswith("mesh: the answer cannot be written"), run
+        assert run.stderr.splitlines()[-1].startswith("mesh: cannot write the result"), run
         assert "Traceback" not in run.stderr and "ignored" not in run.stderr
     assert [found["title"] for found in founded.ok("list")] == ["Kept", "Kept"]
 

@@ -114,5 +114,5 @@ def test_a_back_up_is_made_when_none_is_an_hour_old(founded: Machine, tmp_path: 
     assert other.ok("config", "get", "backup_folder")["value"] == str(folder)
     # A disk that is away is a finding, and no reason not to start.
     folder.rename(tmp_path / "away")
-    assert "is no folder" in founded.run("config", "check").stdout
+    assert "is not a folder" in founded.run("config", "check").stdout
     founded.ok("up")

@@ -27,4 +27,4 @@ async def test_a_node_ends_with_its_home(
                 await trio.Path(lock).unlink()
                 if is_replaced:
                     await trio.Path(lock).touch()
-        assert caught.group_contains(Precondition, match="taken away")
+        assert caught.group_contains(Precondition, match="was removed")
