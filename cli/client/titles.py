@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 #: Search results that are examined for an exact title.
 _NEAREST: Final = 20
 #: The metavars of arguments that name an item.
-_NAMES: Final = frozenset({"FIRST", "ITEM", "NODE", "ON", "SECOND", "TASK"})
+_NAMES: Final = frozenset({"FIRST", "ITEM", "ON", "SECOND", "TASK"})
 
 
 def with_ids(

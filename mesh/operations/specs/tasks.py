@@ -1,4 +1,4 @@
-"""Rows: operations on work that agents and people share."""
+"""Operation specs for finding, claiming and finishing tasks."""
 
 from __future__ import annotations
 
@@ -7,32 +7,32 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 from mesh.operations.specs.worknodes import BRIEF, WORKNODES_MAX
 
-_MISSING: Final = (3, "no such Worknode")
-_HELD: Final = (4, "somebody else holds it")
-_LOST: Final = (4, "the caller's claim is over")
-_NOT_READY: Final = (5, "it has ended, or waits for others")
-_DENIED: Final = (6, "no capability covers it")
+_MISSING: Final = (3, "no such item")
+_HELD: Final = (4, "another agent has claimed it")
+_LOST: Final = (4, "the caller's claim has ended")
+_NOT_READY: Final = (5, "it has ended, or has open dependencies")
+_DENIED: Final = (6, "permission denied")
 
-_NODES: Final = Argument("node", required=True, place="NODE", help="The task.", is_several=True)
+_NODES: Final = Argument("node", required=True, place="TASK", help="The task.", is_several=True)
 _OFFLINE: Final = Argument(
-    "offline", value="TIME", help="How long the agent may be away: 8h. People may stay away."
+    "offline",
+    value="TIME",
+    help="Keep the claim while offline for this long: 8h. People need no limit.",
 )
 _PERSON: Final = Argument(
-    "person", "flag", default=False, is_typed=False, help="Whether a person asks, at a terminal."
+    "person", "flag", default=False, is_typed=False, help="Whether the caller is a person."
 )
 _PROCESS: Final = Argument(
-    "process", bytes_max=128, is_typed=False, help="The process with which the session ends."
+    "process", bytes_max=128, is_typed=False, help="The process whose exit ends the session."
 )
-_BRANCH: Final = Argument(
-    "branch", bytes_max=256, is_typed=False, help="The git branch on which the caller works."
-)
+_BRANCH: Final = Argument("branch", bytes_max=256, is_typed=False, help="The caller's git branch.")
 _WAITS: Final = Argument(
     "waits", "flag", default=False, is_typed=False, help="Whether the caller will ask again."
 )
 _UNDER: Final = Argument(
     "under", option="--under/--parent", value="ITEM", help="Only this subtree."
 )
-_SKILLS: Final = Argument("skills", value="S,…", help="Only what asks for no other skills.")
+_SKILLS: Final = Argument("skills", value="S,…", help="Only tasks that need no other skills.")
 _CHECKS: Final = Argument(
     "checks", "flag", default=False, help="Only checks of delivered work, as a validator."
 )
@@ -43,16 +43,26 @@ _RESPECT: Final = Argument(
     "respect_assignees", "flag", default=False, help="Skip tasks that are assigned to others."
 )
 _LIMIT: Final = Argument(
-    "limit", "int", default=WORKNODES_MAX, least=0, most=WORKNODES_MAX, help="At most so many."
+    "limit",
+    "int",
+    default=WORKNODES_MAX,
+    least=0,
+    most=WORKNODES_MAX,
+    help="The maximum number of results.",
 )
-_CLAIMED: Final = "the Worknode with `claim`, `result` and `alternates`"
+_CLAIMED: Final = "the item with `claim`, `result` and `alternates`"
 
 _READY: Final = Operation(
     "ready",
     "mesh.features.tasks.claims:ready",
     (
-        Argument("claim", "flag", default=False, help="Take the best that is to be had."),
-        Argument("explain", "flag", default=False, help="Also what is not ready, and why."),
+        Argument("claim", "flag", default=False, help="Claim the first one."),
+        Argument(
+            "explain",
+            "flag",
+            default=False,
+            help="Also list the tasks that are not ready, and why.",
+        ),
         BRIEF,
         _UNDER,
         _SKILLS,
@@ -73,7 +83,7 @@ _READY: Final = Operation(
     "priority, then by creation. A day of waiting raises a task by one step, but never to 0; a "
     "task due within a day counts as 0; a prerequisite is as urgent as what waits for it. Tasks "
     "of this node's region come first.",
-    answer="a list of Worknodes; with --claim the one that was taken, or null",
+    answer="a list of tasks; with --claim the claimed task, or null",
     needs="CLAIM for --claim",
     errors=(_MISSING, _DENIED),
     may="read",
@@ -87,8 +97,9 @@ _CLAIM: Final = Operation(
     effect="write",
     acts=True,
     help="Claim a task, so that others are not offered it.",
-    text="It is yours until you finish it or give it back; an agent's or a script's ends with its "
-    "process, too. To claim what one holds already changes nothing.",
+    text="The claim lasts until you finish or release the task. An agent's or script's claim also "
+    "ends with its process. Claiming a task again has no effect. Example: `mesh claim 4ozx`; "
+    "`mesh ready --claim` claims the most urgent task.",
     answer=_CLAIMED,
     needs="CLAIM",
     errors=(_MISSING, _HELD, _NOT_READY, _DENIED),
@@ -102,8 +113,8 @@ _RENEW: Final = Operation(
     (_NODES,),
     effect="read",
     acts=True,
-    help="Whether a claim still holds.",
-    text="Nothing has to be renewed: the node says for its agents that they live.",
+    help="Check that you still hold a claim.",
+    text="Claims need no renewal: the node sends heartbeats for its agents.",
     answer=_CLAIMED,
     errors=(_MISSING, _LOST),
     may="read",
@@ -115,16 +126,16 @@ _RELEASE: Final = Operation(
     "mesh.features.tasks.claims:release",
     (
         _NODES,
-        Argument("later", value="TIME", help="Offer it again no sooner than in 5m, 2h, …"),
-        Argument("note", value="TEXT", help="What whoever goes on with it should know."),
-        Argument("force", "flag", default=False, help="Take it from whoever holds it."),
+        Argument("later", value="TIME", help="Do not offer it again for this long: 5m, 2h."),
+        Argument("note", value="TEXT", help="A note for the next agent."),
+        Argument("force", "flag", default=False, help="Release another agent's claim."),
     ),
     effect="write",
     acts=True,
-    help="Give a task back, for others to take.",
+    help="Release a claimed task, so that others can take it.",
     answer=_CLAIMED,
     needs="CLAIM, with --force APPROVE",
-    errors=(_MISSING, _HELD, (5, "nobody holds it"), _DENIED),
+    errors=(_MISSING, _HELD, (5, "it is not claimed"), _DENIED),
     may="work",
     subtree=("node",),
 )
@@ -134,15 +145,24 @@ _PROGRESS: Final = Operation(
     "mesh.features.tasks.progress:progress",
     (
         _NODES._replace(is_several=False),
-        Argument("percent", "int", required=True, place="PERCENT", least=0, most=100, help="Done."),
-        Argument("note", value="TEXT", help="What is going on."),
+        Argument(
+            "percent",
+            "int",
+            required=True,
+            place="PERCENT",
+            least=0,
+            most=100,
+            help="Percent done.",
+        ),
+        Argument("note", value="TEXT", help="A status note."),
         _BRANCH,
     ),
     effect="write",
     acts=True,
-    help="Say how far a task is.",
+    help="Report progress on a task.",
     text="The value is durable here at once. It is gossiped to the other nodes within a second, "
-    "and enters the log with the task's next write or after two minutes.",
+    "and enters the log with the task's next write or after two minutes. Example: `mesh progress "
+    "4ozx 40 --note 'Parser done'`.",
     answer=_CLAIMED,
     needs="WRITE",
     errors=(_MISSING, _LOST, _DENIED),
@@ -160,17 +180,17 @@ _DONE: Final = Operation(
             value="TEXT",
             file="result",
             bytes_max=4 * 1024 * 1024,
-            help="What came of it; a longer text becomes a document below the task.",
+            help="The result. A long text is stored as a document below the task.",
         ),
-        Argument("claim_next", "flag", default=False, help="Take the next one, too."),
-        _UNDER._replace(help="The next one only from below this."),
+        Argument("claim_next", "flag", default=False, help="Also claim the next ready task."),
+        _UNDER._replace(help="Claim the next task only from this subtree."),
         _SKILLS,
         _OFFLINE,
         _PERSON,
         _PROCESS,
         Argument("folder", bytes_max=4_096, is_typed=False, help="Where the work was done."),
         Argument("commit", bytes_max=64, is_typed=False, help="The commit to deliver."),
-        Argument("files", "texts", default=(), is_typed=False, help="What that commit changes."),
+        Argument("files", "texts", default=(), is_typed=False, help="The files that it changes."),
         Argument(
             "override",
             value="REASON",
@@ -182,11 +202,12 @@ _DONE: Final = Operation(
     acts=True,
     bytes_max=25 * 1024 * 1024,
     help="Finish a task.",
-    text="A free one is claimed and finished in one. Of work that was done twice the first result "
-    "stands, and the others are kept as alternates.",
+    text="An unclaimed task is claimed and finished in one step. If a task was done twice, the "
+    "first result wins and the others are kept as alternates. Example: `mesh done 4ozx --result "
+    "'Fixed the timeout'`.",
     answer=f"{_CLAIMED}, with --claim-next `next`; `checked_by` if it has to pass gates first",
     needs="CLAIM",
-    errors=(_MISSING, _HELD, (5, "it is not ready, or was made outside of the plan"), _DENIED),
+    errors=(_MISSING, _HELD, (5, "it is not ready, or the work violates the plan"), _DENIED),
     may="work",
     subtree=("under", "node"),
 )
@@ -197,10 +218,11 @@ _FAIL: Final = Operation(
     (_NODES, Argument("reason", value="TEXT", help="What went wrong."), _PROCESS),
     effect="write",
     acts=True,
-    help="Say that a task could not be done.",
-    text="It is offered again after a while, longer each time; after three retries, or "
-    "`max_retries`, it stays failed until somebody sets its status to pending.",
-    answer=f"{_CLAIMED}, and `known`: what solved the same error before, as `error find` has it",
+    help="Report that an attempt at a task failed.",
+    text="The task is offered again after a delay that grows with each failure. After three "
+    "retries, or `max_retries`, it stays failed until `mesh redrive` requeues it. Example: `mesh "
+    "fail 4ozx --reason 'The tests time out'`.",
+    answer=f"{_CLAIMED}, and `known`: fixes for the same error, as in `error find`",
     needs="CLAIM",
     errors=(_MISSING, _LOST, _HELD, _DENIED),
     may="work",
@@ -212,12 +234,12 @@ _AGENTS: Final = Operation(
     "mesh.features.tasks.progress:agents",
     (),
     effect="read",
-    help="Who works on what.",
-    text="With --watch it is shown again and again.",
+    help="Show what each agent is working on.",
+    text="With --watch, the display refreshes until interrupted.",
     is_by_hand=True,
     answer="a list of `agent, name, session, node, region, state, task, progress, since, lease`; "
-    "`state` is `working`, `away` while that machine is not heard and the task stays with it, or "
-    "`silent` when others are offered it",
+    "`state` is `working`, `away` if the machine is unreachable but keeps the task, or `silent` "
+    "once the task is offered to others",
     may="read",
 )
 
@@ -226,9 +248,9 @@ _BACKLOG: Final = Operation(
     "mesh.features.tasks.ready:backlog_counts",
     (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPOSITORY),
     effect="read",
-    help="How much there is to do.",
-    text="`later` is put off for a time, `waiting` for other tasks; `stuck` has failed for good, "
-    "is blocked or expired, and waits for a person.",
+    help="Count the open tasks by state.",
+    text="`later` tasks are deferred, and `waiting` ones have open dependencies. `stuck` tasks "
+    "need a person: they have failed permanently, are blocked or have expired.",
     answer="`ready, claimed, later, waiting, stuck`",
     errors=(_MISSING,),
     may="read",
@@ -240,18 +262,16 @@ _STEAL: Final = Operation(
     "mesh.features.tasks.claims:steal",
     (
         *(_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
-        Argument(
-            "allow", value="SWARM", help="Instead, let other regions obtain the right to help."
-        ),
+        Argument("allow", value="SWARM", help="Instead, let other regions get permission to help."),
         Argument("deny", value="SWARM", help="Instead, stop accepting such helpers."),
     ),
     effect="write",
     acts=True,
     help="Claim a task of another region now.",
     text="It prefers the nearest region that has more ready tasks than idle agents. Idle workers "
-    "help by themselves. If this node lacks the right to claim in a swarm that has opted in with "
+    "do this automatically. If this node may not claim in a swarm that has opted in with "
     "`--allow`, it waits up to 10 s for a one-day grant.",
-    answer="the Worknode with `claim`, or null if no other region has anything ready; with "
+    answer="the item with `claim`, or null if no other region has anything ready; with "
     "`allow` or `deny`: `swarm, allowed`",
     needs="CLAIM; DELEGATE for `--allow` and `--deny`",
     errors=((5, "this node is in no region"), _DENIED),
@@ -263,10 +283,10 @@ _REGIONS: Final = Operation(
     "regions",
     "mesh.features.tasks.regions:regions",
     effect="read",
-    help="Where agents and tasks are.",
-    text="`running` agents hold a task, of whatever region; `idle` ones wait for one. `heard_s` is "
-    "how old the latest news of the region is, `helped` for which others it has done how many "
-    "tasks.",
+    help="Show the agents and tasks in each region.",
+    text="`running` agents have claimed a task, in any region; `idle` ones are waiting for one. "
+    "`heard_s` is the age of the region's latest report, and `helped` counts the tasks that it "
+    "has done for each other region.",
     answer="a list of `region, nodes, agents, ready, running, idle, heard_s, helped`",
     may="read",
 )
