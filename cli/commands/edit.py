@@ -6,6 +6,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from cli.client.invoke import ask
+from crdt.text import merge
 
 if TYPE_CHECKING:
     from cli.app import App
@@ -25,4 +26,7 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if after is None or after.rstrip("\n") == before.rstrip("\n"):
         app.done(item, "nothing changed")
         return 0
-    return ask(app, operation, {"node": item["id"], "set": [["description", after.rstrip("\n")]]})
+    # Somebody may have changed it while the editor was open.
+    current = app.call("show", {"node": item["id"]})["fields"].get("description") or ""
+    text = merge(*(one.rstrip("\n") for one in (before, current, after)))
+    return ask(app, operation, {"node": item["id"], "set": [["description", text]]})

@@ -733,6 +733,12 @@ class RecoverArgs(TypedDict):
     yes: bool
 
 
+class RedactArgs(TypedDict):
+    node: str
+    secret: str | None
+    undo: bool
+
+
 class RedriveArgs(TypedDict):
     node: str | None
 

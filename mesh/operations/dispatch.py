@@ -16,6 +16,7 @@ from mesh.operations.envelope import as_mesh_error, failure, status_of
 from mesh.operations.spec import Handler, Operation
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.token_scope import scoped_arguments
+from mesh.worknode.redaction import redacted
 
 __all__ = ["OPERATIONS", "handler_of", "perform"]
 
@@ -44,8 +45,10 @@ async def perform(context: Context, operation: Operation, given: object) -> Any:
         MeshError: What was wrong; for UsageError nothing was done.
     """
     arguments = scoped_arguments(context, operation, check(operation.arguments, given))
+    node, emit = context.node, context.emit
     context = evolve(
         context,
+        emit=lambda item: emit(redacted(node.replica, item)),
         operation=operation.name,
         outer_operation=context.operation,
         is_short=arguments.pop("answer") == "short",
@@ -72,7 +75,8 @@ async def _perform_one(context: Context, operation: Operation, arguments: dict[s
         # What is folded and not on disk may be gone in a moment, and nobody shall act on it.
         await context.node.settled()
     try:
-        return await handler_of(operation)(context, arguments)
+        result = await handler_of(operation)(context, arguments)
     except DamagedRecord as error:
         context.node.distrust(error)
         raise
+    return redacted(context.node.replica, result)

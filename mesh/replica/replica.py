@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from capability.bodies import PinRow
+from capability.data_body import parse_op
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, SignedHeader
 from capability.errors import CapabilityError
 from capability.ids import NodeKey, WorknodeId
@@ -189,6 +190,19 @@ class Replica:
     def label(self, author: NodeKey) -> str:
         """What an author calls itself, else the name that its member grant gives it; or empty."""
         return name_on_card(self.store, author) or label_of(self.held.ledger, author)
+
+    def operations_on(self, node: WorknodeId) -> list[Op]:
+        """Return all operations on *node*, valid or not; none while the log is still arriving."""
+        if self.held.is_behind:
+            return []
+        bodies = filter(None, map(self.held.data_at, self.held.touching(node)))
+        parsed = (parse_op(data, index) for data in bodies for index in range(len(data.ops)))
+        return [op for op in parsed if op is not None and op.node == node]
+
+    def body_of(self, entry_id: bytes) -> bytes:
+        """Return the body of an entry; empty if it has not arrived."""
+        n = self.table.number.get(entry_id)
+        return b"" if n is None or self.held.is_behind else self.held.read(n).body
 
     # -- changing -------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final, Protocol
 
 from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_PLAIN, Op
 from capability.values import Value
 from crdt.cells import (
     COUNTER,
@@ -30,6 +31,7 @@ from mesh.core.writes import Append, Increment, SetRegister
 from mesh.worknode.levels import DECISIONS, decided
 from mesh.worknode.store import PROGRESS, STATUS, Store
 from mesh.worknode.task import status_of
+from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_versions
 
 
 class WaitingRow(Protocol):
@@ -90,6 +92,8 @@ class Readable(Protocol):
     @property
     def pending(self) -> Waiting: ...
     def label(self, author: NodeKey) -> str: ...
+    def operations_on(self, node: WorknodeId) -> Sequence[Op]: ...
+    def body_of(self, entry_id: bytes) -> bytes: ...
 
 
 @frozen
@@ -102,6 +106,8 @@ class Sight:
     status: str | None = None
     #: The values that voters have decided, by namespace and name. They override the registers.
     decided: Mapping[tuple[int, str], Value] | None = None
+    #: Where to find the log, which merging concurrent edits of a text needs.
+    source: tuple[Readable, WorknodeId] | None = None
 
     def cell_keys(self) -> list[CellKey]:
         """Return the keys of all non-empty cells, sorted, including those of pending writes."""
@@ -114,6 +120,16 @@ class Sight:
             return self.status
         if self.decided and (ns, name) in self.decided:
             return self.decided[ns, name]
+        value = self.stored(ns, name)
+        if name in VERSION_CELLS and ns == NS_PLAIN and self.source is not None:
+            versions = live_versions(self.cells, name, value)
+            replica, node = self.source
+            if len(versions) > 1 and (operations := replica.operations_on(node)):
+                return TextHistory(name, operations).merged(versions) or None
+        return value
+
+    def stored(self, ns: int, name: str) -> Value:
+        """Return the value of the latest write to a register, without merges or decisions."""
         cell = self.cells.get((ns, name, REGISTER))
         stamp, value = -1, None
         if isinstance(cell, RegisterCell):
@@ -181,7 +197,7 @@ def look(replica: Readable, node: WorknodeId) -> Sight:
             hlc, percent = reported[node]
             rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]
     signed = decided(replica.store, node) if DECISIONS in record.cells else None
-    return Sight(record.cells, rows, status, signed)
+    return Sight(record.cells, rows, status, signed, (replica, node))
 
 
 def register(replica: Readable, node: WorknodeId, ns: int, name: str) -> Value:

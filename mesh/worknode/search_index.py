@@ -19,6 +19,7 @@ from mesh.worknode.fuzzy_match import unaccented
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.reading import Readable, Sight, look
+from mesh.worknode.redaction import redacted
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import Json, id_text, to_json
@@ -66,7 +67,8 @@ class Catalogue:
         if known is None or has_waiting or node in self._changed:
             sight = look(replica, node)
             known = _line(replica, node, sight, kinds)
-            self._texts[node] = unaccented("\n".join((known.title, *texts(sight))))
+            text = "\n".join((known.title, *texts(sight)))
+            self._texts[node] = unaccented(redacted(replica, text))
             self._changed.discard(node)
             # What waits may be dropped without a change of the store.
             if has_waiting:

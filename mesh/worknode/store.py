@@ -80,6 +80,8 @@ class Store:
     dirty: set[WorknodeId] = field(factory=set)
     #: What other nodes have gossiped. It is neither stored nor hashed.
     reported: dict[NodeKey, Reported] = field(factory=dict, repr=False, eq=False)
+    #: Redacted secrets that were read from the log, by pointer; see `mesh.worknode.redaction`.
+    secrets: dict[bytes, str] = field(factory=dict, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)

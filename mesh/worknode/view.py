@@ -23,6 +23,7 @@ from crdt.hlc import milliseconds
 from mesh.worknode.kinds import ROOT_KIND, KindRegistry
 from mesh.worknode.names import Place, name_of, place_of, short_id, title_of
 from mesh.worknode.reading import Gossiped, Readable, Sight, log, look
+from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import NAMESPACE_NAMES, TYPE_NAMES, Kind
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
@@ -122,6 +123,7 @@ class Views:
     #: Supplies the `stage` key, which needs the backlog and a clock. Without it, views have none.
     stage_of: Callable[[WorknodeId], Stage | None] | None = None
     kinds: KindRegistry = field(init=False)
+    _secrets: list[str] = field(init=False, repr=False)
     _who: dict[NodeKey, str] = field(factory=dict, init=False)
     _named: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
     #: The paths of the Worknodes viewed so far, and of their ancestors.
@@ -129,6 +131,7 @@ class Views:
 
     def __attrs_post_init__(self) -> None:
         self.kinds = self.registry or KindRegistry.from_store(self.replica.store)
+        self._secrets = secrets_of(self.replica)
 
     def view(self, node: WorknodeId) -> WorknodeView:
         """Return the whole document of one Worknode."""
@@ -171,7 +174,7 @@ class Views:
             if name in found:
                 space = NAMESPACE_NAMES.get(ns, str(ns))
                 name = f"{space}:{TYPE_NAMES.get(type_code, type_code)}:{name}"
-            found[name] = shown
+            found[name] = replace_secrets(shown, self._secrets) if self._secrets else shown
         return dict(sorted(found.items()))
 
     def _in_order(self, sight: Sight, kind: Kind) -> list[CellKey]:

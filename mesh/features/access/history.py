@@ -26,6 +26,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import NAMESPACE_NAMES
 from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
+from mesh.worknode.text_versions import is_version
 from mesh.worknode.view import Views
 
 #: The reason shown for a valid move that had no effect.
@@ -111,7 +112,7 @@ def _rows_of(
     session = called(replica, entry.header.author, data.session)
     for index in range(len(data.ops)):
         op = parse_op(data, index)
-        if op is None or op.node != worknode_id:
+        if op is None or op.node != worknode_id or is_version(op):
             continue
         is_skipped = (entry.id, index) in skipped
         rows.append(

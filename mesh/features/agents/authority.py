@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from capability.bodies import CAVEAT_FIELDS, CAVEAT_OPS
 from capability.ids import WorknodeId, session_id
 from mesh.core import sessions
 from mesh.operations.context import Context
@@ -28,6 +29,13 @@ def has_anywhere(context: Context, perms: int) -> bool:
     standing = context.node.replica.writer.standing
     grants = standing.candidates(session_id(context.session), context.node.now())
     return any(not perms & ~grant.perms for grant in grants)
+
+
+def is_restricted_to_fields(context: Context) -> bool:
+    """Return whether a grant of the caller allows only certain fields or operations."""
+    standing = context.node.replica.writer.standing
+    grants = standing.candidates(session_id(context.session), context.node.now())
+    return any(key in {CAVEAT_FIELDS, CAVEAT_OPS} for one in grants for key, _ in one.caveats)
 
 
 def is_agent(context: Context) -> bool:

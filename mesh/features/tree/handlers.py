@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from capability.ids import NONCE_BYTES, TRASH, WorknodeId
 from capability.ops import NS_PLAIN
+from crdt.text import has_conflict
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, SetRegister, Write
 from mesh.features.agents.assignment import name_of
@@ -41,6 +42,7 @@ from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, node_of
+from mesh.worknode.text_versions import VERSION_CELLS
 from mesh.worknode.view import WorknodeSummary, kind_of
 from mesh.worknode.voters import named
 
@@ -136,6 +138,7 @@ def refuse_circles(
 async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetails:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
+    _warn_of_conflicts(context, worknode_id)
     levels, costs = levels_of(context, worknode_id), costs_of(context, worknode_id)
     if kind_of(replica.store, worknode_id) not in CLAIMABLE:
         details: WorknodeDetails = {**context.response(worknode_id), **levels, **costs}
@@ -184,7 +187,19 @@ async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumma
         context, [*writes, *moves], expect=args["expect"], local=args["local"]
     )
     _warn_if_ineffective(context, worknode_id, writes)
+    _warn_of_conflicts(context, worknode_id)
     return context.response(worknode_id)
+
+
+def _warn_of_conflicts(context: Context, worknode_id: WorknodeId) -> None:
+    replica = context.node.replica
+    fields = look(replica, worknode_id)
+    for name in VERSION_CELLS:
+        if has_conflict(fields.register(NS_PLAIN, name)):
+            context.warn(
+                f"the {name} of {short_id(replica, worknode_id)} has conflicting edits, between "
+                "<<<<<<< and >>>>>>>: edit it and keep what is right"
+            )
 
 
 def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:

@@ -7,11 +7,13 @@ from collections.abc import Sequence
 import trio
 
 from capability.decision import VALUE_BYTES_MAX, Decision, checked
+from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, Unavailable, Unknown, UsageError
 from mesh.core.inputs import EVENTUAL, LOCAL, DecideValue, Stands
 from mesh.core.writes import Append, Increment, SetRegister, Write
+from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.query.listing import door_of
 from mesh.features.voting.levels import DECIDED, chosen
 from mesh.operations.context import Context
@@ -21,6 +23,7 @@ from mesh.worknode.levels import Level, LevelName, level_of, published, seen
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import look
 from mesh.worknode.text import Json, to_json
+from mesh.worknode.text_versions import VERSION_CELLS, new_version
 from mesh.worknode.view import kind_of
 
 #: The conditions of `mesh update --if`: field names and the values that they must have.
@@ -89,7 +92,20 @@ async def _write(
     is_local = can_wait and (local or all(one.now == "local" for one in every))
     # Somebody may have written down what was decided here.
     if made:
-        await context.submit(made, level=LOCAL if is_local else EVENTUAL)
+        versions = [] if is_local else _text_versions(context, every)
+        await context.submit([*made, *versions], level=LOCAL if is_local else EVENTUAL)
+
+
+def _text_versions(context: Context, every: Sequence[_Levelled]) -> list[Write]:
+    """Return the writes that let edits of long texts merge with concurrent ones."""
+    versions: list[Write] = []
+    for write in (one.write for one in every if one.level is None):
+        if isinstance(write, SetRegister) and write.name in VERSION_CELLS and write.ns == NS_PLAIN:
+            fields = look(context.node.replica, write.node)
+            stored = fields.stored(write.ns, write.name)
+            versions.append(new_version(write.node, write.name, write.value, fields.cells, stored))
+    # Such a grant would deny the hidden field, and with it the whole update.
+    return [] if versions and is_restricted_to_fields(context) else versions
 
 
 async def _decide(

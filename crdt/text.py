@@ -1,0 +1,112 @@
+"""
+Three-way merge of texts, by line.
+
+A character-level CRDT would turn concurrent changes of `timeout 30` to 60 and to 90 into
+`timeout 690`. This merge reports a conflict instead, and keeps both versions between markers. It is
+a pure function, so replicas that pass the same texts get the same result.
+
+Source: Khanna, Kunal, Pierce, "A formal investigation of diff3", FSTTCS 2007.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from difflib import SequenceMatcher
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+CONFLICT_START: Final = "<<<<<<< concurrent edit"
+CONFLICT_MIDDLE: Final = "======="
+CONFLICT_END: Final = ">>>>>>> concurrent edit"
+#: A longer changed region counts as a single change, because diffing is cubic in the worst case.
+DIFF_LINES_MAX: Final = 1_000
+_CACHED_MERGES: Final = 64
+
+
+class _Hunk(NamedTuple):
+    """One side's replacement of the base lines `start:end`."""
+
+    start: int
+    end: int
+    side: int
+    lines: Sequence[str]
+
+
+def has_conflict(text: object) -> bool:
+    """Return whether *text* contains a conflict that nobody has resolved."""
+    return isinstance(text, str) and CONFLICT_START in text and CONFLICT_START in text.split("\n")
+
+
+@lru_cache(maxsize=_CACHED_MERGES)
+def merge(base: str, first: str, second: str) -> str:
+    """
+    Combine two edits of *base*.
+
+    Changes to different lines both apply, and an identical change applies once. Insertions at the
+    same place are both kept, those of *first* in front. Anything else is a conflict.
+    """
+    lines = _lines(base)
+    hunks = sorted([*_hunks(lines, _lines(first), 0), *_hunks(lines, _lines(second), 1)])
+    merged: list[str] = []
+    position = 0
+    for group in _overlapping(hunks):
+        start, end = group[0].start, max(hunk.end for hunk in group)
+        merged += lines[position:start]
+        merged += _resolve(lines, start, end, group)
+        position = end
+    return "\n".join(merged + lines[position:])
+
+
+def _lines(text: str) -> list[str]:
+    return text.split("\n") if text else []
+
+
+def _hunks(base: list[str], edited: list[str], side: int) -> Iterator[_Hunk]:
+    shorter, head, tail = min(len(base), len(edited)), 0, 0
+    while head < shorter and base[head] == edited[head]:
+        head += 1
+    while tail < shorter - head and base[-1 - tail] == edited[-1 - tail]:
+        tail += 1
+    old, new = base[head : len(base) - tail], edited[head : len(edited) - tail]
+    if max(len(old), len(new)) > DIFF_LINES_MAX:
+        yield _Hunk(head, head + len(old), side, new)
+        return
+    for tag, start, end, new_start, new_end in SequenceMatcher(None, old, new).get_opcodes():
+        if tag != "equal":
+            yield _Hunk(head + start, head + end, side, new[new_start:new_end])
+
+
+def _overlapping(hunks: Sequence[_Hunk]) -> Iterator[list[_Hunk]]:
+    """Group sorted hunks that share a base line, or that insert at the same place."""
+    group: list[_Hunk] = []
+    end = 0
+    for hunk in hunks:
+        if group and hunk.start >= end and not group[0].start == hunk.start == hunk.end:
+            yield group
+            group = []
+        group.append(hunk)
+        end = max(end, hunk.end)
+    if group:
+        yield group
+
+
+def _resolve(base: list[str], start: int, end: int, group: list[_Hunk]) -> Sequence[str]:
+    """Return the merged replacement of the base lines `start:end`."""
+    if len(group) == 1:
+        return group[0].lines
+    first, second = (
+        _apply(base, start, end, [hunk for hunk in group if hunk.side == side]) for side in (0, 1)
+    )
+    if first == second:
+        return first
+    if start == end:
+        return first + second
+    return [CONFLICT_START, *first, CONFLICT_MIDDLE, *second, CONFLICT_END]
+
+
+def _apply(base: list[str], start: int, end: int, hunks: list[_Hunk]) -> list[str]:
+    lines: list[str] = []
+    for hunk in hunks:
+        lines += [*base[start : hunk.start], *hunk.lines]
+        start = hunk.end
+    return lines + base[start:end]

@@ -1,0 +1,91 @@
+"""`mesh redact`: hide a secret that was written to an item by mistake."""
+
+from __future__ import annotations
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER
+from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
+from mesh.operations.args import RedactArgs
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import look
+from mesh.worknode.redaction import (
+    POINTER,
+    REDACTED,
+    REDACTIONS,
+    REDACTIONS_MAX,
+    SECRET_CHARS_MIN,
+    redactions,
+)
+from mesh.worknode.resolve import resolve
+from mesh.worknode.view import HIDDEN, WorknodeSummary
+
+
+class Redaction(WorknodeSummary):
+    """The item, whether the secret is now hidden, and the fields that were overwritten."""
+
+    redacted: bool
+    overwritten: list[str]
+
+
+async def redact(context: Context, args: RedactArgs) -> Redaction:
+    secret = (args["secret"] or "").strip()
+    if len(secret) < SECRET_CHARS_MIN:
+        raise UsageError(
+            f"the secret has {len(secret)} characters; at least {SECRET_CHARS_MIN} are needed",
+            hint="include the text around it; pass it on standard input with --file -",
+        )
+    # A LOCAL write is in no entry until it is sealed.
+    await context.node.seal()
+    replica = context.node.replica
+    item = resolve(replica, args["node"])
+    known, root = redactions(replica), replica.store.root
+    existing = [pointer for pointer, text in known.items() if text == secret]
+    overwrites = [] if args["undo"] else _overwrites(replica, item, secret)
+    writes: list[Write] = [*overwrites]
+    if args["undo"]:
+        if not existing:
+            raise NotFound("this text is not redacted", hint="pass exactly the redacted text")
+        writes += [RemoveFromSet(root, *REDACTIONS[:2], pointer) for pointer in existing]
+    elif not existing:
+        if len(known) >= REDACTIONS_MAX:
+            raise Precondition(
+                f"the mesh already has {REDACTIONS_MAX} redactions",
+                hint="remove one whose secret is rotated: mesh redact ITEM --undo --file -",
+            )
+        writes.append(AddToSet(root, *REDACTIONS[:2], _pointer(replica, item, secret)))
+    if writes:
+        await context.submit(writes)
+    return {
+        **context.views().brief(item),
+        "redacted": not args["undo"],
+        "overwritten": [write.name for write in overwrites],
+    }
+
+
+def _pointer(replica: Replica, item: WorknodeId, secret: str) -> bytes:
+    data = secret.encode()
+    for n in replica.held.touching(item):
+        entry = replica.held.read(n)
+        if (offset := entry.body.find(data)) >= 0:
+            return POINTER.pack(entry.id, offset, len(data))
+    raise NotFound(
+        f"the text does not occur in the history of {short_id(replica, item)}",
+        hint="find the item with `mesh search`; for an attached file or log use `mesh file delete`",
+    )
+
+
+def _overwrites(replica: Replica, item: WorknodeId, secret: str) -> list[SetRegister]:
+    """Return writes that remove the secret from the item's fields, which 0.1.0 nodes also apply."""
+    fields = look(replica, item)
+    return [
+        SetRegister(item, ns, name, text.replace(secret, REDACTED))
+        for ns, name, type_code in fields.cell_keys()
+        if (ns, type_code) == (NS_PLAIN, REGISTER)
+        and not name.startswith(HIDDEN)
+        and isinstance(text := fields.register(ns, name), str)
+        and secret in text
+    ]

@@ -1,0 +1,74 @@
+"""
+Redactions: secrets that are in the log, and that every view replaces with a placeholder.
+
+A redaction points into the signed entry that contains the secret: its id, an offset and a length.
+It therefore adds no second copy and no hash that guesses could be tested against.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from capability.ops import NS_CONFIG
+from crdt.cells import SET, CellKey, DotCell
+
+if TYPE_CHECKING:
+    from mesh.worknode.reading import Readable
+
+#: The root's set of pointers.
+REDACTIONS: Final[CellKey] = (NS_CONFIG, "_redactions", SET)
+REDACTED: Final = "(redacted)"
+#: Shorter texts occur by chance, and hiding them would garble unrelated items.
+SECRET_CHARS_MIN: Final = 8
+#: Every string of every response is searched for each secret.
+REDACTIONS_MAX: Final = 100
+POINTER: Final = struct.Struct(">32sII")
+#: Keys whose values programs depend on, and which cannot hold a pasted secret.
+_STRUCTURAL: Final = frozenset({"id", "short", "parent", "entry", "kind", "status", "stage", "at"})
+
+
+def redactions(replica: Readable) -> dict[bytes, str]:
+    """Return the redacted secrets by pointer, except those whose entry has not arrived."""
+    store = replica.store
+    cell = store.cell(store.root, REDACTIONS)
+    if not isinstance(cell, DotCell):
+        return {}
+    pointers = [one for _, one in cell.dots.values() if isinstance(one, bytes)]
+    for pointer in pointers:
+        if pointer not in store.secrets and len(pointer) == POINTER.size:
+            entry_id, offset, length = POINTER.unpack(pointer)
+            if body := replica.body_of(entry_id):
+                store.secrets[pointer] = body[offset : offset + length].decode(errors="replace")
+    secrets = ((pointer, store.secrets.get(pointer, "")) for pointer in pointers)
+    return {pointer: secret for pointer, secret in secrets if len(secret) >= SECRET_CHARS_MIN}
+
+
+def secrets_of(replica: Readable) -> list[str]:
+    """Return the redacted secrets, longest first, since one may contain another."""
+    return sorted(redactions(replica).values(), key=len, reverse=True)
+
+
+def redacted(replica: Readable, value: Any) -> Any:
+    """Return a JSON or field value with all redacted secrets replaced."""
+    secrets = secrets_of(replica)
+    return replace_secrets(value, secrets) if secrets else value
+
+
+def replace_secrets(value: Any, secrets: Sequence[str]) -> Any:
+    """Return *value* with each of *secrets* replaced in all its strings."""
+    match value:
+        case str():
+            for secret in secrets:
+                value = value.replace(secret, REDACTED)
+        case dict():
+            return {
+                key: one if key in _STRUCTURAL else replace_secrets(one, secrets)
+                for key, one in value.items()
+            }
+        case list():
+            return [replace_secrets(one, secrets) for one in value]
+        case tuple():
+            return tuple(replace_secrets(one, secrets) for one in value)
+    return value

@@ -1,0 +1,111 @@
+"""
+Versions of long text fields, so that concurrent edits merge instead of overwriting each other.
+
+An edit writes the register as usual, and a *version* into a hidden multi-value register: the digest
+of the new text, followed by the ids of the versions that it was edited from. Several live versions
+mean concurrent edits. Only then does a reader fetch their texts and common ancestor from the log.
+
+The merge happens on read, and the next edit stores it. Nodes that wrote merges by themselves would
+keep answering each other. A text written without a version, as by an import or by 0.1.0, replaces
+earlier ones like any register value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from hashlib import blake2b
+from typing import Final
+
+from capability import ops
+from capability.ids import WorknodeId
+from capability.values import Value
+from crdt.cells import MULTI, Cell, CellKey, DotCell
+from crdt.codec import encode
+from crdt.text import merge
+from mesh.core.writes import SetMulti
+
+_PREFIX: Final = "_text:"
+#: The fields that merge, each with the cell that holds its live versions.
+VERSION_CELLS: Final[Mapping[str, CellKey]] = {
+    name: (ops.NS_PLAIN, _PREFIX + name, MULTI)
+    for name in ("description", "notes", "design", "acceptance_criteria", "body")
+}
+_DIGEST_BYTES: Final = 16
+#: Levels of merging several common ancestors with each other. Below them, the first one is used.
+_DEPTH_MAX: Final = 4
+
+
+def _digest(value: Value) -> bytes:
+    return blake2b(encode(value), digest_size=_DIGEST_BYTES).digest()
+
+
+def _parents(version: bytes) -> list[bytes]:
+    starts = range(_DIGEST_BYTES, len(version), _DIGEST_BYTES)
+    return [version[start : start + _DIGEST_BYTES] for start in starts]
+
+
+def is_version(operation: ops.Op) -> bool:
+    """Return whether *operation* only records the version of a text."""
+    payload = operation.payload
+    return isinstance(payload, ops.MultiValue) and payload.name.startswith(_PREFIX)
+
+
+def live_versions(cells: Mapping[CellKey, Cell], name: str, stored: Value) -> list[bytes]:
+    """Return a field's live versions, oldest first; none if *stored* was written without one."""
+    cell = cells.get(VERSION_CELLS[name])
+    if not isinstance(cell, DotCell):
+        return []
+    stamped = sorted((hlc, one) for hlc, one in cell.dots.values() if isinstance(one, bytes))
+    versions, digest = list(dict.fromkeys(one for _, one in stamped)), _digest(stored or None)
+    return versions if any(one.startswith(digest) for one in versions) else []
+
+
+def new_version(
+    node: WorknodeId, name: str, text: Value, cells: Mapping[CellKey, Cell], stored: Value
+) -> SetMulti:
+    """Return the write that records *text* as an edit of the field's current content."""
+    # A text without a version counts as a version without parents.
+    parents = live_versions(cells, name, stored) or [_digest(stored or None)]
+    version = _digest(text or None) + b"".join(map(_digest, parents))
+    return SetMulti(node, *VERSION_CELLS[name][:2], version)
+
+
+class TextHistory:
+    """All texts and versions of one field, from the operations in the log."""
+
+    def __init__(self, name: str, operations: Iterable[ops.Op]) -> None:
+        self._texts = {_digest(None): ""}
+        versions: list[bytes] = []
+        for operation in operations:
+            match operation.payload:
+                case ops.Register(ops.NS_PLAIN, field, str(text)) if field == name and text:
+                    self._texts[_digest(text)] = text
+                case ops.MultiValue(_, field, bytes(version)) if field == VERSION_CELLS[name][1]:
+                    versions.append(version)
+        self._versions = {_digest(version): version for version in (*self._texts, *versions)}
+
+    def merged(self, versions: Sequence[bytes], depth: int = 0) -> str:
+        """Return the merge of concurrent *versions*, as git's recursive strategy computes it."""
+        text, ancestors = self._text(versions[0]), self._ancestors(versions[0])
+        for version in versions[1:] if depth < _DEPTH_MAX else ():
+            own = self._ancestors(version)
+            common = [self._versions[one] for one in ancestors & own]
+            older = {parent for one in common for parent in _parents(one)}
+            bases = sorted(one for one in common if _digest(one) not in older)
+            text = merge(self.merged(bases, depth + 1) if bases else "", text, self._text(version))
+            ancestors |= own
+        return text
+
+    def _text(self, version: bytes) -> str:
+        return self._texts.get(version[:_DIGEST_BYTES], "")
+
+    def _ancestors(self, version: bytes) -> set[bytes]:
+        """Return the ids of *version* and of those of its ancestors that have arrived."""
+        known: set[bytes] = set()
+        waiting = [_digest(version)]
+        while waiting:
+            one = waiting.pop()
+            if one not in known and one in self._versions:
+                known.add(one)
+                waiting += _parents(self._versions[one])
+        return known

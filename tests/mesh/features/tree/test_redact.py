@@ -1,0 +1,71 @@
+"""A redacted secret disappears from every view, on every node."""
+
+import json
+
+import pytest
+from attrs import evolve
+
+from mesh.core.errors import Denied, NotFound, UsageError
+from tests.mesh.features.members import Member, mesh_of
+
+pytestmark = pytest.mark.integration
+SECRET = "kq7Zr2-live-93bXw"
+
+
+async def views(member, task):
+    """Return the output of each way to read *task*, by operation."""
+    calls = {
+        "show": {"node": task},
+        "history": {"node": task},
+        "sql": {"query": "select * from worknodes"},
+        **{name: {} for name in ("list", "tree", "audit", "export", "log", "prime", "report")},
+    }
+    outputs = {}
+    for name, args in calls.items():
+        emitted = []
+
+        async def emit(item, emitted=emitted):
+            emitted.append(item)
+
+        listener = Member(evolve(member.context, emit=emit, has_listener=True))
+        outputs[name] = json.dumps([await listener.do(name, **args), emitted])
+    return outputs
+
+
+async def test_every_view_hides_the_secret_until_it_is_undone(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        task = await anna.new("Deploy", description=f"Use {SECRET} to log in")
+        await anna.do("comment", node=task, text=f"The key is {SECRET}.")
+        await anna.do("claim", node=task)
+        await anna.do("done", node=task, result=f"Logged in with {SECRET}")
+        await mesh.agree(anna, ben)
+        leaks = {name for name, text in (await views(ben, task)).items() if SECRET in text}
+        assert leaks >= {"show", "history", "list", "export"}
+
+        result = await anna.do("redact", node=task, secret=f"{SECRET}\n")
+        assert (result["redacted"], result["overwritten"]) == (True, ["description"])
+        await mesh.agree(anna, ben)
+        for member in (anna, ben):
+            assert not [
+                name for name, text in (await views(member, task)).items() if "kq7Z" in text
+            ]
+            assert await member.do("list", text="kq7Zr2") == []
+        fields = (await ben.do("show", node=task))["fields"]
+        assert fields["description"] == "Use (redacted) to log in"
+
+        await anna.do("redact", node=task, secret=SECRET, undo=True)
+        assert SECRET in (await anna.do("show", node=task))["fields"]["comments"][0]["text"]
+
+
+async def test_refusals_change_nothing(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        task = await mesh.anna.new("Deploy", description=SECRET)
+        ben = await mesh.join("ben", role="worker")
+        with pytest.raises(UsageError, match="at least 8"):
+            await mesh.anna.do("redact", node=task, secret="kq7")
+        with pytest.raises(NotFound, match="does not occur"):
+            await mesh.anna.do("redact", node=task, secret="never-written")
+        with pytest.raises(Denied):
+            await ben.do("redact", node=task, secret=SECRET)
+        assert (await ben.do("show", node=task))["fields"]["description"] == SECRET
