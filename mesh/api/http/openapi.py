@@ -82,7 +82,7 @@ def document() -> dict[str, Any]:
         },
         "servers": [{"url": "/"}],
         "security": [{"token": []}],
-        "tags": [{"name": family.title} for family in FAMILIES],
+        "tags": [{"name": title} for title in dict.fromkeys(family.title for family in FAMILIES)],
         "paths": {**paths, "/v1/events": {"get": _EVENTS}, **_FILES},
         "components": {
             "securitySchemes": {
