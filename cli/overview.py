@@ -1,7 +1,7 @@
 """
-What `mesh` says by itself at a terminal: where somebody stands who comes back after a while.
+The overview that `mesh` prints at a terminal when run without arguments.
 
-What he holds, what was said to him, what can be started and what is stuck; all else is in --help.
+It orients a returning user: their claims, their messages, and what is ready or stuck.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ if TYPE_CHECKING:
 
 _MESSAGE_CHARACTERS: Final = 100
 _COMMANDS: Final = """\
-`mesh done ID` finishes a task, `mesh release ID` gives it back, `mesh claim ID` takes one,
-`mesh create TITLE` makes one. All commands: mesh help --all"""
+`mesh done ID` finishes a task, `mesh release ID` releases it, `mesh claim ID` takes one,
+`mesh create TITLE` creates one. All commands: mesh help --all"""
 
 
 def show(app: App) -> int:
-    """Ask the node, and say it."""
+    """Fetch and print the overview."""
     app.session = app.session or find_session()[0]
     app.done(None, text_of(app.call("prime"), app.call("backlog")))
     return 0
 
 
 def text_of(data: dict[str, Any], left: dict[str, int]) -> str:
-    """What `prime` and `backlog` answer, for people."""
+    """Render the results of `prime` and `backlog` for a person."""
     lines = [f"{one_line(data['agent'])}, in the mesh {one_line(data['mesh'])}"]
     if not data["running"]:
-        lines.append("the node is not running, so nothing comes or goes: mesh up")
+        lines.append("the node is not running, so nothing is synchronized: mesh up")
     for title, rows in _sections(data, left):
         if rows:
             lines += ["", title, *(f"  {line}" for line in rows)]
@@ -45,7 +45,7 @@ def _rows(found: Iterable[tuple[dict[str, Any], str]]) -> list[str]:
 
 
 def _state(held: dict[str, Any]) -> str:
-    """For how long, how far, and what was said last."""
+    """Describe a claim: its age, progress and latest note."""
     parts = [f"for {lasted(seconds_since(held['claim']['since']))}"]
     if held["progress"]:
         parts.append(f"{held['progress']} % done")
@@ -56,10 +56,13 @@ def _state(held: dict[str, Any]) -> str:
 
 def _sections(data: dict[str, Any], left: dict[str, int]) -> Iterator[tuple[str, list[str]]]:
     yield "you hold", _rows((one, _state(one)) for one in data["claims"]) or ["nothing"]
-    said = (f"{one['from']}: {one['text']}" for one in data["messages"])
-    yield "said to you (mesh inbox)", [cut(one_line(text), _MESSAGE_CHARACTERS) for text in said]
+    messages = (f"{one['from']}: {one['text']}" for one in data["messages"])
+    yield "messages (mesh inbox)", [cut(one_line(text), _MESSAGE_CHARACTERS) for text in messages]
     ready = _rows((one, "") for one in data["ready"]) or ["nothing"]
     more = left["ready"] - len(data["ready"])
-    yield "ready, the best first", [*ready, *([f"and {more} more: mesh ready"] if more > 0 else [])]
+    yield (
+        "ready, most urgent first",
+        [*ready, *([f"and {more} more: mesh ready"] if more > 0 else [])],
+    )
     yield "waits for a person", [f"{left['stuck']}: mesh ready --explain"] if left["stuck"] else []
-    yield "finished last", _rows((one, f"by {known(one['by'])}") for one in data["ended"])
+    yield "recently finished", _rows((one, f"by {known(one['by'])}") for one in data["ended"])

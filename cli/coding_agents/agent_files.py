@@ -1,7 +1,8 @@
 """
-The files by which coding agents are told of the mesh, and our part in each.
+The configuration files of each coding agent, and the mesh's entries in them.
 
-A file is a `Part`: what it would be with ours in it, and without. All else in it stays as it is.
+Each file is a `Part`, with functions that add and remove those entries and leave the rest
+unchanged.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from cli.coding_agents.json_edit import rewritten
 from mesh.core.errors import Precondition
 from mesh.features.coding_agents.hook_formats import USE, moment_of
 
-#: Seconds after which an agent goes on without us.
+#: The hook timeout, after which the agent continues.
 HOOK_S: Final = 5
-#: Codex allows no more for the end of a session.
+#: The longest timeout that Codex allows at the end of a session.
 _CODEX_END_S: Final = 3
 #: Subcommands that may run outside an agent's sandbox. None starts a program, writes a file, or
 #: makes generic writes, by which the machine's owner can configure triggers.
@@ -33,7 +34,7 @@ _CODEX_RULES: Final = f"""\
 # Written by worknode-mesh. These subcommands reach the local node and start no programs.
 prefix_rule(pattern=["mesh", {json.dumps(UNSANDBOXED)}], decision="allow")
 """
-#: The events at which each agent calls, with the tools that they are about.
+#: The events that each agent's hooks handle, with the pattern of tools that they match.
 EVENTS: Final[dict[str, dict[str, str]]] = {
     "claude": {
         "SessionStart": "",
@@ -71,7 +72,7 @@ _OURS: Final = re.compile(r"\bmesh\b.* hook \S+ --for \w+(?: \|\| .+)?$")
 
 
 class Part(NamedTuple):
-    """One file: *add* and *drop* turn its text into that with and without ours; empty is none."""
+    """One file. *add* and *drop* return its text with and without our entries; empty deletes it."""
 
     path: Path
     add: Callable[[str], str]
@@ -79,13 +80,13 @@ class Part(NamedTuple):
 
 
 def parts_of(agent: str, folder: Path, command: str) -> list[Part]:
-    """The files for *agent* in a project's *folder*; *command* is how `mesh` is called there."""
+    """Return *agent*'s files in a project's *folder*. *command* is how to run `mesh` there."""
     found = _of_agent(agent, folder, command)
     return [_block(folder / "AGENTS.md", _LINE), *found]
 
 
 def server_of(agent: str, folder: Path, command: str) -> Part:
-    """The file in which *agent* is told of the mesh as a server of tools."""
+    """Return the file that registers the MCP server with *agent*."""
     words = shlex.split(f"{command} mcp")
     entry: dict[str, Any] = {"command": words[0], "args": words[1:]}
     match agent:
@@ -107,7 +108,7 @@ def server_of(agent: str, folder: Path, command: str) -> Part:
 
 
 def is_set_up(agent: str, folder: Path) -> bool:
-    """Whether something of ours for *agent* is in a project's *folder*."""
+    """Whether *agent*'s files in a project's *folder* contain any of our entries."""
     parts = _of_agent(agent, folder, "")
     texts = ((part, part.path.read_text(encoding="utf-8")) for part in parts if part.path.exists())
     return any(part.drop(text) != text for part, text in texts)
@@ -127,7 +128,7 @@ def _of_agent(agent: str, folder: Path, command: str) -> list[Part]:
             found.append(_hooks(folder / ".gemini" / "settings.json", agent, calls))
         case "cursor":
             found.append(_hooks(folder / ".cursor" / "hooks.json", agent, calls))
-            # The editor drops what the hook says at the start.
+            # The editor ignores the output of the session start hook.
             found.append(_whole(folder / ".cursor" / "rules" / "mesh.mdc", _RULE))
         case "opencode":
             plugin = Path(__file__).with_name("opencode.js").read_text(encoding="utf-8")
@@ -138,9 +139,9 @@ def _of_agent(agent: str, folder: Path, command: str) -> list[Part]:
 
 def _call(agent: str, event: str, command: str) -> str:
     """
-    What a hook runs.
+    Return a hook's command line.
 
-    Settings go with the project to people who have no `mesh`: their agents must not fail by it.
+    The settings may be committed and reach people without `mesh`, whose agents must not fail.
     """
     allows = agent == "cursor" and moment_of(event) == USE
     otherwise = """echo '{"permission": "allow"}'""" if allows else "true"
@@ -151,11 +152,13 @@ def _call(agent: str, event: str, command: str) -> str:
 
 
 def _whole(path: Path, text: str) -> Part:
-    """A file that is ours alone."""
+    """Return a file that belongs entirely to us."""
 
     def refuse_others(before: str) -> None:
         if before and not _MARK.search(before):
-            raise Precondition(f"{path} is not ours", hint="move it away, then say this again")
+            raise Precondition(
+                f"{path} was not written by mesh", hint="move it away, then try again"
+            )
 
     def add(before: str) -> str:
         refuse_others(before)
@@ -169,7 +172,7 @@ def _whole(path: Path, text: str) -> Part:
 
 
 def _block(path: Path, line: str, *, earlier: str = "") -> Part:
-    """One paragraph in a text; *earlier* is its beginning, all that an earlier version wrote."""
+    """Return a paragraph in a text file. *earlier* is the prefix that older versions wrote."""
 
     def drop(before: str) -> str:
         ours = earlier if earlier and line not in before else line
@@ -193,7 +196,7 @@ def _block(path: Path, line: str, *, earlier: str = "") -> Part:
 
 
 def _server(path: Path, key: str, entry: dict[str, Any]) -> Part:
-    """The server `mesh` among those that a settings file names under *key*."""
+    """Return the `mesh` entry among the servers that a settings file lists under *key*."""
 
     def put(settings: dict[str, Any]) -> None:
         settings.setdefault(key, {})["mesh"] = entry
@@ -258,7 +261,7 @@ def _hooks(path: Path, agent: str, calls: dict[str, str]) -> Part:
 
 def _entry(agent: str, event: str, call: str) -> dict[str, Any]:
     if agent == "cursor":
-        # It asks once for each stop of its own.
+        # Let the hook continue the agent at most once per stop.
         return {"command": call, **({"loop_limit": 1} if event == "stop" else {})}
     matcher = EVENTS[agent][event]
     timeout = HOOK_S * 1_000 if agent == "gemini" else HOOK_S
@@ -269,7 +272,7 @@ def _entry(agent: str, event: str, call: str) -> dict[str, Any]:
 
 
 def _ours(settings: dict[str, Any]) -> dict[str, list[Any]]:
-    """What of ours is there, by event."""
+    """Return our hooks in *settings*, by event."""
     found = {}
     for event, entries in settings.get("hooks", {}).items():
         ours = [each for each in entries if any(map(_is_ours, each.get("hooks", [each])))]
@@ -302,15 +305,15 @@ def _is_ours(hook: dict[str, Any]) -> bool:
 
 
 def _changed(path: Path, before: str, change: Callable[[dict[str, Any]], None]) -> str:
-    """The text of a settings file after *change*, in which all else stands as it stood."""
+    """Return a settings file's text after *change*, preserving the formatting of the rest."""
     try:
         settings = json.loads(before) if before.strip() else {}
         was = json.dumps(settings)
         change(settings)
     except (ValueError, AttributeError, TypeError, KeyError) as error:
         raise Precondition(
-            f"{path} is not as its agent writes it: {error}",
-            hint="mend it, or take comments out of it; nothing was changed",
+            f"{path} is not a valid settings file: {error}",
+            hint="fix it, or remove its comments; nothing was changed",
         ) from None
     if json.dumps(settings) == was:
         return before

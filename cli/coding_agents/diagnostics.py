@@ -1,4 +1,4 @@
-"""Whether the hooks of the coding agents that were set up here are heard, for `mesh doctor`."""
+"""The `mesh doctor` check that the configured coding agents do call their hooks."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from cli.output.diagnostics import Finding
 from cli.output.render import lasted
 from mesh.features.coding_agents.hook_formats import START, moment_of
 
-#: So long after the last word of another hook of its agent one is missed.
+#: A start hook is missing if it last ran this long before the agent's latest hook.
 MISSED_S: Final = 86_400.0
 
 
 def of_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Finding]:
-    """One for each agent that is set up; *events* are those that it is to call."""
+    """Yield a finding for each configured agent. *events* are the hooks that it should call."""
     now_s = time.time()
     for agent, names in events.items():
         places = home / "hooks" / agent / PLACES
@@ -35,14 +35,14 @@ def of_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Findin
             if moment_of(name) == START
             and (since_s if age is None else age - (latest_s or 0)) > MISSED_S
         ]
-        told = ", ".join(
+        summary = ", ".join(
             f"{name} {'never' if age is None else f'{lasted(age)} ago'}"
             for name, age in ages.items()
         )
         if latest_s is None:
-            told = f"not heard yet, set up {lasted(since_s)} ago"
-        remedy = f"start {agent} anew in {places.read_text().splitlines()[-1]}; {_REMEDIES[agent]}"
-        yield Finding("hooks", not missed, f"{agent}: {told}", remedy)
+            summary = f"not called yet, set up {lasted(since_s)} ago"
+        remedy = f"restart {agent} in {places.read_text().splitlines()[-1]}; {_REMEDIES[agent]}"
+        yield Finding("hooks", not missed, f"{agent}: {summary}", remedy)
 
 
 _REMEDIES: Final = {

@@ -1,7 +1,7 @@
 """
-`mesh hook`: what a coding agent calls at each moment of its session, some hundred times an hour.
+`mesh hook`, which a coding agent calls throughout its session, hundreds of times an hour.
 
-Whatever is wrong here, the agent goes on: there is no error and no exit code, and nobody waits.
+It must never hold the agent up: it reports no errors, exits with 0, and waits only briefly.
 """
 
 from __future__ import annotations
@@ -36,47 +36,47 @@ if TYPE_CHECKING:
     from cli.app import App
     from mesh.operations.spec import Operation
 
-#: How long an agent waits for the node at most.
+#: The longest that an agent waits for the node.
 ANSWER_S: Final = 2.0
-#: An agent that says nothing for so long has said all, also where it does not hang up.
+#: After this much silence the event is complete, even if the agent leaves the pipe open.
 PAUSE_S: Final = 0.5
-#: What is read of an event; a tool may be given a whole file.
+#: The size limit of an event. A tool's input may contain a whole file.
 EVENT_BYTES_MAX: Final = 64 * 1024 * 1024
-#: Of what a tool has printed its end is looked at.
+#: How much of the end of a tool's output is examined.
 _PRINTED_CHARACTERS: Final = 16 * 1024
-#: Agents whose commands see the session's id in their environment, and as what.
+#: Agents whose commands get the session id in their environment, and the session's program name.
 _PROGRAMS: Final = {"claude": "claude-code", "codex": "codex"}
 #: Agents whose sessions are recorded, and whether one process runs only one session at a time.
 _RECORDED: Final = {"claude": True, "codex": False, "gemini": True}
-_ASLEEP: Final = Said("The node of the mesh does not run on this machine; `mesh up` starts it.")
+_NOT_RUNNING: Final = Said("The mesh node is not running on this machine; `mesh up` starts it.")
 
 
-def run(app: App, _: Operation, given: dict[str, Any]) -> int:
-    """Tell the agent what the mesh has to say. Always returns 0."""
-    tool, event = str(given["tool"]), str(given["event"])
-    told = _event()
-    said = Said()
+def run(app: App, _: Operation, args: dict[str, Any]) -> int:
+    """Handle one event and print the response. Always returns 0."""
+    tool, event = str(args["tool"]), str(args["event"])
+    payload = _event()
+    response = Said()
     with suppress(MeshError, OSError, ValueError):
         home = app.home.open(app.home.path)
         hear(home.path, tool, event)
         moment = moment_of(event)
-        _record_session(app, tool, moment, told)
-        # What `mesh work` has given to an agent it finishes or gives back itself.
+        _record_session(app, tool, moment, payload)
+        # Under `mesh work`, the worker finishes or releases the task itself.
         is_by_worker = "MESH_TASK_ID" in os.environ and moment in {STOP, END}
         if not is_by_worker and (moment in {START, END} or not is_late(home.path)):
             try:
-                said = _ask(app, tool, event, told)
+                response = _ask(app, tool, event, payload)
             except Unknown:
-                # An agent uses some hundred tools an hour, and would wait as often.
+                # Skip the node for a while: otherwise every tool call would wait for it.
                 note_late(home.path)
-    if text := output(tool, event, said):
+    if text := output(tool, event, response):
         app.raw(f"{text}\n")
     return 0
 
 
-def _record_session(app: App, tool: str, moment: str, told: Mapping[str, Any]) -> None:
+def _record_session(app: App, tool: str, moment: str, payload: Mapping[str, Any]) -> None:
     """Let the agent's commands and MCP server find its session id and its process."""
-    session_id = told.get("session_id")
+    session_id = payload.get("session_id")
     if app.session or tool not in _RECORDED or not isinstance(session_id, str) or not session_id:
         return
     home, process = app.home.path, find_session(is_by_process=True)[1]
@@ -88,7 +88,7 @@ def _record_session(app: App, tool: str, moment: str, told: Mapping[str, Any]) -
 
 
 def _event() -> Mapping[str, Any]:
-    """What the agent says of the event; nothing of it has to be there, nor does its end."""
+    """Read the event from standard input. It may be missing, and the pipe may stay open."""
     printed, size = [], 0
     try:
         while not os.isatty(0) and size < EVENT_BYTES_MAX and select([0], [], [], PAUSE_S)[0]:
@@ -102,70 +102,74 @@ def _event() -> Mapping[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def _ask(app: App, tool: str, event: str, told: Mapping[str, Any]) -> Said:
+def _ask(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> Said:
     moment = moment_of(event)
     socket_path = app.home.find_socket()
-    names = _names(app, tool, told)
-    # What is said as a session is forked, Claude Code drops: it is told at its next step instead.
-    is_dropped = moment == START and tool == "claude" and told.get("source") == "fork"
+    names = _names(app, tool, payload)
+    # Claude Code drops hook output when forking a session, so prime at the next step instead.
+    is_dropped = moment == START and tool == "claude" and payload.get("source") == "fork"
     arguments = {
         "event": COMPACT if is_dropped else event,
         "tool": tool,
         "session": names[0],
         "others": names[1:],
-        "text": _printed(told) if moment == USED else None,
-        "again": _goes_on(told),
-        "paths": files_of(told) if moment == USE else [],
-        "folder": _folder(told),
+        "text": _printed(payload) if moment == USED else None,
+        "again": _leave_alone(payload),
+        "paths": files_of(payload) if moment == USE else [],
+        "folder": _folder(payload),
     }
-    if isinstance(subagent := told.get("agent_id"), str) and subagent:
+    if isinstance(subagent := payload.get("agent_id"), str) and subagent:
         arguments["subagent"] = subagent[:64]
-    if moment == COMPACT and tool == "gemini" and told.get("trigger") == "auto":
-        # It sends this before every request to the model, whether it compresses or not.
+    if moment == COMPACT and tool == "gemini" and payload.get("trigger") == "auto":
+        # Gemini sends this before every model request, whether or not it compresses.
         arguments["unsure"] = True
-    asleep = _ASLEEP if moment == START else Said()
+    fallback = _NOT_RUNNING if moment == START else Said()
     if socket_path is None:
-        return asleep
+        return fallback
     try:
         found = client.call(socket_path, "hook", arguments, timeout_s=ANSWER_S, warn=lambda _: None)
     except client.NotRunning:
-        return asleep
+        return fallback
     return Said(found["text"], found["halts"])
 
 
-def _folder(told: Mapping[str, Any]) -> str:
-    """Where the agent works; Cursor names the folders of its window."""
-    roots = told.get("workspace_roots")
-    found = told.get("cwd") or (roots[0] if isinstance(roots, list) and roots else None)
+def _folder(payload: Mapping[str, Any]) -> str:
+    """Return the agent's working folder. Cursor lists the folders of its window."""
+    roots = payload.get("workspace_roots")
+    found = payload.get("cwd") or (roots[0] if isinstance(roots, list) and roots else None)
     return found if isinstance(found, str) else os.getcwd()  # noqa: PTH109 - the import costs more
 
 
-def _goes_on(told: Mapping[str, Any]) -> bool:
+def _leave_alone(payload: Mapping[str, Any]) -> bool:
     """
-    Whether an agent that stops is not to be spoken to.
+    Whether a stopping agent must be left alone.
 
-    A hook has just kept it going, it waits for something that it has started, or its user has
-    stopped it: Cursor would send what we say as the user's next message.
+    That is so if a hook has just continued it, if it waits for a background task, or if its user
+    stopped it: Cursor would send our text as the user's next message.
     """
-    waits = told.get("stop_hook_active") or told.get("loop_count") or told.get("background_tasks")
-    return bool(waits) or told.get("status") in {"aborted", "error"}
+    waits = (
+        payload.get("stop_hook_active")
+        or payload.get("loop_count")
+        or payload.get("background_tasks")
+    )
+    return bool(waits) or payload.get("status") in {"aborted", "error"}
 
 
-def _names(app: App, tool: str, told: Mapping[str, Any]) -> list[str]:
-    """What the session may be called by the commands that the agent types, the likeliest first."""
+def _names(app: App, tool: str, payload: Mapping[str, Any]) -> list[str]:
+    """Return the session names that the agent's commands may use, most likely first."""
     if app.session:
         return [app.session]
     names = [find_session(app.home.path)[0], find_session(is_by_process=True)[0]]
-    session_id = told.get("session_id") or told.get("conversation_id")
+    session_id = payload.get("session_id") or payload.get("conversation_id")
     if isinstance(session_id, str) and session_id:
         at = 0 if tool in _PROGRAMS else 2
         names.insert(at, sessions.of_program(_PROGRAMS.get(tool, tool), session_id))
     return list(dict.fromkeys(names))
 
 
-def _printed(told: Mapping[str, Any]) -> str | None:
-    """What went wrong, in whatever form the agent tells it."""
-    found = told.get("error") or told.get("tool_response") or told.get("tool_output")
+def _printed(payload: Mapping[str, Any]) -> str | None:
+    """Return the error or output of a tool call, in whichever form the agent reports it."""
+    found = payload.get("error") or payload.get("tool_response") or payload.get("tool_output")
     if isinstance(found, dict):
         found = "\n".join(str(part) for part in found.values() if isinstance(part, str))
     return found[-_PRINTED_CHARACTERS:] if isinstance(found, str) and found else None

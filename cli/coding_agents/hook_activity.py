@@ -1,8 +1,8 @@
 """
-Which hooks of coding agents are set up on this machine, and when each was heard last.
+A record of which coding agents are set up on this machine, and when each hook last ran.
 
-A file for each in the home, `hooks/AGENT/EVENT`: its time is when. So a hook that an agent drops in
-silence is found, and to note one costs no more than to touch a file.
+The time is the modification time of `hooks/AGENT/EVENT` in the home. This reveals a hook that an
+agent silently ignores, and costs only a `touch`.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Final
 
 from mesh.features.coding_agents.hook_formats import moment_of
 
-#: Names the folders in which an agent was set up, one a line.
+#: The file that lists the folders in which an agent was set up, one per line.
 PLACES: Final = "places"
-#: Its time is when the node last let a hook wait in vain, and so long no other one waits.
+#: The file whose time is the last hook timeout, and how long hooks then skip the node.
 _LATE: Final = "late"
 _LATE_S: Final = 30.0
 
@@ -34,19 +34,19 @@ def hear(home: Path, agent: str, event: str) -> None:
 
 
 def is_late(home: Path) -> bool:
-    """Whether the node has just let a hook wait in vain."""
+    """Whether a hook recently timed out waiting for the node."""
     with suppress(FileNotFoundError):
         return 0 <= time.time() - (home / "hooks" / _LATE).stat().st_mtime < _LATE_S
     return False
 
 
 def note_late(home: Path) -> None:
-    """Note that the node has. Raises OSError."""
+    """Record a timeout. Raises OSError."""
     (home / "hooks" / _LATE).touch()
 
 
 def set_up(home: Path, agent: str, place: Path, *, is_there: bool) -> None:
-    """Note that *agent* is set up in the folder *place*, or is not any more."""
+    """Record that *agent* is set up in the folder *place*, or no longer is."""
     notes = home / "hooks" / agent / PLACES
     before = notes.read_text().splitlines() if notes.exists() else []
     now = [each for each in before if each != str(place)] + [str(place)] * is_there

@@ -1,7 +1,7 @@
 """
-Changes in JSON that people have written: what stays the same stays as it stands, to the last blank.
+Editing hand-written JSON while preserving the formatting of everything that is unchanged.
 
-To write a whole document anew would show up in their version control as a change of all of it.
+Reserializing the document would show up in version control as a change to every line.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _DECODER: Final = json.JSONDecoder()
 
 
 class _Member(NamedTuple):
-    """One of an object or a list: its name, what stands before its value, that and its text."""
+    """A member of an object or list: its name, preceding text, value and source text."""
 
     name: str | None
     before: str
@@ -26,7 +26,7 @@ class _Member(NamedTuple):
 
 
 def rewritten(text: str, new: Any) -> str:
-    """The JSON document *text* with the value *new*."""
+    """Return the JSON document *text*, changed to have the value *new*."""
     start = _skip(text, 0)
     old, end = _DECODER.raw_decode(text, start)
     indent = _INDENT.search(text)
@@ -35,11 +35,11 @@ def rewritten(text: str, new: Any) -> str:
 
 
 def _value(text: str, old: Any, new: Any, unit: str, line: str) -> str:
-    """*text*, which says *old*, as it says *new*; *line* begins one where it stands."""
+    """Rewrite *text* from the value *old* to *new*. *line* is a newline and the current indent."""
     if _same(old, new):
         return text
     if not (old and new) or type(old) is not type(new) or not isinstance(old, dict | list):
-        return _anew(new, unit, line)
+        return _serialize(new, unit, line)
     *members, last = _members(text)
     below = line + unit
     if isinstance(new, dict):
@@ -49,7 +49,7 @@ def _value(text: str, old: Any, new: Any, unit: str, line: str) -> str:
     return text[0] + ",".join(parts) + last.before + text[-1]
 
 
-def _anew(value: Any, unit: str, line: str) -> str:
+def _serialize(value: Any, unit: str, line: str) -> str:
     return json.dumps(value, indent=unit, ensure_ascii=False).replace("\n", line)
 
 
@@ -61,7 +61,7 @@ def _of_object(members: list[_Member], new: dict[str, Any], unit: str, line: str
     for name, value in new.items():
         if name not in names:
             called = json.dumps(name, ensure_ascii=False)
-            yield f"{line}{called}: {_anew(value, unit, line)}"
+            yield f"{line}{called}: {_serialize(value, unit, line)}"
 
 
 def _of_list(members: list[_Member], new: list[Any], unit: str, line: str) -> Iterator[str]:
@@ -69,14 +69,14 @@ def _of_list(members: list[_Member], new: list[Any], unit: str, line: str) -> It
     for value in new:
         place = next((n for n, one in enumerate(left) if _same(one.value, value)), None)
         if place is None:
-            yield line + _anew(value, unit, line)
+            yield line + _serialize(value, unit, line)
         else:
             yield left[place].before + left[place].text
             left = left[place + 1 :]
 
 
 def _members(text: str) -> Iterator[_Member]:
-    """Those of the object or list *text*, and last what stands before its end."""
+    """Yield the members of the object or list *text*, then a sentinel with the trailing space."""
     place = 1
     while True:
         start = _skip(text, place)
@@ -90,7 +90,7 @@ def _members(text: str) -> Iterator[_Member]:
         value, end = _DECODER.raw_decode(text, start)
         yield _Member(name, text[place:start], value, text[start:end])
         after = _skip(text, end)
-        # Blanks before a comma go with it, those before the end stay.
+        # Whitespace before a comma is dropped; whitespace before the closing bracket is kept.
         place = after + 1 if text[after] == "," else end
 
 
@@ -100,5 +100,5 @@ def _skip(text: str, place: int) -> int:
 
 
 def _same(one: Any, other: Any) -> bool:
-    # As texts: to Python 1, 1.0 and true are equal.
+    # Compare as JSON: in Python, 1, 1.0 and True are equal.
     return json.dumps(one) == json.dumps(other)

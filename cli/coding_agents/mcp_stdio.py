@@ -1,7 +1,7 @@
 """
-`mesh mcp`: carries the messages of an agent's MCP client to the node, and its answers back.
+`mesh mcp`: relay messages between an agent's MCP client and the node.
 
-One runs for as long as each agent does, so it loads next to nothing: the server is in the node.
+One runs for the lifetime of each agent, so it imports very little; the server is in the node.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from cli.app import App
     from mesh.operations.spec import Operation
 
-_ASLEEP: Final = "the node of the mesh does not run on this machine; `mesh up` in a shell starts it"
+_NOT_RUNNING: Final = "the mesh node is not running on this machine; `mesh up` in a shell starts it"
 
 
 def run(app: App, _: Operation, __: dict[str, Any]) -> int:
-    """Answer one message after the other until standard input ends."""
+    """Answer messages in order until standard input ends."""
     initial, process = find_session(app.home.path)
 
     def answer(message: str) -> dict[str, Any] | None:
@@ -74,27 +74,27 @@ def _codex_session(message: str) -> str | None:
     return sessions.of_program("codex", session_id) if isinstance(session_id, str) else None
 
 
-def _ask(app: App, given: dict[str, Any]) -> dict[str, Any] | None:
-    """The answer to a message, None if it wants none."""
-    arguments = {name: value for name, value in given.items() if value is not None}
+def _ask(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
+    """Return the response to a message, or None for a notification."""
+    arguments = {name: value for name, value in args.items() if value is not None}
     try:
         socket_path = app.home.open(app.home.path).find_socket()
         if socket_path is None:
-            return _without_node(given["message"], _ASLEEP)
+            return _without_node(args["message"], _NOT_RUNNING)
         found = client.call(socket_path, "mcp", arguments, warn=lambda _: None)
     except client.NotRunning:
-        return _without_node(given["message"], _ASLEEP)
+        return _without_node(args["message"], _NOT_RUNNING)
     except MeshError as error:
         if error.code == UsageError.code and "folder" in arguments:
             # A node of 0.1.0 does not take this argument.
-            return _ask(app, {**given, "folder": None})
-        return _without_node(given["message"], f"{error.message}; {error.hint}")
+            return _ask(app, {**args, "folder": None})
+        return _without_node(args["message"], f"{error.message}; {error.hint}")
     reply: dict[str, Any] | None = found["reply"]
     return reply
 
 
 def _without_node(message: str, why: str) -> dict[str, Any] | None:
-    """What needs no node: an agent whose server fails at the start never asks again."""
+    """Answer without a node, because an agent never retries a server that fails at the start."""
     from mesh.api.mcp.protocol import Call, answer, read  # noqa: PLC0415 - rarely needed
 
     try:

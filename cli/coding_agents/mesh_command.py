@@ -1,4 +1,4 @@
-"""How other programs call this command: for hooks and settings that are written down."""
+"""The command line with which hooks and settings files call `mesh`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def mesh_command(app: App) -> str:
-    """By its name where the shell finds it, with the home that was named, ready for a shell."""
+    """Return it shell-quoted: by name if it is on the PATH, and with `--home` if that was set."""
     script = Path(sys.argv[0]).absolute()
     is_found = shutil.which("mesh") is not None or script.name != "mesh"
     call = "mesh" if is_found else shlex.quote(str(script))

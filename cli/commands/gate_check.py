@@ -1,8 +1,8 @@
 """
-`mesh gate check`: measures in this folder, or in a copy of the commit that was delivered.
+`mesh gate check`: run the gates in this folder, or in a copy of the delivered commit.
 
-The copy is a work tree of git, so that what is measured is what was committed, whatever else is in
-the folder; it is gone afterwards.
+The copy is a temporary git worktree, so that exactly the committed files are checked, whatever else
+the folder contains.
 """
 
 from __future__ import annotations
@@ -30,27 +30,27 @@ if TYPE_CHECKING:
     from cli.app import App
     from mesh.operations.spec import Operation
 
-#: What `mesh work` tells its command: which task it has taken.
+#: The variable in which `mesh work` passes the claimed task.
 _TASK: Final = "MESH_TASK_ID"
 _COMMIT: Final = re.compile(r"[0-9a-f]{40,64}")
 
 
-def run(app: App, _: Operation, given: dict[str, Any]) -> int:
-    """Measure, say what was found, and for a validator write it."""
+def run(app: App, _: Operation, args: dict[str, Any]) -> int:
+    """Run the gates and print the findings. A validator also records them."""
     try:
-        return _check(app, given)
+        return _check(app, args)
     except Unavailable as error:
         if _TASK not in os.environ:
             raise
-        # `mesh work` offers it again in a while: the commit may be on its way.
+        # `mesh work` offers the check again later: the commit may still be in transit.
         app.warn(error)
         return LATER
 
 
-def _check(app: App, given: dict[str, Any]) -> int:
-    node = given.get("node") or os.environ.get(_TASK)
+def _check(app: App, args: dict[str, Any]) -> int:
+    node = args.get("node") or os.environ.get(_TASK)
     if not node:
-        raise UsageError("which task?", hint="mesh gate check NODE")
+        raise UsageError("no task was specified", hint="mesh gate check TASK")
     if not app.session:
         app.session = find_session()[0]
     about = app.call("gate_check", {"node": node})
@@ -59,16 +59,16 @@ def _check(app: App, given: dict[str, Any]) -> int:
         _fetch(app, about["id"], commit)
     with _copy(commit) as top:
         files = about["files"]
-        if any(map(is_measured, about["gates"])) and (given.get("all") or not files):
+        if any(map(is_measured, about["gates"])) and (args.get("all") or not files):
             files = _files(top)
         found = list(findings(top, about["gates"], files))
     status = None
     if about["is_check"]:
-        told = {"node": node, "findings": found[:ITEMS_MAX], "commit": commit}
-        status = app.call("gate_verdict", told, is_write=True)["status"]
+        verdict = {"node": node, "findings": found[:ITEMS_MAX], "commit": commit}
+        status = app.call("gate_verdict", verdict, is_write=True)["status"]
     data = {key: about[key] for key in ("id", "title", "is_check")}
     data |= {"commit": commit, "findings": found, "status": status}
-    # A validator has done his work, whatever he has found.
+    # A validator has succeeded whatever it found.
     code = Precondition.exit_code if found and not about["is_check"] else 0
     app.done(data, gate_check(data), code=code)
     return code
@@ -86,16 +86,16 @@ def _fetch(app: App, task: str, commit: str) -> None:
 
 @contextmanager
 def _copy(commit: str | None) -> Iterator[Path]:
-    """The top of this repository, or *commit* of it in a folder of its own; or just this folder."""
+    """Yield a temporary worktree of *commit*, or else the repository's root or this folder."""
     if commit is None:
         top = Path.cwd()
-        with suppress(Precondition):  # People work without git, too.
+        with suppress(Precondition):  # Gates also work outside git.
             top = Path(git("rev-parse", "--show-toplevel"))
         yield top
         return
     if not _COMMIT.fullmatch(commit):
-        # Whoever has delivered it has written this, and git takes more than ids.
-        raise Precondition(f"{commit!r:.80} is no commit", hint="deliver it again: mesh done")
+        # The deliverer wrote this value, and git would accept more than commit ids.
+        raise Precondition(f"{commit!r:.80} is not a commit id", hint="deliver it again: mesh done")
     try:
         git("cat-file", "-e", f"{commit}^{{commit}}")
     except Precondition:

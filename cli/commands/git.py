@@ -92,7 +92,7 @@ def _is_planned(app: App) -> bool:
         if error.code == PlanViolation.code:
             app.warn(error)
             return False
-        app.note(f"the mesh was not asked for its plan: {error}")
+        app.note(f"could not check the mesh's plan: {error}")
     return True
 
 
@@ -101,7 +101,7 @@ def _best_effort(app: App, action: Callable[[], None]) -> None:
     try:
         action()
     except (MeshError, OSError) as error:
-        app.note(f"the mesh was not told: {error}")
+        app.note(f"could not record this in the mesh: {error}")
 
 
 def _run(check: tuple[str, ...]) -> tuple[int, str]:

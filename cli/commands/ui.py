@@ -1,4 +1,4 @@
-"""`mesh ui`: the live page in a browser."""
+"""`mesh ui`: open the web UI in a browser."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from mesh.operations.spec import Operation
 
 
 @by_hand("ui")
-def ui(app: App, operation: Operation, given: dict[str, Any]) -> int:
+def ui(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if not app.session and is_person(found := find_session()[0]):
         app.session = found
-    data = app.call(operation.name, given)
+    data = app.call(operation.name, args)
     _keep_open(app, urlsplit(data["url"]).netloc)
     is_opened = not app.is_json and sys.stdout.isatty() and _open(data["url"])
     where = "✓ opened in your browser; if it does not show:" if is_opened else "open, once:"
@@ -29,7 +29,7 @@ def ui(app: App, operation: Operation, given: dict[str, Any]) -> int:
 
 
 def _keep_open(app: App, address: str) -> None:
-    """Have the page at the same place after the next start, for those who leave it open."""
+    """Save the address, so that an open page keeps working after the node restarts."""
     try:
         kept = settings.load(app.home.path)
     except UsageError:
@@ -39,7 +39,7 @@ def _keep_open(app: App, address: str) -> None:
 
 
 def _open(url: str) -> bool:
-    """Whether a browser with windows has been told; one of the terminal would take that over."""
+    """Open *url* in a graphical browser, if any. A text browser would take over the terminal."""
     import webbrowser  # noqa: PLC0415 - for people at a screen
 
     has_screen = sys.platform == "darwin" or any(

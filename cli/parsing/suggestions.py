@@ -1,4 +1,4 @@
-"""What is said of words that are no command, option or argument here: what was likely meant."""
+"""Suggestions for unknown commands, options and arguments."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import click
 
 from mesh.core.errors import UsageError
 
-#: What other trackers and programs call a command of ours.
-_CALLED: Final = {
+#: The names that other trackers and programs use for our commands.
+_SYNONYMS: Final = {
     **dict.fromkeys(("add", "new"), "create"),
     **dict.fromkeys(("del", "remove", "rm"), "delete"),
     **dict.fromkeys(("complete", "finish", "resolve"), "done"),
@@ -52,27 +52,29 @@ _DESTRUCTIVE: Final = frozenset(
         "stop",
     ]
 )
-#: Arguments of several words, which a shell hands over as one only if they are quoted.
+#: Free-text arguments, which need quotes if they contain spaces.
 _TEXTS: Final = frozenset({"question", "text", "title"})
-#: What finds the task that a command was not told.
+#: Hints for finding a task when a command was given none.
 _WHICH: Final = {
-    "claim": "the best is taken by: mesh ready --claim",
+    "claim": "to take the most urgent: mesh ready --claim",
     **dict.fromkeys(("done", "fail", "handoff", "progress", "release"), "yours: mesh list --mine"),
 }
-#: Options that say the same as a field, where a command has them.
+#: Fields that some commands have an option for.
 _OPTIONS: Final = {"depends_on": "--after", "parent": "--under"}
 
 
 def no_command(name: str, known: Sequence[str]) -> UsageError:
-    """What is said of a command that there is not, with the one that was likely meant."""
+    """Return the error for an unknown command, suggesting the closest one."""
     safe = [one for one in known if one not in _DESTRUCTIVE]
-    near = [_CALLED[name]] if name in _CALLED else get_close_matches(name, safe, n=1, cutoff=0.6)
+    near = (
+        [_SYNONYMS[name]] if name in _SYNONYMS else get_close_matches(name, safe, n=1, cutoff=0.6)
+    )
     hint = f"did you mean `mesh {near[0]}`? " if near else ""
     return UsageError(f"no command {name!r:.60}", hint=f"{hint}`mesh help --all` lists them")
 
 
 def explained(error: click.ClickException) -> UsageError:
-    """*error* of click as one of ours, with what to type instead where that is known."""
+    """Convert a click error to ours, with a suggestion if there is one."""
     context = getattr(error, "ctx", None)
     message = error.format_message().rstrip(".")
     problem, _, suggestion = message.partition(" Did you mean")
@@ -92,9 +94,9 @@ def explained(error: click.ClickException) -> UsageError:
 
 
 def _instead(option: str, command: click.Command) -> str:
-    """How the field that *option* names is given to *command*; empty if there is none."""
+    """Return how to pass *command* the field that *option* names; empty if there is none."""
     from mesh.worknode.fuzzy_match import nearest  # noqa: PLC0415 - as above
-    from mesh.worknode.kinds import SHIPPED  # noqa: PLC0415 - only after a mistake
+    from mesh.worknode.kinds import SHIPPED  # noqa: PLC0415 - only after an error
 
     options = {each for parameter in command.params for each in parameter.opts}
     fields = [field.name for field in SHIPPED["task"].fields]

@@ -1,8 +1,8 @@
 """
-What gates measure in a folder of source code: a finding is a sentence that names what it is about.
+Code measurements for gates. Each finding is a sentence that names its function or file.
 
-Functions are found by `lizard`, which reads some thirty languages; covered lines are read from a
-report in the form of lcov, which the tools of most languages write.
+Functions are found by `lizard`, which parses about thirty languages. Coverage is read from an lcov
+report, which the tools of most languages can write.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from attrs import frozen
 
 from mesh.core.errors import Precondition
 
-#: A command of a gate that takes longer has failed.
+#: The time limit of a gate's command.
 RUN_S_MAX: Final = 3_600
-#: Of what a failing command has printed, this much is a finding.
+#: The final lines of a failing command's output that its finding includes.
 _LINES: Final = 20
-#: The first line of a comment above a function of C and its like ends or begins so.
+#: Markers that show that the line above a function is a comment, in C-like and other languages.
 _COMMENTS: Final = ("*/", "//", "///", "#", "--")
 
 
 @frozen
 class Function:
-    """One function of a file, which begins and ends at these lines."""
+    """A function's location and cyclomatic complexity."""
 
     file: str
     name: str
@@ -42,7 +42,7 @@ class Function:
 
 
 def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
-    """All functions of those *files* that are source code. Raises Precondition without lizard."""
+    """Return the functions in the source *files*. Raises Precondition without lizard."""
     try:
         import lizard  # noqa: PLC0415 - an extra, and only for gates
     except ImportError:
@@ -52,7 +52,7 @@ def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
         ) from None
     found = []
     for file in files:
-        # Names come from the mesh, and may lead anywhere.
+        # File names come from the mesh, and could point outside the folder.
         is_inside = (top / file).resolve().is_relative_to(top.resolve())
         if not is_inside or not (top / file).is_file() or lizard.get_reader_for(file) is None:
             continue
@@ -65,8 +65,8 @@ def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
 
 
 def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) -> Iterator[str]:
-    """What of *gates* does not hold for *files* below *top*, with the name of each."""
-    # All commands first: one of them may write the report that another gate reads.
+    """Yield the ways in which *files* below *top* fail *gates*, prefixed by the gate's name."""
+    # Run all commands first: one may write the report that another gate reads.
     for gate in gates:
         if gate.get("run"):
             yield from (f"{gate['name']}: {one}" for one in _run(top, str(gate["run"])))
@@ -75,7 +75,7 @@ def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) ->
 
 
 def is_measured(gate: Mapping[str, Any]) -> bool:
-    """Whether a gate asks something of the code itself."""
+    """Whether a gate needs the source code to be measured."""
     return not {"coverage", "complexity", "lines", "documented"}.isdisjoint(gate)
 
 
@@ -97,7 +97,7 @@ def _measured(top: Path, gate: Mapping[str, Any], files: list[str]) -> Iterator[
 
 
 def _run(top: Path, command: str) -> Iterator[str]:
-    """A command with its words, and no shell; what it prints last if it fails."""
+    """Run a command without a shell; if it fails, yield the end of its output."""
     try:
         done = subprocess.run(  # noqa: S603 - the gates' own command, which is what they are for
             shlex.split(command),
@@ -118,21 +118,21 @@ def _run(top: Path, command: str) -> Iterator[str]:
 
 
 def _undocumented(top: Path, functions: list[Function]) -> Iterator[str]:
-    """Public functions without a docstring, or in other languages without a comment above."""
+    """Yield public functions with no docstring, or in other languages no comment above."""
     by_file: defaultdict[str, list[Function]] = defaultdict(list)
     for one in functions:
         by_file[one.file].append(one)
-    for file, those in by_file.items():
+    for file, members in by_file.items():
         code = (top / file).read_text(encoding="utf-8", errors="replace")
-        documented = _docstrings(code) if file.endswith(".py") else _commented(code, those)
-        for one in those:
+        documented = _docstrings(code) if file.endswith(".py") else _commented(code, members)
+        for one in members:
             is_public = not one.name.rpartition(".")[2].rpartition("::")[2].startswith("_")
             if is_public and one.first not in documented:
                 yield f"{one} is not documented"
 
 
 def _docstrings(code: str) -> set[int]:
-    """The lines at which functions of Python begin that have a docstring, or stand in another."""
+    """Return the first lines of Python functions that have a docstring or are nested."""
     try:
         tree = ast.parse(code)
     except SyntaxError:
@@ -158,7 +158,7 @@ def _commented(code: str, functions: list[Function]) -> set[int]:
 
 
 def _uncovered(top: Path, report: Path, percent: int, functions: list[Function]) -> Iterator[str]:
-    """Functions that no test runs, by name; then the files that have too few covered lines."""
+    """Yield the functions that no test runs, and the files whose coverage is too low."""
     if not report.is_file():
         yield f"there is no report of covered lines at {report.relative_to(top)}"
         return
@@ -166,12 +166,12 @@ def _uncovered(top: Path, report: Path, percent: int, functions: list[Function])
     of_file: defaultdict[str, list[Function]] = defaultdict(list)
     for one in functions:
         of_file[one.file].append(one)
-    for file, those in of_file.items():
+    for file, members in of_file.items():
         hits = covered.get(file)
         if hits is None:
             yield f"{file} is not in {report.name}: no test loads it"
             continue
-        for one in those:
+        for one in members:
             inside = [count for line, count in hits.items() if one.first < line <= one.last]
             if inside and not any(inside):
                 yield f"{one} is not covered: no test runs it"
@@ -181,18 +181,18 @@ def _uncovered(top: Path, report: Path, percent: int, functions: list[Function])
 
 
 def read_lcov(text: str, top: Path) -> dict[str, dict[int, int]]:
-    """File → line → how often it was run."""
+    """Parse an lcov report into execution counts by file and line."""
     found: defaultdict[str, dict[int, int]] = defaultdict(dict)
     file = ""
     for line in text.splitlines():
-        mark, _, said = line.partition(":")
+        mark, _, value = line.partition(":")
         if mark == "SF":
-            path = Path(said)
+            path = Path(value)
             is_inside = path.is_absolute() and path.is_relative_to(top)
             file = (path.relative_to(top) if is_inside else path).as_posix()
             found[file]
         elif mark == "DA":
-            number, _, count = said.partition(",")
+            number, _, count = value.partition(",")
             if number.isdecimal() and (count := count.partition(",")[0]).isdecimal():
                 lines = found[file]
                 lines[int(number)] = lines.get(int(number), 0) + int(count)

@@ -1,4 +1,4 @@
-"""Other programs: those that people name for the mesh to run, and git."""
+"""External programs: finding those that users name, and running git."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ GIT: Final = shutil.which("git") or "git"
 
 def find_program(name: str) -> str:
     """
-    Where the program is that a shell here would run for *name*.
+    Return the path of the program that a shell would run for *name*.
 
     Raises:
-        NotFound: There is none, or it may not be run.
+        NotFound: It does not exist or is not executable.
     """
     path = shutil.which(name)
     if path is not None:
@@ -26,20 +26,20 @@ def find_program(name: str) -> str:
         raise NotFound(f"no command {name!r:.200}", hint="give its path, or look at $PATH")
     if "/" not in name and shutil.which(f"./{name}"):
         raise NotFound(f"no command {name!r:.200} in $PATH", hint=f"the one here is ./{name}")
-    raise NotFound(f"{name!r:.200} may not be run", hint="make it a program: chmod +x")
+    raise NotFound(f"{name!r:.200} may not be run", hint="make it executable: chmod +x")
 
 
 def git(*words: str) -> str:
     """
-    What git says here to these *words*.
+    Run git with these arguments and return its output.
 
     Raises:
-        Precondition: It refused, as where there is no repository.
+        Precondition: Git failed, for example outside a repository.
     """
     done = subprocess.run(  # noqa: S603 - git, and words of ours
         (GIT, *words), capture_output=True, text=True, errors="replace", check=False
     )
     if done.returncode:
-        said = done.stderr.strip().splitlines() or ["it failed"]
-        raise Precondition(f"git {words[0]}: {said[-1]}", hint="do this in a git repository")
+        errors = done.stderr.strip().splitlines() or ["it failed"]
+        raise Precondition(f"git {words[0]}: {errors[-1]}", hint="do this in a git repository")
     return done.stdout.strip()

@@ -51,6 +51,6 @@ def test_who_comes_back_finds_out_where_he_stands(
         app.call("create", {"title": title})
     app.call("claim", {"node": "Build it"})
     assert overview.show(app) == 0
-    held, _, free = capsys.readouterr().out.partition("ready, the best first")
+    held, _, free = capsys.readouterr().out.partition("ready, most urgent first")
     assert held.startswith("ana at ") and "Build it  for " in held
     assert "Paint it" in free and "Build it" not in free

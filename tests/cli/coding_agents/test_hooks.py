@@ -172,7 +172,7 @@ def test_doctor_says_which_hooks_are_heard(running: Machine, project: Path) -> N
         return dict(hooks)
 
     running.ok("setup", "claude", cwd=project)
-    assert finding()["ok"] and "not heard yet" in str(finding()["found"])
+    assert finding()["ok"] and "not called yet" in str(finding()["found"])
     session = json.dumps({"session_id": "1f0c"})
     said = running.run("hook", "SessionStart", "--for", "claude", stdin=session).stdout
     assert "You are claude-code 1f0c at" in said
