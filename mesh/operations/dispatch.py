@@ -1,4 +1,4 @@
-"""How every door does an operation of the table: check, settle, call."""
+"""Execution of an operation, shared by every interface: validate, settle, call the handler."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = ["OPERATIONS", "handler_of", "perform"]
 
 
 def handler_of(operation: Operation) -> Handler:
-    """The function behind a row, loaded if need be."""
+    """Return an operation's handler, importing it if necessary."""
     return _named(operation.handler) if isinstance(operation.handler, str) else operation.handler
 
 
@@ -33,18 +33,18 @@ def _named(handler: str) -> Handler:
     return found
 
 
-async def perform(context: Context, operation: Operation, given: object) -> Any:
+async def perform(context: Context, operation: Operation, args: object) -> Any:
     """
-    Check what was *given* and do it.
+    Validate *args* and run the operation.
 
     Returns:
-        A JSON value. Where several were given of what an operation takes one by one, a list with
-        the answer for each; one that was refused has its `error` there, and the others are done.
+        A JSON value. If an `is_several` argument has a list of values, a list with one result each.
+            A value that failed has its `error` there, and does not stop the others.
 
     Raises:
-        MeshError: What was wrong; for UsageError nothing was done.
+        MeshError: The operation failed. After a UsageError, nothing was done.
     """
-    arguments = scoped_arguments(context, operation, check(operation.arguments, given))
+    arguments = scoped_arguments(context, operation, check(operation.arguments, args))
     node, emit = context.node, context.emit
     context = evolve(
         context,
@@ -64,15 +64,15 @@ async def perform(context: Context, operation: Operation, given: object) -> Any:
         try:
             found.append(await _perform_one(context, operation, {**arguments, several: one}))
         except (MeshError, CapabilityError) as error:
-            told = as_mesh_error(error)
-            refused = {"error": failure(told)["error"], "status": status_of(told)}
+            converted = as_mesh_error(error)
+            refused = {"error": failure(converted)["error"], "status": status_of(converted)}
             found.append({several: one, **refused})
     return found
 
 
 async def _perform_one(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:
     if operation.effect == "read":
-        # What is folded and not on disk may be gone in a moment, and nobody shall act on it.
+        # State that is applied but not yet durable could still be lost, so do not reveal it.
         await context.node.settled()
     try:
         result = await handler_of(operation)(context, arguments)

@@ -1,4 +1,4 @@
-"""The one table of operations. Every door looks here, so that all doors do the same."""
+"""The registry of operations. Every interface is built from it, so they all behave alike."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ OPERATIONS: Final[Mapping[str, Operation]] = {
     operation.name: operation for family in FAMILIES for operation in family.operations
 }
 
-#: First words of commands of two, each with its line in the help.
+#: Command groups (the first word of two-word commands), with their summaries.
 GROUPS: Final[Mapping[str, str]] = {
     word: line for family in FAMILIES for word, line in family.groups
 }
