@@ -14,6 +14,6 @@ class NotLeader(Unavailable):
     code: ClassVar[str] = "not_leader"
 
     def __init__(self, leader: NodeKey | None) -> None:
-        named = f"{leader.hex()} leads" if leader else "nobody is known to lead now"
+        named = f"{leader.hex()} leads" if leader else "no leader is known"
         super().__init__(f"this node does not lead the voters: {named}")
         self.leader = leader

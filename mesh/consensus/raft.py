@@ -191,11 +191,11 @@ class Raft:
 
         Raises:
             NotLeader: This node does not lead.
-            UsageError: *to* is no other voter.
+            UsageError: *to* is not one of the other voters.
         """
         leading = self._lead_on()
         if to == self._own or to not in self.voters:
-            raise UsageError(f"{to.hex()} is no other voter")
+            raise UsageError(f"{to.hex()} is not one of the other voters")
         self._heir = to, now_ms + ELECTION_MS_MAX
         self._advance(leading)
         return self._done(now_ms)

@@ -302,7 +302,7 @@ class Voting:
         """Have *item* decided; the `Reply` has what was signed, or says that nothing was."""
         if len(self.requests) >= ASKS_MAX:
             error = Unavailable(
-                f"{ASKS_MAX} decisions are waited for already", hint="try again in a second"
+                f"{ASKS_MAX} decisions are already pending", hint="try again in a second"
             )
             return [Reply(item.request, error=error)]
         # Later requests have greater numbers, also after a restart.
@@ -344,7 +344,7 @@ class Voting:
         if answer.permit:
             return [Reply(request.item.request, answer.permit)]
         error = Conflict(
-            "somebody else holds the task",
+            "another agent holds the task",
             hint="take another (mesh ready); if that node is gone: mesh voters recover TASK",
         )
         return [Reply(request.item.request, error=error)]
@@ -457,6 +457,8 @@ def _late(request: _Request) -> MeshError:
     if isinstance(request.ask, AskChange) and request.unanswered:
         return Unknown(
             f"{text}; the change may still be made",
-            hint="say it again to be sure; see `mesh voters list`",
+            hint="retry to be sure; see `mesh voters list`",
         )
-    return Unavailable(text, hint="see `mesh voters list`; everything else goes on")
+    return Unavailable(
+        text, hint="see `mesh voters list`; operations that need no majority still work"
+    )

@@ -51,14 +51,14 @@ def read_pieces(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
     while sizes := file.read(2 * _SIZE_BYTES):
         head, length = (int.from_bytes(part, "big") for part in (sizes[:4], sizes[4:]))
         if len(sizes) < 2 * _SIZE_BYTES or max(head, length) > PIECE_BYTES_MAX:
-            raise ValueError(f"a piece of {length} bytes")
+            raise ValueError(f"truncated or oversized chunk of {length} bytes")
         try:
             fields = decode(file.read(head), size_max=head, length_max=TOUCHES_PAGE + 1)
         except CodecError as error:
-            raise ValueError(f"a piece of {length} bytes: {error}") from error
+            raise ValueError(f"invalid chunk header of {length} bytes: {error}") from error
         data = file.read(length)
         if not isinstance(fields, tuple) or not fields or len(data) < length:
-            raise ValueError("a piece is cut short, or no array")
+            raise ValueError("a chunk is truncated or its header is not an array")
         yield (*fields, data)
 
 

@@ -88,7 +88,7 @@ def _runs(data: bytes) -> Iterator[bytes | memoryview]:
         start = at + 1 + _LENGTH_BYTES
         packs, end = data[at], start + int.from_bytes(data[at + 1 : start], "big")
         if packs > 1 or end > len(data):
-            raise CodecError(f"{len(data)} bytes are no runs of parts")
+            raise CodecError(f"{len(data)} bytes are not a valid sequence of compressed runs")
         found = inflate(view[start:end], left) if packs else view[start:end]
         left, at = left - len(found), end
         yield found
@@ -100,7 +100,7 @@ def inflate(data: bytes | memoryview, most: int) -> bytes:
     try:
         found = opener.decompress(data, max(most, 1))
     except zlib.error as error:
-        raise CodecError(f"{len(data)} bytes cannot be unpacked: {error}") from error
+        raise CodecError(f"{len(data)} bytes cannot be decompressed: {error}") from error
     if not opener.eof:
-        raise CodecError(f"{len(data)} bytes are cut short, or become too many")
+        raise CodecError(f"{len(data)} bytes are truncated or expand beyond the limit")
     return found

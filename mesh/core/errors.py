@@ -113,7 +113,7 @@ class DamagedRecord(StorageError):
         """The error about *what* in a snapshot."""
         return cls(
             f"this node's snapshot of {what} cannot be read: {why}",
-            hint="the node folds its log again by itself; try again in a moment",
+            hint="the node rebuilds its state from the log automatically; try again in a moment",
         )
 
 

@@ -20,7 +20,7 @@ def region_name(text: str) -> str:
     name = text.strip().casefold()
     if len(name.encode(errors="replace")) > REGION_BYTES_MAX or not name.isprintable():
         raise UsageError(
-            f"{text!r:.80} cannot be a region's name",
-            hint=f"one line of at most {REGION_BYTES_MAX} bytes, such as us-east",
+            f"{text!r:.80} is not a valid region name",
+            hint=f"use one line of at most {REGION_BYTES_MAX} bytes, such as us-east",
         )
     return name

@@ -124,13 +124,13 @@ def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], f
     keys: dict[bytes, int] = {}
     for kind, *fields in pieces:
         if covered >= 0:
-            raise ValueError("something follows the snapshot")
+            raise ValueError("unexpected data after the snapshot")
         if kind == ENTRIES:
             begin, end, data = fields
             if begin != last + 1 or not begin <= end < begin + BUNDLE_ENTRIES:
                 raise ValueError(f"entries {begin} to {end} follow entry {last}")
             if begin == 1 and unpack_entries(data, end)[0] != first:
-                raise ValueError("it begins with another entry than this mesh")
+                raise ValueError("the first entry is not this mesh's genesis")
             row = (begin, b"", 0, end, bundle_checksum(begin, data), b"", b"", data)
             execute(_INSERT, row)
             last = end
@@ -144,9 +144,9 @@ def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], f
             covered, data = fields
             put_snapshot(connection, covered, data)
         else:
-            raise ValueError(f"a piece of kind {kind}")
+            raise ValueError(f"unexpected chunk kind {kind}")
     if not 0 < covered <= last:
-        raise ValueError(f"a snapshot of {covered} entries, of {last}")
+        raise ValueError(f"the snapshot covers {covered} of {last} entries")
     connection.executemany("INSERT INTO worknode (id, k) VALUES (?, ?)", keys.items())
     return last
 
@@ -164,7 +164,7 @@ def take_state(
     last, covered = 0, -1
     for kind, *fields, data in pieces:
         if covered >= 0:
-            raise ValueError("something follows the snapshot")
+            raise ValueError("unexpected data after the snapshot")
         if kind == SNAPSHOT:
             (covered,) = fields
             put_snapshot(connection, covered, data)
@@ -173,18 +173,18 @@ def take_state(
         elif kind == SOME:
             entries = unpack_entries(data, len(fields))
             if not last and (fields[0], entries[0]) != (1, first):
-                raise ValueError("it begins with another entry than this mesh")
+                raise ValueError("the first entry is not this mesh's genesis")
             for n, entry in zip(fields, entries, strict=True):
                 if not last < n:
                     raise ValueError(f"entry {n} follows entry {last}")
                 connection.execute(_INSERT, entry_row(n, entry))
                 last = n
         else:
-            raise ValueError(f"a piece of kind {kind}")
+            raise ValueError(f"unexpected chunk kind {kind}")
     held = "SELECT count(*) FROM log WHERE n > ?"
     ((tail,),) = connection.execute(held, (covered,)).fetchall()
     if not 0 < covered <= last or tail != last - covered:
-        raise ValueError(f"a snapshot of {covered} entries, of {last}, and {tail} after it")
+        raise ValueError(f"the snapshot covers {covered} of {last} entries, and {tail} follow it")
     return last
 
 

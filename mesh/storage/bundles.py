@@ -69,7 +69,7 @@ def pack_entries(entries: Sequence[Entry]) -> bytes:
     # Signatures are as good as random.
     data = b"".join([*(entry.signature for entry in entries), packed])
     if unpack_entries(data, len(entries)) != list(entries):
-        raise ValueError("these entries do not come back as they are")
+        raise ValueError("these entries do not survive packing unchanged")
     return data
 
 
@@ -99,7 +99,7 @@ class Bundle:
         except (CodecError, TypeError, ValueError, zlib.error) as error:
             raise ValueError(f"{type(error).__name__}: {error}") from error
         if counts != {count}:
-            raise ValueError(f"{sorted(counts)} entries stand where {count} should")
+            raise ValueError(f"expected {count} entries, found {sorted(counts)}")
         self._columns = columns
 
     def __len__(self) -> int:

@@ -46,10 +46,12 @@ def encrypt(home: Home, passphrase: bytes) -> None:
         OSError: The disk refused.
     """
     if sys.platform != "linux":
-        raise Precondition("only Linux encrypts one folder", hint="on macOS turn on FileVault")
+        raise Precondition("folder encryption requires Linux", hint="on macOS turn on FileVault")
     Home.prepare(home.path)
     if not home.exists and set(home.path.iterdir()) - {home.lock_path}:
-        raise Precondition(f"{home.path} has no node, and is not empty", hint="name another --home")
+        raise Precondition(
+            f"{home.path} has no node, and is not empty", hint="choose another --home"
+        )
     stage = leftover(home)
     with home.lock():
         if was_begun := stage.exists():
@@ -61,7 +63,7 @@ def encrypt(home: Home, passphrase: bytes) -> None:
         else:
             raise Conflict(
                 f"{home.path} is encrypted already",
-                hint="for another passphrase: mesh encryption passphrase",
+                hint="to change the passphrase: mesh encryption passphrase",
             )
 
 
@@ -92,8 +94,8 @@ def _begin(stage: Path, key: bytes) -> None:
             raise
         raise Precondition(
             f"the file system of {stage.parent} does not encrypt folders",
-            hint="ext4 does after `sudo tune2fs -O encrypt DEVICE` (`df` names the device); "
-            "with others put the home on an encrypted disk",
+            hint="on ext4, run `sudo tune2fs -O encrypt DEVICE` (`df` names the device); "
+            "on other file systems, put the home on an encrypted disk",
         ) from error
 
 
@@ -133,7 +135,9 @@ def require_encrypted(home: Home) -> None:
     if state(home) == fscrypt.OFF:
         raise Precondition(f"{home.path} is not encrypted", hint="mesh encryption on")
     if _ATTRIBUTE not in os.listxattr(home.path):
-        raise Precondition(f"another program has encrypted {home.path}", hint="use that one")
+        raise Precondition(
+            f"another program has encrypted {home.path}", hint="unlock it with that program"
+        )
 
 
 def _key(home: Home, passphrase: bytes) -> bytes:
@@ -142,8 +146,8 @@ def _key(home: Home, passphrase: bytes) -> bytes:
         return b"".join(opened(BytesIO(os.getxattr(home.path, _ATTRIBUTE)), passphrase))
     except WrongPassphrase as error:
         raise Denied(
-            f"that is not the passphrase of {home.path}",
-            hint="try again; if it is lost, restore a back-up or join anew in another home",
+            f"wrong passphrase for {home.path}",
+            hint="try again; if it is lost, restore a backup or join again with a new home",
         ) from error
 
 
@@ -174,5 +178,5 @@ def lock(home: Home) -> None:
     if fscrypt.state(home.path) != fscrypt.LOCKED:
         raise Conflict(
             f"{home.path} is not locked: a program has it open, or another user has unlocked it",
-            hint="end that program, or leave the folder; then lock it again, as that user",
+            hint="stop that program or leave the folder, then lock it again as that user",
         )

@@ -50,7 +50,7 @@ def _user_folder() -> Path:
     except RuntimeError as error:
         # A container may run as a user that no table lists, and set no HOME.
         raise HomeRefused(
-            f"user {os.geteuid()} has no folder of its own", hint="name one: --home or MESH_HOME"
+            f"user {os.geteuid()} has no home directory", hint="set --home or MESH_HOME"
         ) from error
 
 
@@ -113,7 +113,7 @@ class Home:
             self.path = path.expanduser().resolve()
         except RuntimeError as error:
             raise HomeRefused(
-                f"{path} leads to no folder: {str(error).rstrip('.')}",
+                f"{path} does not resolve to a folder: {str(error).rstrip('.')}",
                 hint="correct the path, or choose another --home",
             ) from error
 
@@ -160,7 +160,7 @@ class Home:
             else:
                 keyfile.sync_folder(home.path.parent)
         except OSError as error:
-            raise _folder_error(home.path, "make the folder", error) from error
+            raise _folder_error(home.path, "create the folder", error) from error
         _refuse_exposed_folder(home.path)
         return home
 
@@ -177,7 +177,7 @@ class Home:
         if not home.exists:
             raise HomeMissing(
                 f"{home.path} has no node",
-                hint="`mesh init` makes a new mesh, `mesh join` enters one; or name another --home",
+                hint="run `mesh init` for a new mesh or `mesh join`, or choose another --home",
             )
         _refuse_exposed_folder(home.path)
         return home
@@ -202,8 +202,8 @@ class Home:
         except OSError as error:
             # A name that is too long, or a disk that does not answer.
             raise HomeRefused(
-                f"{self.path} cannot be looked into: {error.strerror}",
-                hint="see that the path is right and its disk answers, or choose another --home",
+                f"{self.path} cannot be accessed: {error.strerror}",
+                hint="check the path and that its disk is available, or choose another --home",
             ) from error
         return True
 
@@ -369,7 +369,7 @@ def _refuse_exposed_folder(path: Path) -> None:
     try:
         status = path.lstat()
     except OSError as error:
-        raise _folder_error(path, "look at the folder", error) from error
+        raise _folder_error(path, "inspect the folder", error) from error
     if not stat.S_ISDIR(status.st_mode):
         raise HomeRefused(f"{path} is not a folder", hint="move it away, or choose another --home")
     if status.st_uid != os.geteuid():
@@ -379,13 +379,13 @@ def _refuse_exposed_folder(path: Path) -> None:
         )
     if status.st_mode & _OTHERS:
         raise HomeRefused(
-            f"{path} has mode {stat.S_IMODE(status.st_mode):o}: others may reach into it",
+            f"{path} has mode {stat.S_IMODE(status.st_mode):o}: other users can access it",
             hint=f"chmod 700 {path}",
         )
 
 
 def _closed(home: Path, error: OSError) -> HomeRefused:
-    """The first folder on the way to *home* that this user may not look into, and whose it is."""
+    """The first folder on the way to *home* that this user may not access, and whose it is."""
     way = (*reversed(home.parents), home)
     folder = next((each for each in way if not os.access(each, os.X_OK)), home)
     try:
@@ -394,15 +394,15 @@ def _closed(home: Path, error: OSError) -> HomeRefused:
         owner = "its owner"
     where = "" if folder == home else f", nor {folder}"
     return HomeRefused(
-        f"user {os.geteuid()} may not look into {home}{where}: {error.strerror}",
+        f"user {os.geteuid()} may not access {home}{where}: {error.strerror}",
         hint=f"run as {owner}, or choose another --home",
     )
 
 
 def _folder_error(path: Path, doing: str, error: OSError) -> StorageError:
-    hint = f"see that you may write in {path.parent} and that its disk has space"
+    hint = f"check that you can write to {path.parent} and that its disk has space"
     if isinstance(error, FileExistsError | IsADirectoryError):
         hint = f"{error.filename} is in the way: move it away, or choose another --home"
     elif isinstance(error, PermissionError) and os.path.lexists(path):
-        hint = f"see whose it is, `ls -ld {path}`; what another user made there needs `chown`"
+        hint = f"check the owner with `ls -ld {path}`; `chown` files that another user created"
     return StorageError(f"{path}: cannot {doing}: {error.strerror}", hint=hint)

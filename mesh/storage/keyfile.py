@@ -83,7 +83,7 @@ def create_key(path: Path) -> bytes:
     except OSError as error:
         raise StorageError(
             f"{path}: cannot write the key: {error.strerror}",
-            hint=f"see that you may write in {path.parent} and that its disk has space",
+            hint=f"check that you can write to {path.parent} and that its disk has space",
         ) from error
     return seed
 
@@ -106,7 +106,7 @@ def read_key(path: Path) -> bytes:
         data = os.read(handle, FILE_BYTES + 1)
     except OSError as error:
         raise StorageError(
-            f"{path}: cannot read the key: {error.strerror}", hint="look at the system's log"
+            f"{path}: cannot read the key: {error.strerror}", hint="check the system log"
         ) from error
     finally:
         os.close(handle)
@@ -149,7 +149,7 @@ def _open_error(path: Path, error: OSError) -> KeyFileRefused | StorageError:
         case _:
             return StorageError(
                 f"{path}: cannot open the key: {error.strerror}",
-                hint=f"see that {path} is yours and that you may read it",
+                hint=f"check that you own {path} and can read it",
             )
 
 
@@ -190,5 +190,5 @@ def _decode(path: Path, data: bytes) -> bytes:
             hint="upgrade worknode-mesh on this machine",
         )
     if version != VERSION or len(data) != FILE_BYTES or _check(data[:-4]) != data[-4:]:
-        raise KeyFileRefused(f"{path} is damaged or cut short", hint=hint)
+        raise KeyFileRefused(f"{path} is damaged or truncated", hint=hint)
     return data[len(MAGIC) + 2 : -CHECK_BYTES]

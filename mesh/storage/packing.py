@@ -84,5 +84,5 @@ def pack_numbers(numbers: Sequence[int]) -> bytes:
 def unpack_numbers(first: int, data: bytes) -> list[int]:
     """The ascending numbers of one row. Raises ValueError if they are damaged."""
     if len(data) % 4:
-        raise ValueError(f"{len(data)} bytes are no numbers")
+        raise ValueError(f"{len(data)} bytes are not a valid list of numbers")
     return [first, *(first + step for step in struct.unpack(f">{len(data) // 4}I", data))]

@@ -179,11 +179,11 @@ def storage_error(path: Path, doing: str, error: sqlite3.Error | OSError) -> Sto
         case sqlite3.SQLITE_CORRUPT | sqlite3.SQLITE_NOTADB:
             hint = DAMAGED_HINT
         case sqlite3.SQLITE_IOERR:
-            hint = "the disk refused; look at the system's log and its free space, then try again"
+            hint = "disk I/O failed; check the system log and the free space, then try again"
         case sqlite3.SQLITE_BUSY | sqlite3.SQLITE_LOCKED:
             hint = "another process holds the file; stop it, then try again"
         case _:
-            hint = f"see that {path} and its folder exist and that you may write there"
+            hint = f"check that {path} and its folder exist and are writable"
     return StorageError(f"{path}: cannot {doing}: {error}", hint=hint)
 
 

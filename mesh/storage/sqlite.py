@@ -367,7 +367,7 @@ def copy_database(source_path: Path, path: Path) -> None:
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         os.close(os.open(path, flags, 0o600))
     except FileExistsError as error:
-        raise Conflict(f"{path} exists", hint="name a new file") from error
+        raise Conflict(f"{path} exists", hint="choose a new file name") from error
     except OSError as error:
         raise storage_error(path, "create the copy", error) from error
     try:

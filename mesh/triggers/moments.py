@@ -50,7 +50,7 @@ def zone_of(name: str) -> ZoneInfo:
         return ZoneInfo(name)
     except (ValueError, OSError, LookupError) as error:
         hint = "write it as Europe/Berlin, America/New_York or UTC"
-        raise UsageError(f"no time zone {name!r:.60}", hint=hint) from error
+        raise UsageError(f"there is no time zone {name!r:.60}", hint=hint) from error
 
 
 def following(schedule: str, zone: str, after_ms: int) -> Moment | None:
@@ -101,7 +101,9 @@ def _each(schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False) -
     from cronsim import CronSim, CronSimError  # noqa: PLC0415 - only where there is a schedule
 
     if len(schedule) > SCHEDULE_CHARACTERS_MAX:
-        raise UsageError(f"a schedule of {len(schedule)} characters", hint="it is a line of cron")
+        raise UsageError(
+            f"the schedule is too long: {len(schedule)} characters", hint="use one cron expression"
+        )
     begin = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=from_ms)
     words = _SHORT.get(schedule.strip().lower(), schedule)
     try:
@@ -109,7 +111,7 @@ def _each(schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False) -
     except CronSimError as error:
         raise UsageError(
             f"{schedule!r:.80} is not a valid schedule: {error}",
-            hint="minute hour day month weekday, such as '0 9 * * 1-5' or @daily",
+            hint="use five fields: minute hour day month weekday, such as '0 9 * * 1-5' or @daily",
         ) from error
     for at in every:
         # Where a clock is set back it shows the same twice.

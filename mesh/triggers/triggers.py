@@ -190,7 +190,7 @@ class Triggers:
             return
         generation = 0 if cause.about is None else generation_of(view.replica, cause.about)
         if generation > GENERATIONS_MAX:
-            problem = f"triggers fire because of each other: {GENERATIONS_MAX} in a row"
+            problem = f"trigger loop: {GENERATIONS_MAX} triggers fired each other in a row"
             yield Act(trigger.node, trigger.place, (), problem)
             return
         since_ms = max(cause.at_ms, self._began_ms + SETTLE_MS)

@@ -72,7 +72,7 @@ def test_a_home_that_may_not_be_looked_into(
     assert done.stdout == ""
     assert done.stderr.count("\n") == 1
     where = f"{home}, nor {locked}" if below else str(home)
-    said = f"mesh: user {os.getuid()} may not look into {where}: Permission denied — run as "
+    said = f"mesh: user {os.getuid()} may not access {where}: Permission denied — run as "
     assert done.stderr.startswith(said), done.stderr
     assert f"its owner, user {os.getuid()}, or choose another --home" in done.stderr
 
@@ -86,8 +86,9 @@ def test_a_folder_in_which_no_home_can_be_made(
     done = run(folder / "home", [ticket if word == "TICKET" else word for word in words])
     assert done.returncode == 1, done
     assert done.stderr.count("\n") == 1
-    assert f"cannot make the folder: Permission denied — see that you may write in {folder}" in (
-        done.stderr
+    assert (
+        f"cannot create the folder: Permission denied — check that you can write to {folder}"
+        in (done.stderr)
     )
 
 

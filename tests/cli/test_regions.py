@@ -9,7 +9,7 @@ from tests.cli.machine import APART, Machine
 
 def test_the_region_is_remembered(tmp_path: Path) -> None:
     machine = Machine(tmp_path / "home")
-    assert "region's name" in machine.fails(2, "init", "--region", "x" * 65)["message"]
+    assert "region name" in machine.fails(2, "init", "--region", "x" * 65)["message"]
     machine.ok("init", "--name", "acme", "--region", "EU")
     try:
         for option in ((), ("--region", "us-east"), ()):

@@ -63,8 +63,8 @@ async def test_it_does_not_write_while_the_original_does(tmp_path: Path) -> None
             await write(original, "by the original")
             await agree(alpha, original)
         async with up(again, alpha) as copy:
-            await until(lambda: "still at work" in copy.replica.writer.blocked, "it is noticed")
-            with pytest.raises(Precondition, match="still at work"):
+            await until(lambda: "still running" in copy.replica.writer.blocked, "it is noticed")
+            with pytest.raises(Precondition, match="still running"):
                 await write(copy, "too early")
         # The original is stopped for good, and the operator says so.
         assert repair_home(Home(again)).waits

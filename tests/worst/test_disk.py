@@ -129,7 +129,7 @@ def test_read_only_home_is_named(tmp_path: Path, disk: Path) -> None:
     for words in (["create", "x"], ["list"], ["up", *APART], ["doctor", "--repair"]):
         error = machine.fails(1, *words)
         assert "Read-only file system" in error["message"]
-        assert f"see that you may write in {disk / 'a'}" in error["hint"]
+        assert f"check that you can write to {disk / 'a'}" in error["hint"]
     run = machine.run("doctor")
     assert run.returncode == 1
     assert "Read-only file system" in run.stdout

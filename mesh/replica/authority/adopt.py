@@ -57,8 +57,8 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
     by = may_adopt(writer, request.author, now)
     if by is None:
         raise Denied(
-            "this node may not take that in: it does not stand above who wrote it",
-            hint="ask whoever invited that member, or the founder of the mesh",
+            "cannot adopt these entries: this node is not above their author in the grant chain",
+            hint="ask the member that invited the author, or the founder of the mesh",
         )
     ranges: list[Adoption] = []
     for n in request.entries:
@@ -69,7 +69,7 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
         ranges.append(Adoption(request.author, first, seq, entry_id))
     if len(ranges) > ADOPTS_MAX:
         raise Precondition(
-            f"these entries are {len(ranges)} parts of a log, {ADOPTS_MAX} are adopted at once",
-            hint="adopt what was written on one Worknode after the other: --on",
+            f"cannot adopt {len(ranges)} log ranges at once: the limit is {ADOPTS_MAX}",
+            hint="use --on to adopt the writes of one item at a time",
         )
     return writer.issue(KIND_ADOPT, Body(tuple(ranges)).encode(), by.leaf, now)

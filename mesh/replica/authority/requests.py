@@ -43,7 +43,7 @@ def _take_in(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     # Beside what is held it would fork that key's log, and nothing of either would count.
     if replica.held.ledger.continues(first.header, first.id) is not Place.NEXT:
         raise Precondition(
-            "somebody else has done this meanwhile", hint="see who leads now: mesh status"
+            "another node has already made this change", hint="see who leads now: mesh status"
         )
     outcome, effects, offence = replica.receive(request.entries, now)
     assert not offence, "what was signed here is well signed"

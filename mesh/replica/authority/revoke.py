@@ -169,15 +169,15 @@ def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tup
         by = may_revoke(writer, grant, now)
         if by is None:
             raise Denied(
-                "this node may not take that back: it neither gave it nor stands above who did",
-                hint="ask whoever invited that member, or the founder of the mesh",
+                "cannot revoke that grant: this node is neither its issuer nor above the issuer",
+                hint="ask the node that invited that member, or the founder of the mesh",
             )
         rows = plan_of(writer.held, grant, request.since_ms).rows
         if len(rows) > PIN_ROWS_MAX:
             raise Precondition(
                 f"{len(rows)} keys have written under this grant, one revocation names at most "
                 f"{PIN_ROWS_MAX}",
-                hint="revoke some of the members that it let in first",
+                hint="first revoke some of the members that it admitted",
             )
         try:
             bodies.append((Cut(grant, (), rows, 0, request.reason).encode(), by.leaf))

@@ -123,7 +123,7 @@ class Following:
     def handle(self, link: int, message: Lent, now: Now) -> list[Effect]:
         """The next part of the log, or its end."""
         if link in self.others and self.link is None and self.lender and not message.done:
-            return self._give_up("who has lent it is not there any more")
+            return self._give_up("the peer that sent the state is gone")
         if link != self.link or self._asked is None:
             return []
         if message.done:
@@ -139,7 +139,7 @@ class Following:
     def _read(self, pieces: bytes) -> list[Record]:
         """What is to be written. Raises TypeError or ValueError if it is something else."""
         if len(self._begun) > PIECE_BYTES_MAX:
-            raise ValueError(f"a piece of more than {PIECE_BYTES_MAX} bytes")
+            raise ValueError(f"chunk larger than {PIECE_BYTES_MAX} bytes")
         records: list[Record] = []
         until = self.replica.held.lent_n
         for kind, *fields, data in read_pieces(BytesIO(pieces)):
@@ -151,10 +151,10 @@ class Following:
                 self.after = last
             elif kind == TOUCHES:
                 if any(len(node) != WORKNODE_BYTES or n > until for node, n, _ in fields):
-                    raise ValueError("an index of other entries")
+                    raise ValueError("the index refers to other entries")
                 records.append(PutTouches(tuple(fields)))
             else:
-                raise ValueError(f"a piece of kind {kind}")
+                raise ValueError(f"unexpected chunk kind {kind}")
         return records
 
     def _end(self, now: Now) -> list[Effect]:

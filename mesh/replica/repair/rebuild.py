@@ -132,9 +132,9 @@ def rebuild(
     kept = encode_kept(unsent)
     if len(kept) > KEPT_BYTES_MAX:
         raise StorageError(
-            f"{len(unsent)} own entries that nobody has are {len(kept)} bytes, "
+            f"{len(unsent)} unreplicated local entries take {len(kept)} bytes, "
             f"at most {KEPT_BYTES_MAX} can be set aside",
-            hint="keep a copy of the home, and join anew in another one",
+            hint="keep a copy of the home, and join again with a new home",
         )
     knows_others = len(log.ledger.members()) > 1 or found.peers or sent != (0, 0)
     is_alone = not knows_others and not unreadable

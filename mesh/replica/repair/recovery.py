@@ -69,13 +69,13 @@ _NAMED_MAX: Final = 3
 
 #: Stored under `META_BLOCKED` and compared on load: this text is part of the storage format.
 PARTED: Final = (
-    "this home and its peers hold different entries at the same place of its log: the same home "
+    "this home and its peers hold different entries at the same log position: the same home "
     "ran twice"
 )
 #: The pen is let go only when this is over; `mesh doctor --repair` begins to listen anew.
 LIVES_ON: Final = (
-    "the home that was backed up is still at work: it has written since this one was restored from "
-    "it; stop it for good, then here: mesh down, mesh doctor --repair, mesh up"
+    "the home that was backed up is still running: it has written since this one was restored from "
+    "it; stop it permanently, then run here: mesh down, mesh doctor --repair, mesh up"
 )
 
 
@@ -171,7 +171,7 @@ class Recovery:
             return LIVES_ON
         if names:
             more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
-            waits = f"{', '.join(names[:_NAMED_MAX])}{more} to say what they hold of its log"
+            waits = f"{', '.join(names[:_NAMED_MAX])}{more} to report how much of its log they have"
         else:
             waits = "its own entries to come back from its peers"
         return f"this home is being repaired: before it writes again it waits for {waits}"
@@ -352,7 +352,7 @@ def read_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
 def unreadable_aside(error: Exception) -> StorageError:
     """The error to raise for what a repair or a change of key has left and that is damaged."""
     return StorageError(
-        f"what was set aside cannot be read: {error}",
+        f"the entries that the repair set aside cannot be read: {error}",
         hint="the log is damaged; run `mesh doctor`",
     )
 

@@ -144,9 +144,9 @@ class Estate:
         kept = encode_kept(self.stranded)
         if len(kept) > KEPT_BYTES_MAX:
             raise StorageError(
-                f"{len(self.stranded)} entries of the old key are {len(kept)} bytes, "
+                f"{len(self.stranded)} entries of the old key take {len(kept)} bytes, "
                 f"at most {KEPT_BYTES_MAX} can be set aside",
-                hint="keep a copy of the home, and join anew in another one",
+                hint="keep a copy of the home, and join again with a new home",
             )
         names = dict(metas)
         if self.stranded:

@@ -74,7 +74,7 @@ def load_rows(reader: LogReader) -> PendingRows:
         pending.load(reader.pending())
     except (CodecError, FormError) as error:
         raise StorageError(
-            f"a local write that waits cannot be read: {error}",
+            f"a pending local write cannot be read: {error}",
             hint="the log is damaged; run `mesh doctor`",
         ) from error
     return pending

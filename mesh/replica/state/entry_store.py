@@ -45,7 +45,7 @@ from mesh.worknode.store import Store
 
 LaneKey = tuple[NodeKey, int]
 
-_COMING: Final = "the log of this mesh is still coming to this new member"
+_COMING: Final = "this new member is still downloading the log"
 
 #: Entries that are kept decoded because they are not committed or were read lately.
 _RECENT_MAX: Final = 2_048

@@ -70,16 +70,16 @@ class TablePage:
         names, packed = fields
         plain = inflate(packed, count * _ROW_BYTES + 1)
         if len(plain) != count * _ROW_BYTES or set(map(type, names)) != {bytes}:
-            raise ValueError(f"{len(data)} bytes are no page of {count} entries")
+            raise ValueError(f"{len(data)} bytes are not a valid page of {count} entries")
         if len(set(names)) < len(names):
-            raise ValueError("a page has a name twice")
+            raise ValueError("a page contains a duplicate name")
         columns = []
         for code in _TYPES:
             columns.append(column := _column(code, plain, count))
             plain = plain[count * column.itemsize :]
         page = cls(ids, names, *columns)
         if max(page.authors + page.leaves) >= len(names):
-            raise ValueError("an entry cites what is not there")
+            raise ValueError("an entry refers to a missing name")
         return page
 
     def id(self, row: int) -> bytes:

@@ -129,7 +129,7 @@ def _load_ledger(held: Held, *, after: int) -> list[Change]:
             held.remember(n, entry)
         if n != stored.n:
             raise StorageError(
-                f"log number {stored.n} stands at place {n}",
+                f"log entry {stored.n} is stored at position {n}",
                 hint="the log is damaged; run `mesh doctor`",
             )
     return changes

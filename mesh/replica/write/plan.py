@@ -179,12 +179,12 @@ class Planner:
         self._exists(node)
         _bounded("position", write.position, POSITION_BYTES_MAX)
         if node == self.store.root:
-            raise Precondition("the root Worknode cannot be moved")
+            raise Precondition("the root item cannot be moved")
         if parent == TRASH:
             return
         self._exists(parent)
         if parent == node or self.store.tree.is_ancestor(node, parent):
-            raise Precondition("a Worknode cannot be moved under itself or its own descendants")
+            raise Precondition("an item cannot be moved under itself or its own descendants")
 
     def _check_field(self, node: WorknodeId, ns: int, name: str) -> None:
         self._exists(node)
@@ -194,7 +194,9 @@ class Planner:
 
     def _exists(self, node: WorknodeId) -> None:
         if not (self.store.exists(node) or node in self.fresh):
-            raise NotFound(f"no Worknode {node.hex()[:8]}…", hint="`mesh list` shows what there is")
+            raise NotFound(
+                f"no Worknode {node.hex()[:8]}…", hint="run `mesh list` to see the items"
+            )
 
     def identify(self, write: Create) -> tuple[WorknodeId, Birth]:
         """The id and birth that a create has."""

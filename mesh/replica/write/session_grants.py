@@ -31,11 +31,11 @@ from mesh.replica.write.grants import may_issue, revoked_by, session_grant, sess
 from mesh.worknode.store import Births
 
 #: Errors for a log that has ended (docs/internals/formats/log.md, rule 3): no peer takes it.
-ENDED: Final = "this node's own log has ended: too many of its entries do not count"
-FULL: Final = "this node has given as many grants and pins as it may"
+ENDED: Final = "this node's own log has ended: too many of its entries are invalid"
+FULL: Final = "this node has reached its limit of grants and pins"
 #: The way back for whoever was put out.
 REVOKED_HINT: Final = (
-    "what was written since counts nowhere; if that is a mistake, ask for `mesh invite`, and then "
+    "later writes are invalid; if this is a mistake, get a ticket from `mesh invite`, then run: "
     "mesh down, mesh doctor --repair --ticket TICKET, mesh up"
 )
 #: Named sessions of one node; each costs one authority entry. A guess: an agent machine runs tens.
@@ -190,7 +190,7 @@ class Standing:
         Raises:
             Denied: There is none; the message is the reason of the last one tried.
         """
-        reason = "this node holds no grant that counts"
+        reason = "this node has no valid grant"
         for authority in self._in_time(session, now):
             found = self._first_refusal(draft, authority, session, births, ahead)
             if not found:
@@ -199,8 +199,8 @@ class Standing:
         if (cut := self.revocation(session)) is not None:
             raise Denied(revoked_by(self.held.ledger, cut), hint=REVOKED_HINT)
         raise Denied(
-            f"this would not count anywhere: {reason}",
-            hint="ask a member who may delegate: mesh grant NODE WORKNODE --role worker",
+            f"permission denied: {reason}",
+            hint="ask a member who may delegate: mesh grant NODE ITEM --role worker",
         )
 
     def why_revoked(self) -> str:

@@ -68,7 +68,7 @@ class CoursePlanner:
                     raise Precondition(f"the task is {course.status}", hint="mesh ready")
                 holder = course.holder
                 if holder is not None and holder.at != over and not self.is_own(holder):
-                    raise Conflict("somebody else holds the task", hint="mesh ready")
+                    raise Conflict("another agent holds the task", hint="mesh ready")
                 self.claimed[node] = write.attempt or course.top + 1
             case ReleaseTask(by_right=by_right):
                 holder = course.holder
@@ -84,7 +84,7 @@ class CoursePlanner:
         if self.overrides and not perms & APPROVE:
             raise Denied(
                 "taking a task from its holder needs APPROVE, which this node does not have there",
-                hint="ask whoever coordinates the work",
+                hint="ask a member with the approve permission",
             )
 
     def is_own(self, claim: Step) -> bool:

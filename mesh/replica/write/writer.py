@@ -93,7 +93,9 @@ class Writer:
         """
         self.may_write(LANE_DATA)
         if len(request.writes) > GROUP_OPS_MAX:
-            raise UsageError(f"{len(request.writes)} writes at once, at most {GROUP_OPS_MAX}")
+            raise UsageError(
+                f"{len(request.writes)} writes in one request; the limit is {GROUP_OPS_MAX}"
+            )
         check_text("session name", request.session, least=0)
         session = session_id(request.session)
         planner = Planner(self.held.store, self.author, session)
@@ -103,8 +105,8 @@ class Writer:
         size = cited + sum(map(size_of, request.writes))
         if size > SUBMIT_BYTES_MAX:
             raise UsageError(
-                f"{size} bytes in one submit, at most {SUBMIT_BYTES_MAX}",
-                hint="split it; each part is durable by itself",
+                f"{size} bytes in one request; the limit is {SUBMIT_BYTES_MAX}",
+                hint="split the request; each part is committed separately",
             )
         births = self.held.store.judging_births(planner.fresh)
         authority = self.standing.covering(
@@ -145,7 +147,7 @@ class Writer:
             raise Precondition(bar, hint="run `mesh doctor`")
         if self.standing.has_forked(lane):
             raise Precondition(
-                "this node's own log has forked, so nothing more of it counts",
+                "this node's own log has forked, so further writes would be invalid",
                 hint="run `mesh doctor`",
             )
 

@@ -61,7 +61,7 @@ async def test_who_is_lent_the_state_works_and_the_log_comes_behind(
             assert tokens(beta) == ["a0", "a1", "a2"]
             await write(beta, "b0")
             await agree(alpha, beta)
-            with pytest.raises(NotHereYet, match="still coming"):
+            with pytest.raises(NotHereYet, match="new member"):
                 beta.replica.held.touching(some_task(beta))
             with pytest.raises(NotHereYet, match="would lack it"):
                 back_up(beta.home, tmp_path / "copy", wall_ms())

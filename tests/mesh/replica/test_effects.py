@@ -271,7 +271,7 @@ def test_who_is_waited_for_is_called_by_name_and_nothing_is_put_twice(label: str
     assert replica.finish() == []
     key = desk.root.author.hex()[:8]
     name = f"{label} ({key})" if label else key
-    assert f"waits for {name} to say" in replica.writer.blocked
+    assert f"waits for {name} to report" in replica.writer.blocked
     own = node.log()[1:]
     head = next(e for e in reversed(own) if e.header.author == desk.bob.author).signed_header
     assert replica.check_heads([None, head], desk.root.author) == ""

@@ -164,7 +164,7 @@ def invite(node: Node) -> None:
 
 def test_a_full_authority_log_gives_no_grant_and_no_pin_and_sessions_act_by_the_nodes() -> None:
     node = full(0)
-    with pytest.raises(Precondition, match="as many grants and pins as it may"):
+    with pytest.raises(Precondition, match="limit of grants and pins"):
         invite(node)
     assert node.replica.writer.bar(LANE_AUTHORITY) == FULL and node.replica.writer.bar() == ""
     rows = [PinRow(bytes([number]) * 32, (1, b"\1" * 32), None) for number in range(3)]

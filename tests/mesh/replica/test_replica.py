@@ -280,7 +280,7 @@ def test_a_home_that_recovers_says_for_whom_it_waits_and_then_goes_on(came_back:
     replica = node.replica
     node.run(replica.finish())
     assert replica.writer.blocked.endswith(
-        f"{desk.root.author.hex()[:8]} to say what they hold of its log"
+        f"{desk.root.author.hex()[:8]} to report how much of its log they have"
     )
     if came_back:
         node.receive([more])

@@ -1,4 +1,4 @@
-"""Homes that cannot be looked into, or in which something is in the way: what, and what to do."""
+"""Homes that cannot be accessed, or in which something is in the way: what, and what to do."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_links_in_a_circle_are_refused_by_name(tmp_path: Path, below: str) -> No
 def test_the_folder_of_a_user_that_is_not_there_is_refused() -> None:
     with pytest.raises(HomeRefused) as caught:
         Home(Path("~no-such-user-here/mesh"))
-    assert caught.value.message.startswith("~no-such-user-here/mesh leads to no folder: ")
+    assert caught.value.message.startswith("~no-such-user-here/mesh does not resolve to a folder: ")
     assert caught.value.exit_code == 5
 
 
@@ -69,19 +69,19 @@ def test_a_user_without_a_folder_is_told_to_name_one(
     monkeypatch.setattr(sys, "platform", platform)
     for name in ("MESH_HOME", "XDG_DATA_HOME"):
         monkeypatch.delenv(name, raising=False)
-    with pytest.raises(HomeRefused, match=f"user {os.geteuid()} has no folder") as caught:
+    with pytest.raises(HomeRefused, match=f"user {os.geteuid()} has no home directory") as caught:
         default_home()
-    assert caught.value.hint == "name one: --home or MESH_HOME"
+    assert caught.value.hint == "set --home or MESH_HOME"
     monkeypatch.setenv("MESH_HOME", "/somewhere")
     assert default_home() == Path("/somewhere")
 
 
 def test_a_name_that_is_too_long_is_no_matter_of_who_one_is(tmp_path: Path) -> None:
     home = Home(tmp_path / ("x" * 300))
-    with pytest.raises(HomeRefused, match="cannot be looked into: File name too long") as caught:
+    with pytest.raises(HomeRefused, match="cannot be accessed: File name too long") as caught:
         Home.open(home.path)
     assert str(home.path) in caught.value.message
-    assert "see that the path is right" in caught.value.hint
+    assert "check the path" in caught.value.hint
     assert "run as" not in caught.value.hint
 
 
@@ -93,7 +93,7 @@ def test_a_closed_home_is_not_said_to_be_empty(theirs: Home) -> None:
         owner = theirs.path.stat().st_uid
         with bound_by_modes(), pytest.raises(HomeRefused) as caught:
             Home.open(theirs.path)
-    assert caught.value.message.endswith(f"may not look into {theirs.path}: Permission denied")
+    assert caught.value.message.endswith(f"may not access {theirs.path}: Permission denied")
     assert caught.value.hint == f"run as its owner, user {owner}, or choose another --home"
     with bound_by_modes():
         assert Home.open(theirs.path).seed()
@@ -107,7 +107,7 @@ def test_the_first_closed_folder_on_the_way_is_named(folder: Path) -> None:
         owner = between.stat().st_uid
         with bound_by_modes(), pytest.raises(HomeRefused) as caught:
             Home.open(home.path)
-    assert f"may not look into {home.path}, nor {between}: " in caught.value.message
+    assert f"may not access {home.path}, nor {between}: " in caught.value.message
     assert f"run as its owner, user {owner}, " in caught.value.hint
 
 
@@ -125,7 +125,7 @@ def test_a_program_of_another_user_that_root_runs_does_not_name_a_wrong_owner(
                 Home.open(path)
         finally:
             os.seteuid(0)
-    assert caught.value.message == f"user {NOBODY} may not look into {path}: Permission denied"
+    assert caught.value.message == f"user {NOBODY} may not access {path}: Permission denied"
     assert caught.value.hint == "run as its owner, or choose another --home"
 
 
@@ -204,7 +204,7 @@ def test_a_folder_that_goes_while_it_is_looked_at_is_named(
         return True
 
     monkeypatch.setattr(Home, "exists", property(look_then_remove))
-    with pytest.raises(StorageError, match="cannot look at the folder: No such file") as caught:
+    with pytest.raises(StorageError, match="cannot inspect the folder: No such file") as caught:
         Home.open(home.path)
     assert str(home.path) in caught.value.message
 

@@ -178,7 +178,7 @@ def test_key_that_may_not_be_read_is_named_and_kept() -> None:
         with closed(path), bound_by_modes(), pytest.raises(StorageError) as caught:
             read_key(path)
         assert caught.value.message == f"{path}: cannot open the key: Permission denied"
-        assert caught.value.hint == f"see that {path} is yours and that you may read it"
+        assert caught.value.hint == f"check that you own {path} and can read it"
         assert read_key(path) == seed
 
 
@@ -196,7 +196,7 @@ def test_disk_that_fails_while_the_key_is_read_is_no_damage(
         patch.setattr(os, "read", fail)
         read_key(path)
     assert caught.value.message == f"{path}: cannot read the key: {os.strerror(errno.EIO)}"
-    assert "system's log" in caught.value.hint
+    assert "system log" in caught.value.hint
     with pytest.raises(OSError, match="Bad file"):
         os.fstat(handles[0])
     assert read_key(path) == seed

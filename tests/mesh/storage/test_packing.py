@@ -77,7 +77,7 @@ def test_a_row_that_is_none_of_events_is_refused_by_its_first_cursor(row: Value)
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5, 7])
 def test_a_part_of_a_number_is_refused(size: int) -> None:
-    with pytest.raises(ValueError, match=f"{size} bytes are no numbers"):
+    with pytest.raises(ValueError, match=f"{size} bytes are not a valid list of numbers"):
         unpack_numbers(1, bytes(size))
 
 
@@ -97,11 +97,11 @@ def test_hashes_are_left_as_they_are_and_the_rest_is_packed() -> None:
 
 
 def test_what_was_squeezed_to_fill_the_memory_is_refused() -> None:
-    with pytest.raises(CodecError, match="too many"):
+    with pytest.raises(CodecError, match="beyond the limit"):
         expand(zlib.compress(bytes(10_000_000)))
     small = zlib.compress(bytes(60_000))
     many = b"\x01" + (b"\x01" + len(small).to_bytes(8, "big") + small) * 1_000
-    with pytest.raises(CodecError, match="too many"):
+    with pytest.raises(CodecError, match="beyond the limit"):
         expand(many)
     runs = squeeze(b"".join(b"%d words " % number for number in range(10_000)))
     for bad in (runs[:-1], runs[:1] + b"\x02" + runs[2:], runs[:8] + b"\xff" + runs[9:]):

@@ -147,7 +147,7 @@ def test_read_only_database_is_a_storage_error(store: SqliteStore) -> None:
     store._writer.execute("PRAGMA query_only = ON")
     with pytest.raises(StorageError, match="cannot commit") as caught:
         store.commit([PutMeta("a", b"1")])
-    assert "may write there" in caught.value.hint
+    assert "are writable" in caught.value.hint
 
 
 @pytest.mark.parametrize("where", ["missing/mesh.db", "file/mesh.db", "folder"])

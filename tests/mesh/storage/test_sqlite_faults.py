@@ -200,7 +200,7 @@ def test_an_index_that_cannot_be_read_is_named_and_harms_no_other(
     )
     with pytest.raises(StorageError) as caught:
         store.touching(a_node(1))
-    message = f"{path}: an index of {a_node(1).hex()[:8]}: 3 bytes are no numbers"
+    message = f"{path}: an index of {a_node(1).hex()[:8]}: 3 bytes are not a valid list of numbers"
     assert caught.value.message == message
     assert "mesh doctor --repair" in caught.value.hint
     assert store.touching(a_node(2)) == [1, 2]
@@ -236,7 +236,7 @@ def test_a_log_that_may_not_be_read_is_named_and_kept() -> None:
         assert caught.value.message.startswith(start)
         assert "Permission denied" in caught.value.message
         assert str(wal_of(path)) in caught.value.message
-        assert "you may write there" in caught.value.hint
+        assert "are writable" in caught.value.hint
         assert (path.read_bytes(), wal_of(path).read_bytes()) == saved
         with bound_by_modes(), SqliteStore(path) as store:
             assert state(store) == before

@@ -52,7 +52,7 @@ async def test_the_tasks_of_the_own_region_come_first(tmp_path: Path) -> None:
 
 
 async def test_a_region_is_named_in_one_line(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="region's name"):
+    with pytest.raises(UsageError, match="region name"):
         async with open_node(tmp_path, listen=(), mdns=False, region="x" * 65):
             pass
 

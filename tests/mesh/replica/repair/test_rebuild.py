@@ -273,6 +273,6 @@ def test_what_may_be_set_aside_has_a_bound(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(rebuilding, "KEPT_BYTES_MAX", size)
     assert made_of(stage, found).kept == 1
     monkeypatch.setattr(rebuilding, "KEPT_BYTES_MAX", size - 1)
-    with pytest.raises(StorageError, match="1 own entries") as caught:
+    with pytest.raises(StorageError, match="1 unreplicated local entries") as caught:
         made_of(stage, found)
     assert caught.value.hint

@@ -147,7 +147,7 @@ def test_the_sentence_names_three_and_counts_the_rest() -> None:
     recovery = Home().recovery
     waits = "this home is being repaired: before it writes again it waits for "
     assert recovery.sentence(()) == f"{waits}its own entries to come back from its peers"
-    says = " to say what they hold of its log"
+    says = " to report how much of its log they have"
     assert recovery.sentence(["ann"]) == f"{waits}ann{says}"
     assert recovery.sentence(["ann", "ben", "cec"]) == f"{waits}ann, ben, cec{says}"
     assert recovery.sentence(["ann", "ben", "cec", "dan", "eve"]) == (
@@ -383,7 +383,9 @@ def test_who_has_a_peer_or_has_sent_something_knows_somebody() -> None:
 def test_what_was_aside_and_is_damaged_is_told_with_a_remedy() -> None:
     store = MemoryStore()
     store.commit([PutMeta(META_KEPT, b"\xc1")])
-    with pytest.raises(StorageError, match="what was set aside cannot be read: ") as caught:
+    with pytest.raises(
+        StorageError, match="entries that the repair set aside cannot be read: "
+    ) as caught:
         read_aside(store, META_KEPT)
     assert caught.value.hint == "the log is damaged; run `mesh doctor`"
 

@@ -140,7 +140,7 @@ def test_what_is_readable_of_a_mark_is_read() -> None:
 def test_a_row_that_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     desk = Desk()
     monkeypatch.setattr(desk.node.store, "_pending", {1: b"\xc1"}, raising=False)
-    with pytest.raises(StorageError, match="waits cannot be read") as caught:
+    with pytest.raises(StorageError, match="a pending local write cannot be read") as caught:
         load_rows(desk.node.store)
     assert "doctor" in caught.value.hint
 

@@ -59,7 +59,7 @@ def test_a_home_without_a_mesh_says_how_to_get_one() -> None:
         # Bob's first write: the second continues nothing.
         (3, "log entry 4 does not continue its lane: "),
         # Bob's last: the root's next grant, of another lane, stands where it did not.
-        (5, "log number 6 stands at place 5"),
+        (5, "log entry 6 is stored at position 5"),
     ],
 )
 def test_a_row_that_is_missing_in_the_log_is_named(tmp_path: Path, lost: int, said: str) -> None:

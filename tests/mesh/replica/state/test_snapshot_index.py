@@ -59,7 +59,7 @@ def test_other_bytes_are_refused_or_have_all_rows(
 def test_an_entry_that_cites_what_is_not_there_is_refused() -> None:
     page = page_of([(b"a", 1, 1, 1, b"")])
     page.leaves[0] = 2
-    with pytest.raises(ValueError, match="cites what is not there"):
+    with pytest.raises(ValueError, match="a missing name"):
         TablePage.decode(page.encode(), 1)
 
 
@@ -151,7 +151,7 @@ def test_a_damaged_page_is_told_and_made_anew_from_the_log(stage: Stage, data: b
 def test_a_page_cannot_take_an_entry_out_of_its_lane(stage: Stage) -> None:
     old = stage.node.replica.table.past
     page = old.page(3)
-    with pytest.raises(DamagedRecord, match="a name twice"):
+    with pytest.raises(DamagedRecord, match="a duplicate name"):
         old.open(3, evolve(page, names=[*page.names, page.names[-1]]).encode())
     page.lanes[2] ^= 1
     with pytest.raises(DamagedRecord, match="other lanes"):

@@ -167,7 +167,7 @@ def test_a_chain_that_lets_nobody_in_is_said_at_once(grant: dict[str, object], r
     ticket, facts = ticket_of(**grant)
     with pytest.raises(Denied, match=reason) as caught:
         let_in(ticket, facts)
-    assert caught.value.hint == "ask whoever invited you for a new ticket"
+    assert caught.value.hint == "ask the inviter for a new ticket"
 
 
 def test_a_mesh_of_short_chains_lets_nobody_in_beyond_them() -> None:

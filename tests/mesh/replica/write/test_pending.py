@@ -271,7 +271,7 @@ def test_what_can_no_longer_be_sealed_at_all_is_kept() -> None:
     assert not desk.node.replica.held.ledger.grants_to(desk.bob.author)
     effects = desk.node.replica.seal_pending(desk.node.now)
     said = [(e.level, e.event, dict(e.fields)) for e in effects if isinstance(e, Log)]
-    reason = "this would not count anywhere: this node holds no grant that counts"
+    reason = "permission denied: this node has no valid grant"
     assert said == [
         ("warning", "write.will_not_count", {"field": name, "reason": reason}) for name in "ab"
     ]
@@ -359,7 +359,7 @@ def test_rows_read_back_as_they_were_written() -> None:
 def test_a_damaged_row_is_named_at_the_start(data: bytes) -> None:
     desk = Desk()
     desk.node.store.commit([PutPending(1, data)])
-    with pytest.raises(StorageError, match="a local write that waits cannot be read") as caught:
+    with pytest.raises(StorageError, match="a pending local write cannot be read") as caught:
         desk.node.reload()
     assert "mesh doctor" in caught.value.hint
 

@@ -108,7 +108,7 @@ def test_the_first_that_covers_all_of_a_draft_is_taken(desk: Desk) -> None:
     with pytest.raises(Denied, match="birth path unknown"):
         covering(plain, put(b"?" * 16, "f", 1))
     standing(desk).author = b"?" * 32
-    with pytest.raises(Denied, match="holds no grant that counts") as caught:
+    with pytest.raises(Denied, match="has no valid grant") as caught:
         covering(plain)
     assert caught.value.hint
 

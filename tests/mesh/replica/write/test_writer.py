@@ -112,7 +112,7 @@ def test_large_groups_stay_below_the_size_of_an_entry() -> None:
         desk.node.run(effects)
     desk.node.run(desk.node.replica.seal())
     many = [Create(desk.top, "k" * 100, shared_key=b"%064d" % at) for at in range(1000)]
-    with pytest.raises(UsageError, match="in one submit"):
+    with pytest.raises(UsageError, match="in one request"):
         desk.submit(*many)
     desk.node.write(*many[:500])
     desk.agrees()
@@ -138,7 +138,7 @@ def test_a_submit_may_be_as_large_as_the_bound(monkeypatch: pytest.MonkeyPatch) 
     largest = group.size
     monkeypatch.setattr("mesh.replica.write.writer.SUBMIT_BYTES_MAX", largest)
     desk.submit(write)
-    with pytest.raises(UsageError, match=f"{largest + 1} bytes in one submit"):
+    with pytest.raises(UsageError, match=f"{largest + 1} bytes in one request"):
         desk.submit(field_of(desk, "f", "x" * 1_001))
 
 
@@ -259,7 +259,7 @@ def test_an_own_entry_that_will_not_count_is_not_in_the_state() -> None:
     said = [(e.level, e.event, dict(e.fields)) for e in effects if isinstance(e, Log)]
     node.run(effects)
     own = node.log()[-1]
-    denied = "this would not count anywhere: this node holds no grant that counts"
+    denied = "permission denied: this node has no valid grant"
     assert said == [
         ("warning", "write.will_not_count", {"field": "f", "reason": denied}),
         ("warning", "entry.will_not_count", {"entry": own.id.hex(), "reason": "expired"}),
