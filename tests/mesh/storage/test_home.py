@@ -96,7 +96,7 @@ def test_file_in_its_place_is_a_named_error(path: Path) -> None:
     path.write_bytes(b"")
     with pytest.raises((HomeRefused, StorageError), match=str(path)):
         Home.create(path)
-    with pytest.raises(StorageError, match="cannot make the folder"):
+    with pytest.raises(StorageError, match="cannot create the folder"):
         Home.create(path / "below")
 
 

@@ -44,7 +44,7 @@ def test_a_home_is_shown_by_the_path_that_it_has(tmp_path: Path) -> None:
 def test_links_in_a_circle_are_refused_by_name(tmp_path: Path, below: str) -> None:
     (tmp_path / "a").symlink_to(tmp_path / "b")
     (tmp_path / "b").symlink_to(tmp_path / "a")
-    with pytest.raises(HomeRefused, match=r"to no folder: Symlink loop|Too many levels") as caught:
+    with pytest.raises(HomeRefused, match=r"to a folder: Symlink loop|Too many levels") as caught:
         Home.open(tmp_path / "a" / below)
     assert str(tmp_path / "a") in caught.value.message
     assert "choose another --home" in caught.value.hint
@@ -189,7 +189,7 @@ def test_a_folder_in_place_of_the_lock_is_named(tmp_path: Path) -> None:
 
 def test_a_file_on_the_way_to_the_home_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(StorageError, match="cannot make the folder") as caught:
+    with pytest.raises(StorageError, match="cannot create the folder") as caught:
         Home.create(tmp_path / "file" / "home")
     assert caught.value.hint.startswith(f"{tmp_path / 'file'} is in the way: move it away")
 
