@@ -1,15 +1,15 @@
 """
-The pieces in which a log is lent to a new member.
+The chunk format in which a log is transferred to a new member.
 
-Each is the sizes of two parts in four bytes each, a canonical array that begins with its kind, and
-bytes, which are looked at later.
+A chunk is two 4-byte sizes, a header (a canonical array that starts with the chunk's kind), and a
+payload that is decoded later.
 
-    1 entries   first, last; bundle       as in the log, ascending and without a gap
-    2 touches   [Worknode, n, more]…      which entries a Worknode's fold depends on
+    1 entries   first, last; bundle       as in the log, ascending and contiguous
+    2 touches   [Worknode, n, more]…      the entries on which a Worknode's state depends
     3 proof     author, lane; fork proof
     4 snapshot  n; data
-    5 some      n…; bundle                entries that a start reads, ascending
-    6 page      number; data              of the snapshot's entry table
+    5 some      n…; bundle                entries needed at start-up, ascending
+    6 page      number; data              a page of the snapshot's entry table
 """
 
 from __future__ import annotations
@@ -21,32 +21,32 @@ from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
 
 ENTRIES, TOUCHES, PROOF, SNAPSHOT, SOME, PAGE = 1, 2, 3, 4, 5, 6
-#: While a new member has the state and not the log: who lends it, and how far it has come.
+#: Set while a new member has the state but not the log: the sender and the backfill position.
 META_BEHIND: Final = "lent_behind"
-#: Rows of the index in one piece.
+#: Index rows per chunk.
 TOUCHES_PAGE: Final = 4_096
-#: One piece: the snapshot of two million Worknodes. A guess.
+#: Maximum chunk size: an estimate for the snapshot of two million Worknodes.
 PIECE_BYTES_MAX: Final = 2 * 1024 * 1024 * 1024
 _SIZE_BYTES: Final = 4
 
 
 def piece(*fields: Value, data: bytes = b"") -> bytes:
-    """One piece of the stream."""
+    """Encode one chunk."""
     return head_of(*fields, size=len(data)) + data
 
 
 def head_of(*fields: Value, size: int) -> bytes:
-    """What a piece has before its *size* bytes."""
+    """Encode the part of a chunk that precedes its payload of *size* bytes."""
     head = encode(fields)
     return len(head).to_bytes(_SIZE_BYTES, "big") + size.to_bytes(_SIZE_BYTES, "big") + head
 
 
 def read_pieces(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
     """
-    The pieces in a file.
+    Yield the chunks in a file.
 
     Raises:
-        ValueError: It is cut short, or has something else in it.
+        ValueError: The file is truncated or malformed.
     """
     while sizes := file.read(2 * _SIZE_BYTES):
         head, length = (int.from_bytes(part, "big") for part in (sizes[:4], sizes[4:]))
@@ -63,7 +63,7 @@ def read_pieces(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
 
 
 def split(data: bytes) -> tuple[bytes, bytes]:
-    """The whole pieces with which *data* begin, and the beginning of the next one."""
+    """Split *data* into its complete chunks and the incomplete remainder."""
     at = 0
     while at + 2 * _SIZE_BYTES <= len(data):
         sizes = data[at : at + 2 * _SIZE_BYTES]

@@ -1,10 +1,10 @@
 """
-Bytes packed where that helps, by zlib; what hashes fill is left as it is.
+Selective zlib compression that skips incompressible data such as hashes.
 
-Pages of a snapshot are kept so in memory, and rows of events and the snapshot itself on disk.
+Used for snapshot pages in memory, and for event rows and the snapshot on disk.
 
-    one part:   a stream of zlib
-    several:    0x01, and for each run of parts: whether it is packed, its length in 8 bytes, it
+    one part:   a zlib stream
+    several:    0x01, then per run of parts: a compressed flag, an 8-byte length, the data
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from typing import Final
 
 from crdt.errors import CodecError
 
-#: What is squeezed begins with one of these bytes, and no array or record of ours does.
+#: Compressed data starts with one of these bytes; no encoded array or record does.
 _SQUEEZED: Final = 0x78
 _IN_RUNS: Final = 0x01
 _LEVEL: Final = 1
-#: So much is packed or left alike, by what its beginning says.
+#: Size of a part. Its first bytes decide whether the whole part is compressed.
 _PART_BYTES: Final = 64 * 1024
 _SAMPLE_BYTES: Final = 1_024
 _LENGTH_BYTES: Final = 8
-#: So many times its bytes may come of what was squeezed, and a little more: ours gives four.
+#: Approximate limit on the expansion ratio. Real data expands about four times.
 EXPANDED_TIMES_MAX: Final = 64
 _EXPANDED_BYTES_MIN: Final = 64 * 1024
 
 
 def squeeze(data: bytes) -> bytes:
     """
-    *data* as it stands on disk: packed if that is shorter. Cost: 25 ns for each byte that packs.
+    Return *data* in its stored form: compressed if that is shorter.
 
-    Hashes do not: a part that begins with nothing that packs is left as it is.
+    Cost: 25 ns per compressed byte. A part whose start does not compress is left as it is.
     """
     if len(data) <= _PART_BYTES:
         return _packed(data)
@@ -50,7 +50,7 @@ def squeeze(data: bytes) -> bytes:
 
 
 def _packed(data: bytes) -> bytes:
-    """*data* itself if it would not be shorter, or shorter than `expand` believes."""
+    """Compress *data*, unless that saves too little or exceeds the ratio that `expand` accepts."""
     packed = zlib.compress(data, _LEVEL)
     return packed if len(packed) < len(data) <= _expanded_max(packed) else data
 
@@ -61,7 +61,7 @@ def _packs(part: bytes) -> bool:
 
 
 def _is_worth(packed: int, plain: int) -> bool:
-    """Less than a fifth does not pay for unpacking."""
+    """Whether compression saves at least a fifth, which justifies the cost of decompressing."""
     return 5 * packed < 4 * plain
 
 
@@ -71,10 +71,10 @@ def _expanded_max(packed: bytes) -> int:
 
 def expand(data: bytes) -> bytes:
     """
-    What was squeezed, or was put there by an earlier version as it was.
+    Decompress *data*. Uncompressed data from an earlier version is returned unchanged.
 
     Raises:
-        CodecError: It is damaged, or was made to fill the memory.
+        CodecError: The data is damaged or is a decompression bomb.
     """
     if data[:1] == bytes((_SQUEEZED,)):
         return inflate(data, _expanded_max(data))
@@ -82,7 +82,7 @@ def expand(data: bytes) -> bytes:
 
 
 def _runs(data: bytes) -> Iterator[bytes | memoryview]:
-    # All runs together, or many small ones would fill the memory.
+    # The limit covers all runs together; otherwise many small runs could exhaust memory.
     view, left, at = memoryview(data), _expanded_max(data), 1
     while at < len(data):
         start = at + 1 + _LENGTH_BYTES
@@ -95,7 +95,7 @@ def _runs(data: bytes) -> Iterator[bytes | memoryview]:
 
 
 def inflate(data: bytes | memoryview, most: int) -> bytes:
-    """What a stream of zlib has. Raises CodecError if it is none, or has over *most* bytes."""
+    """Decompress a zlib stream. Raises CodecError if it is invalid or exceeds *most* bytes."""
     opener = zlib.decompressobj()
     try:
         found = opener.decompress(data, max(most, 1))

@@ -1,7 +1,8 @@
 """
-What the engine wants done. The order of the list is the durability contract.
+Effects: the actions that the engine asks its driver to perform.
 
-What stands after a `Persist` happens after its records are on disk, and only if they got there.
+Their order is the durability contract: an effect that follows a `Persist` runs only after those
+records are on disk, and not at all if the commit fails.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from mesh.core.records import Record
 
 @frozen
 class Persist:
-    """Write these in the batch's transaction."""
+    """Write these records in the batch's transaction."""
 
     records: tuple[Record, ...]
 
@@ -24,10 +25,10 @@ class Persist:
 @frozen
 class Send:
     """
-    Queue one encoded message on a link. Lost if the link is gone.
+    Queue one encoded message on a link. It is lost if the link has closed.
 
-    One that is ahead promises nothing, so that it need not wait for the batch's records. Nor does
-    it wait for other messages, and whether the records get on disk makes no difference to it.
+    A message marked `is_ahead` promises nothing about durability. It is sent without waiting for
+    the batch's commit or for other messages, and even if the commit fails.
     """
 
     link: int
@@ -37,7 +38,7 @@ class Send:
 
 @frozen
 class Connect:
-    """Dial. `node` is the key that must answer, if known."""
+    """Dial an address. `node` is the key that must answer, if known."""
 
     address: Address
     node: NodeKey | None
@@ -53,14 +54,14 @@ class Disconnect:
 
 @frozen
 class Emit:
-    """Tell subscribers; the events are persisted already and carry their cursors."""
+    """Notify subscribers. The events are already persisted and carry their cursors."""
 
     events: tuple[Event, ...]
 
 
 @frozen
 class Reply:
-    """The answer to one request. A value here means durable."""
+    """The response to one request. A successful response implies durability."""
 
     request: int
     value: object = None
@@ -69,7 +70,7 @@ class Reply:
 
 @frozen
 class Log:
-    """A line for the operator. `level` as in logging; `fields` are flat."""
+    """A log record for the operator. `level` is a `logging` level; `fields` are flat."""
 
     level: str
     event: str

@@ -1,8 +1,8 @@
 """
-Errors of the mesh: by blame (ours, the peer's, the world's) and by certainty.
+The error hierarchy, organized by origin (local, peer, environment) and by certainty.
 
-A *definite* error says that the thing did not happen. `Unknown` says that it may have: it is the
-only error for a time-out after sending, and it must never be reported as a failure.
+A *definite* error means that the operation did not happen. `Unknown` means that it may have. It is
+the only error for a timeout after sending, and must never be reported as a failure.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import ClassVar, Final
 
 class MeshError(Exception):
     """
-    Root of what users of the mesh meet.
+    Base class of all errors that users can see.
 
-    `code` is stable and machine-readable; `hint` says what to do; `exit_code` is the command
-    line's (CLI conventions: 1 error, 2 usage, 3 not found, 4 conflict, 5 precondition, 6 denied,
-    7 unavailable).
+    `code` is stable and machine-readable, `hint` gives the next step, and `exit_code` is the
+    command's exit status (1 error, 2 usage, 3 not found, 4 conflict, 5 precondition, 6 denied, 7
+    unavailable).
     """
 
     code: ClassVar[str] = "error"
@@ -28,57 +28,57 @@ class MeshError(Exception):
         self.message = message
         self.hint = hint
         if hint:
-            # A program that does not catch it shows its author what to do, too.
+            # Show the hint in the traceback of an uncaught error, too.
             self.add_note(hint)
 
 
 class LocalError(MeshError):
-    """The caller on this machine asked for something that cannot be; nothing changed."""
+    """A local request cannot be carried out. Nothing was changed."""
 
 
 class UsageError(LocalError):
-    """An argument has the wrong form."""
+    """An argument is malformed."""
 
     code = "usage"
     exit_code = 2
 
 
 class NotFound(LocalError):
-    """No Worknode, peer or mesh answers to that name."""
+    """No Worknode, peer or mesh has that name."""
 
     code = "not_found"
     exit_code = 3
 
 
 class Conflict(LocalError):
-    """It exists already, or somebody else was first."""
+    """The object already exists, or another caller got there first."""
 
     code = "conflict"
     exit_code = 4
 
 
 class Precondition(LocalError):
-    """The state of this node or Worknode does not allow it now."""
+    """The current state of the node or Worknode does not allow the operation."""
 
     code = "precondition"
     exit_code = 5
 
 
 class PlanViolation(Precondition):
-    """What is to be changed is outside of the plan; who may plan can widen it."""
+    """The change is outside the plan. A member with the plan permission can widen the plan."""
 
     code = "plan_violation"
 
 
 class Denied(LocalError):
-    """No capability of this node covers it; the write would not count anywhere."""
+    """No grant of this node covers the write, so every replica would reject it."""
 
     code = "denied"
     exit_code = 6
 
 
 class Unavailable(LocalError):
-    """Not now: nobody can be reached, a bound is hit, or the disk refuses. Nothing happened."""
+    """A temporary failure: no reachable peer, a full limit or a disk error. Nothing was changed."""
 
     code = "unavailable"
     exit_code = 7
@@ -86,13 +86,13 @@ class Unavailable(LocalError):
 
 
 class BackPressure(Unavailable):
-    """A named bound is reached; try again when it has drained."""
+    """A named limit has been reached. Retry when the backlog has drained."""
 
     code = "backpressure"
 
 
 class Unknown(MeshError):
-    """It may or may not have happened: the answer did not come in time."""
+    """The response timed out, so the operation may or may not have happened."""
 
     code = "unknown"
     exit_code = 7
@@ -100,17 +100,17 @@ class Unknown(MeshError):
 
 
 class StorageError(MeshError):
-    """The disk refused or the file is damaged; the message names the file and the remedy."""
+    """Disk I/O failed or a file is damaged. The message names the file and the remedy."""
 
     code = "storage"
 
 
 class DamagedRecord(StorageError):
-    """What is folded of a Worknode cannot be read; folding the log again brings it back."""
+    """A Worknode's materialized state is unreadable. Reapplying the log restores it."""
 
     @classmethod
     def of(cls, what: str, why: object) -> DamagedRecord:
-        """The error about *what* in a snapshot."""
+        """Return the error for an unreadable part, *what*, of a snapshot."""
         return cls(
             f"this node's snapshot of {what} cannot be read: {why}",
             hint="the node rebuilds its state from the log automatically; try again in a moment",
@@ -118,24 +118,24 @@ class DamagedRecord(StorageError):
 
 
 class NotHereYet(StorageError):
-    """An old entry that a new member is still being lent (`mesh.replica.bootstrap.backfill`)."""
+    """An old entry has not been backfilled yet (`mesh.replica.bootstrap.backfill`)."""
 
     code = "unavailable"
     exit_code = 7
     retryable = True
 
 
-#: What an engine cannot go on with: it is built anew from the log.
+#: Errors after which the engine must be rebuilt from the log.
 UNREADABLE: Final = (DamagedRecord, NotHereYet)
 
 
 class RemoteError(MeshError):
-    """A peer's fault. Raised by decoders only; its link is closed, nobody else is touched."""
+    """A peer's fault. Raised only by decoders; only that peer's link is closed."""
 
     code = "remote"
 
 
 class ProtocolViolation(RemoteError):
-    """A peer broke the protocol; nothing of the message was applied."""
+    """A peer violated the protocol. No part of the message was applied."""
 
     code = "protocol_violation"

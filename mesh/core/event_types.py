@@ -1,4 +1,4 @@
-"""What an event may be of. By itself, since every command reads it as it starts."""
+"""Event type names, in a module of their own because every command imports them at start-up."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""What subscribers see: one change, stamped, with the cursor from which they may resume."""
+"""Events: timestamped changes, each with a cursor from which a subscriber can resume."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ __all__ = ["EVENT_TYPES", "Event"]
 
 class Event(NamedTuple):
     """
-    One change of the state. A tuple: one is made for each Worknode that an entry changes.
+    One state change. A tuple for speed: one is created per Worknode that an entry changes.
 
-    `cursor` is this node's arrival number, ascending by one; `hlc` orders by cause across nodes.
-    `type` is one of `EVENT_TYPES`; `data` is bounded and in the value grammar. One without an actor
-    corrects others: what had counted does not any more, or does now.
+    `cursor` is this node's arrival number and increases by one; `hlc` gives the causal order across
+    nodes. `type` is one of `EVENT_TYPES`; `data` is bounded and follows the value grammar. An event
+    without an actor is a correction: an earlier write has become invalid, or valid.
     """
 
     cursor: int

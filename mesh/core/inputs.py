@@ -1,4 +1,4 @@
-"""What the engine is told. Inputs are plain values, so that a run can be recorded and replayed."""
+"""Engine inputs. They are plain values, so that a run can be recorded and replayed."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ LOCAL = "local"
 SOFT = "soft"
 EVENTUAL = "eventual"
 
-#: The source of addresses that anybody in the same network may have announced.
+#: Source of addresses announced on the local network, which anyone there can do.
 MDNS = "mdns"
-#: The source of those that a person named for this node.
+#: Source of addresses that the user configured for this node.
 USER = "user"
 
 Address = tuple[str, int]
@@ -21,7 +21,7 @@ Address = tuple[str, int]
 
 @frozen
 class Now:
-    """The two clocks at one instant: monotonic for deadlines, wall for stamps. Both in ms."""
+    """Both clocks at one instant, in ms: monotonic for deadlines, wall for timestamps."""
 
     mono_ms: int
     wall_ms: int
@@ -30,9 +30,9 @@ class Now:
 @frozen
 class LinkOpened:
     """
-    A channel to *peer* is up: authenticated as a key, not yet as a member.
+    A channel to *peer* is open. Its key is authenticated, but not yet its membership.
 
-    *listen* is where this node may be dialled now, None if that is as it was at the start.
+    *listen* is where this node can now be dialled, or None if unchanged since start-up.
     """
 
     link: int
@@ -45,7 +45,7 @@ class LinkOpened:
 
 @frozen
 class LinkClosed:
-    """The link is gone, whoever closed it."""
+    """The link was closed by either side."""
 
     link: int
     reason: str
@@ -53,7 +53,7 @@ class LinkClosed:
 
 @frozen
 class Received:
-    """One whole message from the link's peer; nothing about it has been checked."""
+    """One complete, unvalidated message from the link's peer."""
 
     link: int
     data: bytes
@@ -61,7 +61,7 @@ class Received:
 
 @frozen
 class Measured:
-    """A heart-beat came back."""
+    """A keepalive was answered."""
 
     link: int
     rtt_ms: float
@@ -76,7 +76,7 @@ class OutboxFull:
 
 @frozen
 class OutboxDrained:
-    """The link's send buffer fell below half of its bound: repair may go on."""
+    """The link's send buffer fell below half of its limit, so anti-entropy can resume."""
 
     link: int
 
@@ -84,9 +84,9 @@ class OutboxDrained:
 @frozen
 class DialFailed:
     """
-    Nobody answered at *address*, or the handshake failed there.
+    Dialling *address* or the handshake failed.
 
-    Or who answered is another node than was called (*is_other*), or this one itself (*is_own*).
+    *is_other* means that an unexpected node answered, and *is_own* that this node itself did.
     """
 
     address: Address
@@ -97,7 +97,7 @@ class DialFailed:
 
 @frozen
 class Found:
-    """Discovery, a ticket or the user names an address where a member may listen. A hint only."""
+    """An unverified address of a possible member, from discovery, a ticket or the user."""
 
     address: Address
     source: str
@@ -106,7 +106,7 @@ class Found:
 
 @frozen
 class Forget:
-    """A person takes a peer that is gone off this node's list; who calls again is back on it."""
+    """Remove a departed peer from this node's list. It is added again if it reconnects."""
 
     request: int
     node: NodeKey
@@ -114,7 +114,7 @@ class Forget:
 
 @frozen
 class Submit:
-    """A local session's writes: all of them or none, in one group."""
+    """A local session's writes, applied atomically in one batch."""
 
     request: int
     writes: tuple[Write, ...]
@@ -140,9 +140,9 @@ class IssueGrant:
 @frozen
 class Revoke:
     """
-    Take back *grants*: what is made under them counts no further than this node has seen.
+    Revoke *grants*. Only the entries under them that this node has seen remain valid.
 
-    With *since_ms* not even that which was stamped from then on.
+    With *since_ms*, entries timestamped at or after that time become invalid too.
     """
 
     request: int
@@ -153,7 +153,7 @@ class Revoke:
 
 @frozen
 class Adopt:
-    """Take in these *entries* of an author, by local number and ascending, that do not count."""
+    """Adopt an author's invalid *entries*, given as ascending local numbers."""
 
     request: int
     author: NodeKey
@@ -162,7 +162,7 @@ class Adopt:
 
 @frozen
 class TakeIn:
-    """Hold *entries* that another key than this node's has signed here, and pass them on."""
+    """Store and broadcast *entries* that were signed locally with a key other than the node's."""
 
     request: int
     entries: tuple[bytes, ...]
@@ -170,28 +170,28 @@ class TakeIn:
 
 @frozen
 class SyncNow:
-    """Compare with every connected peer now. The reply comes at once."""
+    """Start anti-entropy with every connected peer. The reply is immediate."""
 
     request: int
 
 
 @frozen
 class Seal:
-    """Seal all pending rows now (shutdown, `mesh sync`)."""
+    """Sign and append all pending rows now (shutdown, `mesh sync`)."""
 
     request: int
 
 
 @frozen
 class Leave:
-    """This node stops in a moment, and others are to do what only it does now."""
+    """This node is about to stop; hand its exclusive duties over to other nodes."""
 
     request: int
 
 
 @frozen
 class Idle:
-    """So many agents at this node wait for work; the others are told with its next beat."""
+    """The number of local agents waiting for work, announced in the next heartbeat."""
 
     agents: int
 
@@ -206,9 +206,9 @@ class Confirm:
 @frozen
 class Decide:
     """
-    Have *voters* decide that *session* may hold the exclusive task *node*, which has this *lot*.
+    Ask *voters* to give *session* the exclusive task *node*, identified to them by *lot*.
 
-    With *is_alone* no other session of this node holds it.
+    With *is_alone*, no other session of this node holds the task.
     """
 
     request: int
@@ -222,10 +222,10 @@ class Decide:
 @frozen
 class DecideValue:
     """
-    Have *voters* decide that the field *name* of *node* holds the encoded *value* from now on.
+    Ask *voters* to set the field *name* of *node* to the encoded *value*.
 
-    *after* is the decision that was seen there, 0 if there was none; the *lot* is that of the
-    voters. The reply is `Stands`.
+    *after* is the last decision seen for the field, or 0; *lot* identifies the field to the voters.
+    The reply is `Stands`.
     """
 
     request: int
@@ -241,9 +241,9 @@ class DecideValue:
 @frozen
 class PassOn:
     """
-    Have *voters* leave it to *keys* to decide about the task *node*, which has this *lot*.
+    Ask *voters* to hand decisions about the task *node* (with this *lot*) over to *keys*.
 
-    The reply is their word for it, which all can check, or a `Conflict` while somebody holds it.
+    The reply is a certificate that any node can verify, or a `Conflict` while the task is held.
     """
 
     request: int
@@ -255,7 +255,7 @@ class PassOn:
 
 @frozen
 class Stands:
-    """The *decision* that stands in a field; *by* is who made it, empty if it is what was asked."""
+    """A field's current *decision*. *by* is its author, or empty if it is the requested one."""
 
     decision: bytes
     by: NodeKey
@@ -319,7 +319,7 @@ class Tick:
     """A deadline has passed."""
 
 
-#: What this node's own doors want beside writes.
+#: Local requests other than writes.
 Requested = (
     IssueGrant
     | Revoke

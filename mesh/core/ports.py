@@ -1,9 +1,9 @@
 """
-What the machines see of each other and of the disk, so that floor 4 need not know its siblings.
+Protocols that decouple the state machines from each other and from storage.
 
-`LogReader` is the durable log as the replica reads it; `ReplicaPort` is the replica as gossip
-sees it. Both are synchronous and answer from memory or a local index. `LinkMachine` is what the
-engine sees of a machine that has to do with peers and not with the flow of entries.
+`LogReader` is the replica's view of the durable log, and `ReplicaPort` is gossip's view of the
+replica. Both are synchronous and answer from memory or a local index. `LinkMachine` is the engine's
+view of a state machine that talks to peers but does not replicate entries.
 """
 
 from __future__ import annotations
@@ -22,73 +22,73 @@ from mesh.core.inputs import Address, Now
 
 @frozen
 class StoredEntry:
-    """An entry under its local number."""
+    """An entry and its local number."""
 
     n: int
     entry: Entry
 
 
 class LogReader(Protocol):
-    """The committed log. Numbers ascend; every method reads only what is committed."""
+    """Read access to the committed log. Uncommitted records are never visible."""
 
     def last_n(self) -> int:
-        """The greatest local number, 0 when the log is empty."""
+        """Return the greatest local number, or 0 if the log is empty."""
 
     def entries(self, after: int = 0) -> Iterator[StoredEntry]:
-        """All entries with a number above *after*, ascending."""
+        """Yield all entries with a number above *after*, ascending."""
 
     def entry(self, n: int) -> Entry | None:
-        """The entry under this number."""
+        """Return the entry with this local number."""
 
     def glance(self, n: int) -> Entry | None:
         """
-        The same for whoever reads its kind and body alone.
+        Like `entry`, but cheaper, for callers that need only the kind and body.
 
-        What follows from other entries may be empty, and is not computed: its id and its bytes.
+        Fields derived from other entries, such as the id and the encoded bytes, may be empty.
         """
 
     def lend(self) -> Iterator[bytes]:
-        """All of it, in pieces for a new member; none if it cannot be lent."""
+        """Yield the whole log as chunks for a new member; nothing if that is not possible."""
 
     def lend_state(self) -> Iterator[bytes]:
-        """The last own snapshot, with what came after it."""
+        """Yield the latest snapshot and the entries after it, as chunks."""
 
     def lend_log(self, after: int, until: int) -> Iterator[bytes]:
-        """The entries after *after* up to *until*, and the index of all up to there."""
+        """Yield the entries after *after* up to *until*, and the index up to *until*, as chunks."""
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
-        """Those of *ids* that are held, in the given order."""
+        """Return the stored entries among *ids*, in the given order."""
 
     def touching(self, node: WorknodeId) -> list[int]:
-        """Numbers of the entries whose fold touches *node*, ascending."""
+        """Return the numbers of the entries that affect *node*, ascending."""
 
     def pending(self) -> list[tuple[int, bytes]]:
-        """LOCAL rows that wait: (slot, data), ascending."""
+        """Return the pending LOCAL rows as (slot, data), ascending."""
 
     def proofs(self) -> list[bytes]:
-        """Encoded fork proofs."""
+        """Return the encoded fork proofs."""
 
     def meta(self, key: str) -> bytes | None:
-        """A named value of this home."""
+        """Return one of the home's metadata values."""
 
     def peers(self) -> list[tuple[NodeKey, bytes]]:
-        """What is remembered of peers: (node, data)."""
+        """Return the stored peer records as (node, data)."""
 
     def snapshot(self) -> tuple[int, bytes] | None:
-        """This node's last own snapshot: (n, data)."""
+        """Return the latest snapshot as (n, data)."""
 
     def table_page(self, number: int) -> bytes:
-        """A page that a snapshot has brought, empty if there is none. The snapshot has its sum."""
+        """Return a page of the entry table, or empty bytes. The snapshot has its checksum."""
 
     def last_cursor(self) -> int:
-        """The greatest event cursor, 0 when there is none."""
+        """Return the greatest event cursor, or 0 if there are no events."""
 
     def events(self, after: int, limit: int) -> list[Event]:
-        """Events after a cursor."""
+        """Return the events after a cursor."""
 
 
 class ReplicaPort(Protocol):
-    """The replica as gossip sees it. "Version" is the local number of the last entry."""
+    """Gossip's view of the replica."""
 
     @property
     def mesh_id(self) -> bytes:
@@ -96,50 +96,50 @@ class ReplicaPort(Protocol):
 
     @property
     def version(self) -> int:
-        """Grows with each entry or proof that is held."""
+        """A counter that increases with each stored entry or proof."""
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Frontier roots of the authority and the data lanes."""
+        """Return the frontier roots of the authority and data lanes."""
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """All frontier rows of one lane number, ascending by author."""
+        """Return all frontier rows of one lane number, ascending by author."""
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """Rows that moved after *version*, ascending by (lane, author)."""
+        """Return the rows that changed after *version*, ascending by (lane, author)."""
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """One row; seq 0 when nothing is held."""
+        """Return one row. Its seq is 0 if no entry is stored."""
 
     def read_range(
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
-        """Encoded entries first..last on the frontier's branch, at least one, within the budget."""
+        """Return one or more encoded entries of first..last on the frontier, within budget."""
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
-        """The signed header at *seq* on the frontier's (or first held) branch."""
+        """Return the signed header at *seq* on the frontier's branch, or else the first stored."""
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
-        """Encoded entries that are held, in the given order, within the budget."""
+        """Return the stored entries among *ids*, encoded and in order, within the budget."""
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
-        """The canonical proof that the lane is forked."""
+        """Return the canonical proof that the lane is forked."""
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """The last number of a lane that takes no more, None while it goes on."""
+        """Return the last seq of a lane that has ended, or None if it is open."""
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
-        """Whether this very entry is held, on whatever branch; what precedes number 1 is."""
+        """Whether this exact entry is stored on any branch. True for the predecessor of seq 1."""
 
     def awaits(self, row: FrontierRow) -> bool:
-        """Whether a row ends with a tip that a pin names and that is not held."""
+        """Whether the row's tip is pinned but not stored yet."""
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Take these entries although their lane is full: a pin stands behind them."""
+        """Accept these pinned entries even though their lane is full."""
 
 
 @frozen
 class Peer:
-    """Who is on a link, by the hello that was accepted. `addresses` are where it may be dialled."""
+    """The peer on a link, from its accepted hello. It can be dialled at `addresses`."""
 
     key: NodeKey
     features: int
@@ -148,24 +148,24 @@ class Peer:
 
 
 class LinkMachine(Protocol):
-    """A machine beside the flow of entries; `mesh.engine.machines` lists them."""
+    """A peer protocol other than entry replication. `mesh.engine.machines` lists them."""
 
     @property
     def hears(self) -> tuple[type, ...]:
-        """The classes of messages that `handle` takes; no two machines have one in common."""
+        """The message classes that `handle` accepts. Each class belongs to one state machine."""
 
     @property
     def deadline(self) -> int | None:
         """When `tick` is due, in monotonic ms."""
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """The peer is a member and may be spoken to."""
+        """Handle a link whose peer has been verified as a member."""
 
     def closed(self, link: int) -> None:
-        """The link is gone; it may never have been ready."""
+        """Handle a closed link, which may never have been ready."""
 
     def handle(self, link: int, message: Any, now: Now) -> list[Effect]:
-        """A message on a ready link. Raises ProtocolViolation, having changed nothing."""
+        """Handle a message on a ready link. Raises ProtocolViolation before changing anything."""
 
     def tick(self, now: Now) -> list[Effect]:
-        """Time has passed, or what is held has changed: do what is due."""
+        """Do any work that is due after time has passed or the replica has changed."""

@@ -1,4 +1,4 @@
-"""How far a long pass over the log has come, for whoever waits. No result depends on it."""
+"""Progress reports for long passes over the log. They never affect a result."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
-#: Entries between two reports: about half a second of folding.
+#: Entries between two reports: about half a second of work.
 REPORT_EVERY: Final = 4_096
 
 T = TypeVar("T")
@@ -18,7 +18,7 @@ _WAITING: Final[ContextVar[Report | None]] = ContextVar("waiting", default=None)
 
 @contextmanager
 def reported_to(report: Report) -> Iterator[None]:
-    """Have *report* called with a line for people now and then, in the thread that works."""
+    """Call *report* periodically with a progress message, from the thread doing the work."""
     token = _WAITING.set(report)
     try:
         yield
@@ -27,7 +27,7 @@ def reported_to(report: Report) -> Iterator[None]:
 
 
 def counted(what: str, entries: Iterable[T], total: int) -> Iterator[T]:
-    """The *entries*, of which there are *total*, while it is reported that *what* goes on."""
+    """Yield *entries*, reporting progress towards *total* under the label *what*."""
     report = _WAITING.get()
     for done, entry in enumerate(entries, 1):
         yield entry

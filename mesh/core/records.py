@@ -1,4 +1,4 @@
-"""What a `Persist` writes. One batch of records is one transaction: all of it or nothing."""
+"""Storage records for `Persist` effects. Each batch is written in one atomic transaction."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from mesh.core.events import Event
 @frozen
 class PutEntry:
     """
-    Append to the log under the local number *n* (ascending, never reused).
+    Append an entry to the log with the local number *n* (ascending, never reused).
 
-    *touched* are the Worknodes whose fold depends on the entry. *own* entries must be on disk
-    before anything that follows; others could be fetched again.
+    *touched* lists the Worknodes that the entry affects. *own* entries must be durable before any
+    later effect runs; other entries can be fetched again.
     """
 
     n: int
@@ -25,7 +25,7 @@ class PutEntry:
 
 @frozen
 class PutPending:
-    """A LOCAL write that waits to be sealed, under a slot that is replaced when it coalesces."""
+    """Store a pending LOCAL write. A write that coalesces with it replaces the same slot."""
 
     slot: int
     data: bytes
@@ -33,7 +33,7 @@ class PutPending:
 
 @frozen
 class DeletePending:
-    """The rows were sealed, in this same transaction."""
+    """Delete pending rows that were sealed in the same transaction."""
 
     slots: tuple[int, ...]
 
@@ -47,7 +47,7 @@ class PutEvents:
 
 @frozen
 class PutMeta:
-    """A small named value of this home; an empty value deletes it."""
+    """Set one of the home's metadata values. An empty value deletes it."""
 
     key: str
     value: bytes
@@ -55,7 +55,7 @@ class PutMeta:
 
 @frozen
 class PutPeer:
-    """What is remembered of a peer; empty data forgets it."""
+    """Store a peer record. Empty data deletes it."""
 
     node: NodeKey
     data: bytes
@@ -63,7 +63,7 @@ class PutPeer:
 
 @frozen
 class PutProof:
-    """A fork proof that is not implied by held entries: two signed headers, encoded."""
+    """Store a fork proof (two encoded signed headers) that the stored entries do not imply."""
 
     author: NodeKey
     lane: int
@@ -72,17 +72,17 @@ class PutProof:
 
 @frozen
 class PutSnapshot:
-    """This node's own fold, with the local number up to which it covers the log."""
+    """Store a snapshot of the materialized state, covering the log up to a local number."""
 
     n: int
     data: bytes
-    #: Pages of the entry table by number; those that earlier snapshots have brought stay.
+    #: New pages of the entry table, by number. Pages from earlier snapshots are kept.
     pages: tuple[tuple[int, bytes], ...] = ()
 
 
 @frozen
 class PutLent:
-    """The entries *first* to *last* of a log that is lent, packed; instead of those there."""
+    """Store the packed entries *first* to *last* of a transferred log, replacing any there."""
 
     first: int
     last: int
@@ -91,12 +91,12 @@ class PutLent:
 
 @frozen
 class PutTouches:
-    """Rows of its index: Worknode, first entry, further ones."""
+    """Store index rows of a transferred log: Worknode, first entry, further entries."""
 
     rows: tuple[tuple[WorknodeId, int, bytes], ...]
 
 
-#: What a node writes of its own accord.
+#: Records that a node writes in normal operation, as opposed to bootstrap.
 OwnRecord = (
     PutEntry | PutPending | DeletePending | PutEvents | PutMeta | PutPeer | PutProof | PutSnapshot
 )

@@ -1,4 +1,4 @@
-"""What a region is called: the same by everybody, however it is typed."""
+"""Normalization of region names."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from typing import Final
 
 from mesh.core.errors import UsageError
 
-#: As long as any short text of a hello, in UTF-8 bytes.
+#: In UTF-8 bytes; the same limit as other short strings in a hello.
 REGION_BYTES_MAX: Final = 64
 
 
 def region_name(text: str) -> str:
     """
-    `US-East` and `us-east` are one region; an empty text is none.
+    Return the canonical name: `US-East` and `us-east` are equal. Empty means no region.
 
     Raises:
-        UsageError: It is too long, or cannot be printed in one line.
+        UsageError: The name is too long or is not one printable line.
     """
     name = text.strip().casefold()
     if len(name.encode(errors="replace")) > REGION_BYTES_MAX or not name.isprintable():

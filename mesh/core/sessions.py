@@ -1,10 +1,10 @@
 """
-Names of sessions: those that people give, and those that a command finds for itself.
+Session names, either chosen by the user or detected by a command.
 
-Two agents on one machine are two claimants without any set-up. One that has no name is called after
-its process, or after the session that its program speaks of in the environment; a person who types
-after the user of the machine. Such names begin with `@`: `@PROGRAM:PID:START`, `@PROGRAM=ID` and
-`@USER`. There may be any number of them, so they get no grants of their own.
+Two agents on one machine claim tasks separately without any setup. An unnamed agent is named after
+its process, or after the session id that its program sets in the environment. A person at a
+terminal is named after the OS user. Detected names start with `@`: `@PROGRAM:PID:START`,
+`@PROGRAM=ID` and `@USER`. Their number is unbounded, so they get no grants of their own.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _UUID_CHARACTERS: Final = 36
 
 
 class Process(NamedTuple):
-    """A process, told from a later one of the same number by when it began."""
+    """A process. Its start time distinguishes it from a later one with the same pid."""
 
     pid: int
     began: str
@@ -27,33 +27,33 @@ class Process(NamedTuple):
 
 
 def read_process(text: str) -> Process | None:
-    """What `Process.text` has written; None of anything else."""
+    """Parse the output of `Process.text`. Return None for anything else."""
     pid, _, began = text.partition(":")
     return Process(int(pid), began) if pid.isdecimal() and began else None
 
 
 def is_found(session: str) -> bool:
-    """Whether a command has found the name, and nobody has given it."""
+    """Whether the name was detected rather than chosen."""
     return session.startswith(FOUND)
 
 
 def of_process(program: str, process: Process) -> str:
-    """The name of a session that is one process."""
+    """Return the session name for a single process."""
     return f"{FOUND}{_plain(program)}:{process.text()}"
 
 
 def of_program(program: str, session_id: str) -> str:
-    """The name of a session that a program knows by an id."""
+    """Return the session name for a program's own session id."""
     return f"{FOUND}{_plain(program)}={session_id[:64]}"
 
 
 def of_person(user: str) -> str:
-    """The name of whoever types as *user* of this machine: one, whatever terminals he has."""
+    """Return the session name of an OS user, which is the same in every terminal."""
     return f"{FOUND}{_plain(user)}"
 
 
 def is_person(session: str) -> bool:
-    """Whether a command has found a person, who lasts longer than any process."""
+    """Whether the name is that of a detected person, who outlives any process."""
     return is_found(session) and not {":", "="} & set(session)
 
 
@@ -63,12 +63,12 @@ def has_program_id(session: str) -> bool:
 
 
 def label(session: str) -> str:
-    """What people are shown: `claude 4711`, `claude-code 1f0c9a2e`, `ana`, or a name as given."""
+    """Return the display name: `claude 4711`, `claude-code 1f0c9a2e`, `ana`, or a chosen name."""
     if not is_found(session):
         return session
     program, sign, session_id = session.removeprefix(FOUND).partition("=")
     if sign:
-        # A version 7 UUID begins with the time, which agents that start together share.
+        # A version 7 UUID starts with a timestamp, which agents that start together share.
         is_timed = len(session_id) == _UUID_CHARACTERS and session_id[13:15] == "-7"
         start = len(session_id) - _ID_CHARACTERS_SHOWN if is_timed else 0
         return f"{program} {session_id[start : start + _ID_CHARACTERS_SHOWN]}"

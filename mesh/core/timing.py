@@ -1,4 +1,4 @@
-"""How often something was done and how long it took, in a few numbers that only grow."""
+"""Cumulative call counts and duration histograms."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ from typing import Final
 
 from crdt.classes import define, field
 
-#: Upper ends of the classes, in s; what took longer is counted in the last one.
+#: Upper bounds of the buckets, in seconds. One more bucket counts longer durations.
 STEPS_S: Final = (0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0)
 
 
 @define(eq=False)
 class Timing:
-    """Of one kind of thing. Adding costs less than a microsecond."""
+    """Durations of one kind of operation. Recording one costs under a microsecond."""
 
     count: int = 0
     failures: int = 0
     total_s: float = 0.0
-    #: How many took at most so long as `STEPS_S` says, and longer than the step before.
+    #: The count in each bucket of `STEPS_S`; not cumulative.
     steps: list[int] = field(factory=lambda: [0] * (len(STEPS_S) + 1))
 
     def add(self, took_s: float, *, failed: bool = False) -> None:
-        """One more."""
+        """Record one duration."""
         self.count += 1
         self.failures += failed
         self.total_s += took_s
@@ -29,5 +29,5 @@ class Timing:
 
     @property
     def mean_ms(self) -> float | None:
-        """None if there was none."""
+        """The mean duration, or None if nothing was recorded."""
         return round(1000 * self.total_s / self.count, 3) if self.count else None

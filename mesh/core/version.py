@@ -1,8 +1,8 @@
 """
-What this program calls itself; light to import.
+The program's name and version, cheap to import.
 
-Written down here, since to ask the installed distribution costs a process 1.4 MiB (it reads e-mail
-headers) and a client command 15 ms. A test compares the two.
+They are repeated here because reading the installed distribution's metadata costs each process 1.4
+MiB and each command 15 ms. A test checks that the two agree.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""What the node and `mesh work` agree on: the names of jobs and the states of their claims."""
+"""Job names and claim states shared by the node and `mesh work`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def is_job_session(session: str) -> bool:
 
 
 class ClaimState(StrEnum):
-    """What has become of one attempt's claim."""
+    """The state of one attempt's claim."""
 
     HELD = auto()
 

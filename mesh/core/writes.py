@@ -1,8 +1,8 @@
 """
-What a local session asks to be written, before it is authorised, stamped and signed.
+Writes that a local session requests, before they are authorized, timestamped and signed.
 
-Fields carry their namespace and type, so that no schema is needed to fold them; doors fill these in
-from the kind's schema. Values follow the value grammar of docs/internals/formats/log.md.
+Field writes carry their namespace and type, so applying them needs no schema; handlers fill these
+in from the kind's schema. Values follow the value grammar in docs/internals/formats/log.md.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from crdt.codec import Value
 @frozen
 class Create:
     """
-    A Worknode born under *parent*.
+    Create a Worknode under *parent*.
 
-    With a *shared_key* the same parent and key always give the same Worknode; without one, the
-    *nonce* (16 random bytes, drawn by the caller) makes it this author's own.
+    With a *shared_key*, the same parent and key always give the same Worknode. Without one, the
+    *nonce* (16 random bytes from the caller) makes the Worknode unique to this author.
     """
 
     parent: WorknodeId
@@ -27,7 +27,7 @@ class Create:
     nonce: bytes | None = None
     schema: int = 1
     position: bytes = b""
-    #: Whether voters decide who may hold it.
+    #: Whether claiming the task needs a majority of the voters.
     is_exclusive: bool = False
 
 
@@ -43,10 +43,10 @@ class Move:
 @frozen
 class SetRegister:
     """
-    The last writer's value stands; nil unsets.
+    Set a last-writer-wins register. Nil unsets it.
 
-    With *at_ms* it was written then, and not now: so what another machine has of a later time
-    stands, whichever of the two comes later. A write of level LOCAL is always of now.
+    *at_ms* backdates the write, so that a later write by another node wins in either arrival order.
+    A LOCAL write is never backdated.
     """
 
     node: WorknodeId
@@ -58,7 +58,7 @@ class SetRegister:
 
 @frozen
 class SetMulti:
-    """Replaces the values seen; concurrent ones all stay."""
+    """Replace the observed values of a multi-value register. Concurrent values are all kept."""
 
     node: WorknodeId
     ns: int
@@ -68,7 +68,7 @@ class SetMulti:
 
 @frozen
 class AddToSet:
-    """An add wins over a concurrent remove."""
+    """Add a value to a set. An add wins over a concurrent remove."""
 
     node: WorknodeId
     ns: int
@@ -78,7 +78,7 @@ class AddToSet:
 
 @frozen
 class RemoveFromSet:
-    """Removes the adds of *value* that this node has seen, no others."""
+    """Remove the adds of *value* that this node has observed."""
 
     node: WorknodeId
     ns: int
@@ -88,7 +88,7 @@ class RemoveFromSet:
 
 @frozen
 class Increment:
-    """Adds a signed amount to a counter."""
+    """Add a signed amount to a counter."""
 
     node: WorknodeId
     ns: int
@@ -98,7 +98,7 @@ class Increment:
 
 @frozen
 class Append:
-    """Adds one record to an append-only log."""
+    """Add one record to an append-only log."""
 
     node: WorknodeId
     ns: int
@@ -109,25 +109,25 @@ class Append:
 @frozen
 class ClaimTask:
     """
-    The session works on *node* from now on; nothing changes if it does already.
+    Claim *node* for the session. Has no effect if the session already holds it.
 
-    *lease_ms* is the silence after which others are offered the task, 0: never. *over* is the claim
-    that is taken over, by its local dot, if somebody silent holds the task.
+    *lease_ms* is how long the claim lasts without heartbeats; 0 means indefinitely. *over* is the
+    local dot of an unresponsive holder's claim that this one takes over.
     """
 
     node: WorknodeId
     lease_ms: int
     over: int | None = None
-    #: Of an exclusive task: the permit's index.
+    #: For an exclusive task, the index of the quorum certificate.
     attempt: int | None = None
 
 
 @frozen
 class ReleaseTask:
     """
-    The session gives *node* back, if it holds it.
+    Release the session's claim on *node*, if it has one.
 
-    *by_right*: whoever may approve takes it from its holder.
+    With *by_right*, a caller with the APPROVE permission releases another holder's claim.
     """
 
     node: WorknodeId
@@ -136,14 +136,14 @@ class ReleaseTask:
 
 @frozen
 class FinishTask:
-    """What the session's work on *node* came to; *account* says it in short, or is nil."""
+    """Record the outcome of the session's work on *node*. *account* is a short result, or nil."""
 
     node: WorknodeId
     ok: bool
     account: Value = None
 
 
-#: Writes on the course of a task; each says beside itself which status follows.
+#: Writes that change a task's state. Each also writes the resulting status.
 CourseWrite = ClaimTask | ReleaseTask | FinishTask
 Write = (
     Create

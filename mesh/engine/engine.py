@@ -1,10 +1,10 @@
 """
-The engine: the machines of one node, and nothing but the routes between them.
+The engine: routing between the state machines of one node.
 
-`handle(input, now) -> effects`. Local writes go to the replica's pen; what peers send is decoded
-here, shown to the replica if it is entries or proofs, and to reconciliation and push otherwise.
-What the replica has newly taken in is pushed on. An input that is not a local write first seals
-the open group, so that nothing is ever folded between a group's opening and its seal.
+`handle(input, now)` returns effects. Local writes go to the replica's writer. Peer messages are
+decoded here; entries and proofs go to the replica, and the rest to the protocol that handles them.
+Newly accepted entries are broadcast. Any input other than a local write first seals the open group,
+so that nothing is applied between a group's opening and its seal.
 """
 
 from __future__ import annotations
@@ -60,13 +60,13 @@ from mesh.replica.admission import Outcome
 from mesh.replica.authority.requests import issue
 from mesh.replica.replica import Replica
 
-#: Goodbyes of peers that `status` still shows.
+#: Goodbye messages kept for `status`.
 _FAREWELLS_MAX: Final = 16
 
 
 @define
 class Engine:
-    """All machines of one node."""
+    """All state machines of one node."""
 
     replica: Replica
     config: EngineConfig
@@ -77,7 +77,7 @@ class Engine:
     machines: Machines
     links: dict[int, LinkState] = field(factory=dict)
     unheard: hellos.Unheard = field(factory=hellos.Unheard)
-    #: (peer, code, text) of the last goodbyes of peers whose hello was accepted.
+    #: (peer, code, text) of the latest goodbyes from peers whose hello was accepted.
     farewells: list[tuple[NodeKey, int, str]] = field(factory=list)
     sent: tuple[int, int] = (0, 0)
     #: The frontier's version at the last flush.
@@ -96,10 +96,10 @@ class Engine:
         notary: Notary = ED25519,
     ) -> Engine:
         """
-        Build a node's machines from its disk.
+        Build a node's state machines from storage.
 
         Raises:
-            StorageError: The home holds no mesh, or its log is damaged.
+            StorageError: The home contains no mesh, or its log is damaged.
         """
         replica = Replica.load(reader, signer=signer, now=now, notary=notary)
         membership = Membership(signer.public, reader.peers(), rng)
@@ -114,7 +114,7 @@ class Engine:
         )
 
     def start(self, now: Now) -> list[Effect]:
-        """What is to be done first, once after `load`."""
+        """Return the initial effects. Call this once, after `load`."""
         effects = self._take_in(hellos.chain_of(self.replica, self.reader)[1:], now, None)[1]
         effects += self.membership.handle(Tick(), now) + self.machines.tick(now)
         return effects + self._push(now)
@@ -122,7 +122,7 @@ class Engine:
     # -- the step -------------------------------------------------------------------------------
 
     def handle(self, input: Input, now: Now) -> list[Effect]:  # noqa: A002 - the field's word
-        """One input. A LocalError is the reply to its request; nothing has changed then."""
+        """Handle one input. A LocalError becomes the request's reply, and nothing is changed."""
         if isinstance(input, Submit):
             try:
                 return self.replica.submit(input, now)
@@ -165,7 +165,7 @@ class Engine:
                 return self.machines.do(item, now)
 
     def flush(self, now: Now) -> list[Effect]:
-        """The end of a batch: seal the open group, push what is new, compare when it is quiet."""
+        """End a batch: seal the open group, broadcast new entries, run anti-entropy if idle."""
         again = self.replica.say_again(self.reconcile.equal_peers, now)
         effects = again + self.replica.seal() + self._push(now)
         if self.replica.held.has_cut:
@@ -181,7 +181,7 @@ class Engine:
         return effects
 
     def committed(self) -> None:
-        """The records of the batch are on disk."""
+        """Note that the batch's records are on disk."""
         self.replica.held.committed()
 
     @property
@@ -207,7 +207,7 @@ class Engine:
         return effects
 
     def status(self, now: Now, heard_ms: Mapping[int, int] | None = None) -> dict[str, object]:
-        """What is known now by measuring; *heard_ms*: when anything came on a link, if known."""
+        """Return the measured status. *heard_ms* gives the last activity on each link, if known."""
         syncs, peers, said = self.reconcile.status(), self.membership.peers_view(), self.farewells
         links = heard_at(self.links, heard_ms or {})
         syncs = able_alone(syncs, self.machines.lending.owed(now))
@@ -238,7 +238,7 @@ class Engine:
         return self.reconcile.drained(item.link, now)
 
     def _forget(self, link: int) -> None:
-        """A link that is on its way out: nothing that still comes on it is looked at."""
+        """Forget a closing link, so that further messages on it are ignored."""
         self.links.pop(link, None)
         self.unheard.heard(link)
         self.broadcast.closed(link)
@@ -284,7 +284,9 @@ class Engine:
         self._forget(link)
         if message.code != GoodbyeCode.SHUTTING_DOWN:
             self.membership.refused(link)
-        if state.hello is not None:  # Who knows the mesh's id may call; a member is believed.
+        if (
+            state.hello is not None
+        ):  # Anyone who knows the mesh id can connect; only members are trusted.
             said = (state.peer, message.code, message.text)
             self.farewells = [*self.farewells, said][-_FAREWELLS_MAX:]
         fields = (*state.names(), ("code", message.code), ("reason", message.text))
@@ -301,7 +303,7 @@ class Engine:
                 effects = self._take_in(chain, now, link)[1]
                 if link not in self.links:
                     return effects
-                # Only now that it is held can it show that the log of its join key has forked.
+                # Check again: the stored chain may reveal that the join key's log has forked.
                 hellos.check(hello, replica=self.replica, caller=caller, now=now)
         except Refused as refused:
             return effects + self._refuse(link, refused.code, refused.text)
@@ -361,10 +363,10 @@ class Engine:
     def _take_in(
         self, batch: Sequence[bytes], now: Now, link: int | None, hops: int | None = None
     ) -> tuple[Outcome, list[Effect]]:
-        """Show entries to the replica and push on what it took."""
+        """Pass entries to the replica and broadcast those that it accepts."""
         outcome, effects, offence = self.replica.receive(batch, now)
         if outcome.held or outcome.brought:
-            # Own ones come back to a home that was put back: how far they had left it says anew.
+            # A restored home is getting its own entries back, so update the sent mark.
             effects += self._mark_sent() if outcome.own_branch else []
             effects += self.broadcast.new_entries(outcome.held, link, now, hops, outcome.brought)
             self.machines.beats.held(outcome.held, now)
@@ -375,7 +377,7 @@ class Engine:
         return outcome, effects + self._let_go(outcome.settled, now)
 
     def _let_go(self, settled: Collection[tuple[NodeKey, int]], now: Now) -> list[Effect]:
-        """A fork of an authority log, a revocation, or time has ended memberships: refuse those."""
+        """Close links whose membership ended through an authority fork, revocation or expiry."""
         effects: list[Effect] = []
         for link, void in peer_exchange.departed(self.links, self.replica, settled, now):
             effects += self._refuse(link, GoodbyeCode.NOT_A_MEMBER, void)
@@ -383,13 +385,13 @@ class Engine:
 
     def _push(self, now: Now) -> list[Effect]:
         fresh = self.replica.take_fresh()
-        # A home that peers know to be behind would spread the fork that a new key can still avoid.
+        # Sending from a home known to be stale would spread a fork that a new key can still avoid.
         if not fresh or self.replica.writer.blocked:
             return []
         return self._mark_sent() + self.broadcast.new_entries(fresh, None, now)
 
     def _mark_sent(self) -> list[Effect]:
-        """Before an own entry may leave: how far it may have left is on disk."""
+        """Persist how far this node's logs may have been sent, before any entry leaves."""
         heads = self.replica.port.own_heads(self.replica.author)
         if heads == self.sent or not any(state.hello for state in self.links.values()):
             return []

@@ -1,11 +1,11 @@
 """
-The hello: what a node says first on a link, and what it asks of a peer before it believes it.
+The hello: the first message on a link, which proves that its sender is a member.
 
-The channel has shown that the peer holds its key. The hello shows that the key is a member's: by a
-chain of grants from genesis, which is checked by its bytes alone, so that a member who joined
-elsewhere is known at once. A ticket's bearer also proves, over this very handshake, that it holds
-the join key; whoever admits it looks at the clock and at the uses, once. A member whose ticket has
-expired since shows the inviter's pin instead.
+The channel has already proved that the peer owns its key. The hello adds a chain of grants from the
+genesis to that key. The chain is self-contained, so a member that joined through another node is
+accepted immediately. The bearer of a ticket also signs this handshake with the join key, and the
+admitting node checks the ticket's expiry and use count once. A member whose ticket has since
+expired presents the inviter's pin instead.
 """
 
 from __future__ import annotations
@@ -62,11 +62,12 @@ FEATURES: Final = (
     | FEATURE_CONFIRM
     | FEATURE_PROGRESS
 )
-#: The ticket's chain as this node has kept it; a chain is at most nine entries.
+#: Size of the stored ticket chain, which has at most nine entries.
 _CHAIN_BYTES_MAX: Final = 64 * 1024
-#: A hello comes within this time, whatever else is said, in ms. A guess: as the first message.
+#: Time allowed for the hello, in ms, regardless of other traffic. An estimate: the same as for the
+#: first message.
 HELLO_MS_MAX: Final = 15_000
-#: Of a hello, which has its own bound; the rest of it is some 4 KiB at most.
+#: Space for the chain in a hello. The other fields take at most about 4 KiB.
 _SHOWN_BYTES_MAX: Final = HELLO_BYTES_MAX - 8 * 1024
 _EXPIRED: Final = "your grant has expired: ask for a new one"
 
@@ -75,25 +76,25 @@ NO_HELLO: Final = f"no hello within {HELLO_MS_MAX // 1000} s"
 
 @define
 class Unheard:
-    """Links whose peers have said no hello yet, with the time that each of them has for it."""
+    """Links that are still waiting for the peer's hello, with their deadlines."""
 
-    #: By link in monotonic ms, ascending, since all have as long.
+    #: Deadline per link, in monotonic ms. Ascending, because the timeout is constant.
     _due_ms: dict[int, int] = field(factory=dict)
 
     def opened(self, link: int, now: Now) -> None:
         self._due_ms[link] = now.mono_ms + HELLO_MS_MAX
 
     def heard(self, link: int) -> None:
-        """It has said hello, or is gone."""
+        """Stop waiting on a link that has sent its hello or closed."""
         self._due_ms.pop(link, None)
 
     @property
     def deadline(self) -> int | None:
-        """When the first of them is overdue, in monotonic ms."""
+        """The earliest deadline, in monotonic ms."""
         return next(iter(self._due_ms.values()), None)
 
     def overdue(self, now: Now) -> list[int]:
-        """Who has had all its time. Not for a tick: a hello may wait behind it for a slow disk."""
+        """Return the timed-out links. Not for ticks: a slow disk may queue a hello behind one."""
         due = self.deadline
         if due is None or due > now.mono_ms:
             return []
@@ -101,7 +102,7 @@ class Unheard:
 
 
 class Refused(Exception):
-    """Why a link ends before it begins; `text` is for the peer's people."""
+    """A peer was refused during the hello. `text` is sent to it for its operator."""
 
     def __init__(self, code: GoodbyeCode, text: str) -> None:
         super().__init__(text)
@@ -111,25 +112,25 @@ class Refused(Exception):
 
 @frozen
 class EngineConfig:
-    """What a node says of itself. `listen` are the addresses that peers may dial."""
+    """The settings that a node announces. Peers can dial the `listen` addresses."""
 
     name: str
     region: str = ""
     listen: tuple[Address, ...] = ()
     software: str = "worknode-mesh"
-    #: How often it says that it is alive; 0: never.
+    #: Heartbeat interval; 0 disables heartbeats.
     beat_ms: int = BEAT_MS
-    #: Whether it links with as many as it needs, and not with all that it is told of.
+    #: Whether to keep only the links that are needed, instead of one to every known peer.
     chooses_links: bool = True
 
     def moved_to(self, listen: tuple[Address, ...] | None) -> EngineConfig:
-        """The same at other addresses; None: where it was."""
+        """Return a copy with other listen addresses. None keeps the current ones."""
         return self if listen is None else evolve(self, listen=listen)
 
 
 @frozen
 class Caller:
-    """Who speaks on a link: the key that the channel has shown, and on which handshake."""
+    """The remote end of a link: its authenticated key and the handshake."""
 
     key: NodeKey
     handshake_hash: bytes
@@ -137,7 +138,7 @@ class Caller:
 
 @frozen
 class Evidence:
-    """What a chain shows by its bytes: whose it is, and the join grant that it came by, if any."""
+    """What a chain proves on its own: its holder, and its join grant if it has one."""
 
     entries: tuple[Entry, ...]
     member: Entry | None
@@ -153,7 +154,7 @@ def say(
     config: EngineConfig,
     now: Now,
 ) -> Hello:
-    """This node's hello to the caller, or to whom it calls."""
+    """Build this node's hello for an incoming or outgoing link."""
     signature = b""
     join = join_signer(reader)
     if join is not None:
@@ -183,7 +184,7 @@ def say(
 
 
 def chain_of(replica: Replica, reader: LogReader) -> tuple[bytes, ...]:
-    """The chain to this node's own key: from the ledger once it is held, else the ticket's."""
+    """Return the chain to this node's key: from the ledger if stored, else from the ticket."""
     held = replica.own_chain()
     if held:
         return held if _fits(held) else _shorter(replica)
@@ -200,23 +201,23 @@ def _fits(chain: tuple[bytes, ...]) -> bool:
 
 
 def _shorter(replica: Replica) -> tuple[bytes, ...]:
-    """Anybody may sign a grant that is long, and a pin may confirm many members at once."""
+    """Return a chain that fits a hello. Grants can be long, and a pin can cover many members."""
     leaves = replica.writer.standing.memberships()
     return next(filter(_fits, map(replica.port.chain_of, leaves)), ())
 
 
 def join_signer(reader: LogReader) -> SeedSigner | None:
-    """The join key by which this node was admitted, None for a founder."""
+    """Return the join key that admitted this node, or None for a founder."""
     seed = reader.meta("join_seed")
     return None if seed is None else SeedSigner(seed)
 
 
 def check(hello: Hello, *, replica: Replica, caller: Caller, now: Now) -> tuple[bytes, ...]:
     """
-    Whether the caller may be talked to; the entries of its chain that are worth taking in.
+    Verify the caller's membership and return the entries of its chain that are worth storing.
 
     Raises:
-        Refused: With the code and the sentence for its goodbye.
+        Refused: With the code and text for the goodbye message.
     """
     if hello.proto_min > PROTO_MAX or hello.proto_max < PROTO_MIN:
         raise Refused(
@@ -240,9 +241,9 @@ def check(hello: Hello, *, replica: Replica, caller: Caller, now: Now) -> tuple[
 
 def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
     """
-    Whether a grant that counts lets *key* replicate this mesh now.
+    Whether a valid grant currently lets *key* replicate this mesh.
 
-    A join key is no member: it may admit one, and nothing else.
+    A join key is not a member: it can only admit one.
     """
     ledger = replica.held.ledger
     return ledger.leads(key) or ledger.member_until(key) > now.wall_ms
@@ -250,10 +251,10 @@ def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
 
 def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     """
-    What the caller, *key*, states of this node's own logs.
+    Check the heads that the caller, *key*, reports for this node's own logs.
 
     Raises:
-        Refused: It holds more of them than this node does, or states what nobody has signed.
+        Refused: The caller has more of the logs than this node, or reports an unsigned head.
     """
     offence = replica.check_heads(hello.your_heads, key)
     if offence == RESTORED:
@@ -264,7 +265,7 @@ def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
 
 
 def why_void(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
-    """Why somebody who has been let in is no member any more; empty while it is one."""
+    """Return why an admitted peer is no longer a member, or an empty string if it still is."""
     if is_member(replica, key, now):
         return ""
     ledger = replica.held.ledger
@@ -273,12 +274,12 @@ def why_void(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
     cuts = (cut for act in ledger.grants_held(key) for cut in ledger.cuts_of(act.id))
     if (cut := next(cuts, None)) is not None:
         return revoked_by(ledger, cut)
-    # The chain of somebody who was a member was not looked at: it may be another's, garbage, none.
+    # A known member's chain was never checked, so it may be missing, malformed or another key's.
     try:
         chain = hello.join.chain if hello.join is not None else ()
         evidence = read_chain(chain, replica, key)
     except Refused as refused:
-        # What counts of its grants does not let it in any more.
+        # Any grants that are still valid no longer admit it.
         return _EXPIRED if replica.held.ledger.grants_to(key) else refused.text
     if evidence.grant is not None and evidence.grant.exp_ms <= now.wall_ms:
         return _EXPIRED
@@ -286,7 +287,7 @@ def why_void(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
 
 
 def _void_link(entries: tuple[Entry, ...], replica: Replica) -> str:
-    """A link that is held and void admits nobody, however good its bytes are."""
+    """Return why the ledger rejects a grant in the chain, however well-formed; empty if none."""
     for entry in entries:
         if replica.held.ledger.grant(entry.id) is not None:
             verdict, reason = replica.held.ledger.judge(entry.header, entry.id)
@@ -299,10 +300,10 @@ def _void_link(entries: tuple[Entry, ...], replica: Replica) -> str:
 
 def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evidence:
     """
-    Check a chain by its bytes: signatures, attenuation, audience. Cost: 55 µs for each entry.
+    Verify a chain on its own: signatures, attenuation and audience. Cost: 55 µs per entry.
 
     Raises:
-        Refused: It does not lead from this mesh's genesis to *peer*.
+        Refused: The chain does not lead from this mesh's genesis to *peer*.
     """
     notary = replica.admission.notary
     try:
@@ -346,7 +347,7 @@ def _follow(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> Eviden
 def _check_use(
     evidence: Evidence, signature: bytes, replica: Replica, caller: Caller, now: Now
 ) -> None:
-    """A first use of a ticket, as whoever admits it must look at it."""
+    """Check the first use of a ticket, as the admitting node."""
     member, join_grant = evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None
@@ -376,7 +377,7 @@ def _check_use(
 
 
 def _is_pinned(evidence: Evidence) -> bool:
-    """Whether the chain ends with the inviter's pin of this very use."""
+    """Whether the chain ends with the inviter's pin of this use of the ticket."""
     last, member, join_grant = evidence.entries[-1], evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None

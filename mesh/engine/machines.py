@@ -1,7 +1,7 @@
 """
-The machines beside the flow of entries: a list of them, told the same by the engine.
+The peer protocols other than entry replication, driven uniformly by the engine.
 
-A new one is a `LinkMachine` that `Machines.of` makes, and a row for its messages in
+To add one, implement `LinkMachine`, create it in `Machines.of`, and register its messages in
 `mesh.engine.wire`.
 """
 
@@ -44,7 +44,7 @@ from mesh.worknode.voters import named
 
 @frozen
 class Machines:
-    """All of them, in the order in which they are told; some are asked by name as well."""
+    """The state machines in notification order. Some are also accessible by name."""
 
     all: tuple[LinkMachine, ...]
     beats: Beats
@@ -57,7 +57,7 @@ class Machines:
     def of(
         cls, replica: Replica, reader: LogReader, membership: Membership, config: EngineConfig
     ) -> Machines:
-        """Those of one node."""
+        """Create the state machines of one node."""
         beats = Beats(
             mesh_id=replica.mesh_id,
             signer=replica.signer,
@@ -77,7 +77,7 @@ class Machines:
             beat_ms=config.beat_ms,
             chooses=FEATURE_BEATS,
         )
-        # Beats tell whom there is to choose among.
+        # Link selection learns its candidates from heartbeats.
         is_choosing = config.chooses_links and config.beat_ms > 0
         if is_choosing:
             membership.choose = views.choose
@@ -110,7 +110,7 @@ class Machines:
     def do(
         self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
     ) -> list[Effect]:
-        """What this node itself wants of one of them."""
+        """Route a local request to its state machine."""
         if isinstance(item, FileInput):
             return self.files.local(item, now)
         match item:
@@ -124,26 +124,26 @@ class Machines:
                 return self.voting.decide(item, now)
 
     def ready(self, link: int, key: NodeKey, hello: Hello, now: Now) -> list[Effect]:
-        """The hello of *key* was accepted."""
+        """Notify all state machines that the hello of *key* was accepted."""
         peer = Peer(key, hello.features, hello.addresses, hello.region)
         return [effect for machine in self.all for effect in machine.ready(link, peer, now)]
 
     def closed(self, link: int) -> None:
-        """The link is gone; it may never have been ready."""
+        """Notify all state machines of a closed link, which may never have been ready."""
         for machine in self.all:
             machine.closed(link)
 
     def hear(self, message: object) -> bool:
-        """Whether it is for one of them."""
+        """Whether one of the state machines handles this message."""
         return any(isinstance(message, machine.hears) for machine in self.all)
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:
-        """What comes of a message that they hear. Raises ProtocolViolation."""
+        """Route a message to its state machine. Raises ProtocolViolation."""
         machine = next(each for each in self.all if isinstance(message, each.hears))
         return machine.handle(link, message, now)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Time has passed, or what is held has changed."""
+        """Do any work that is due after time has passed or the replica has changed."""
         return [effect for machine in self.all for effect in machine.tick(now)]
 
     @property
@@ -154,20 +154,20 @@ class Machines:
 
 
 def _is_over(replica: Replica, held: Held) -> bool:
-    """Whether the log shows that a holder has let go: it gave back, finished, or was relieved."""
+    """Whether the log shows that a claim has ended: released, finished or taken over."""
     store = replica.store
     record, course = store.worknodes.get(held.node), store.course(held.node)
-    # Its attempts are counted on from those that others have let it make before.
+    # Attempt numbers continue from those that earlier voters granted.
     bases = [] if record is None else [s.base for s in record.seats if s.lot == held.lot]
     claim = course.claims.get((held.holder, bases[0] + held.index)) if bases else None
     if claim is None or claim is course.holder:
         return False
-    # Who claims what has ended may have seen that it is open again, which is not here yet.
+    # A claim on an ended task may follow a reopening that has not arrived here yet.
     return not (course.is_ended and claim.at in course.late)
 
 
 def _may_claim(replica: Replica, author: NodeKey, ask: Ask) -> bool:
-    """Whether a claim of *author* would count, and the lot is that of the task which he names."""
+    """Whether a claim by *author* would be valid, and the lot matches the named task."""
     claim = Op(OP_CLAIM, 0, ask.node, (), Claim(1, 0))
     return _is_its_lot(replica, ask) and would_count(replica, author, claim)
 
@@ -178,17 +178,17 @@ def _is_its_lot(replica: Replica, ask: Ask | AskSuccession) -> bool:
 
 
 def _may_leave(replica: Replica, ask: AskSuccession) -> bool:
-    """Whether the lot is the task's, and the voters asked for are those named for it now."""
+    """Whether the lot matches the task, and the requested voters are its configured ones."""
     try:
         read_voters(ask.keys)
     except FormError:
-        # Nobody could decide about it any more.
+        # The task would become permanently undecidable.
         return False
     return _is_its_lot(replica, ask) and named(replica.store, ask.node)[1] == ask.keys
 
 
 def _may_change(replica: Replica, author: NodeKey, ask: AskChange) -> bool:
-    """Whether the field is for these voters to decide, and a write of *author* would count."""
+    """Whether these voters decide the field, and a write by *author* would be valid."""
     try:
         check_change(ask)
     except FormError:
@@ -204,7 +204,7 @@ def _may_change(replica: Replica, author: NodeKey, ask: AskChange) -> bool:
 
 
 def _decided(replica: Replica, ask: AskChange) -> int:
-    """The last decision about a field that is in the log; `INT_MAX` if others decide now."""
+    """Return the field's last decision in the log, or `INT_MAX` if other voters now decide."""
     store, name = replica.store, ask.name.decode()
     level = level_of(store, ask.node, name)
     if level is None or level.voters is None or level.voters.lot != ask.lot:

@@ -1,10 +1,9 @@
 """
-Acquaintance: nodes tell one another where the others say that they may be dialled.
+Peer exchange: nodes share the listen addresses of their other peers.
 
-Two nodes that joined by the same member would otherwise know nobody but that member, and could not
-meet while it is away. What is told is what each peer said of itself in its hello; who hears of a
-node believes it only of members, and dials it like any address: whoever answers must hold the key.
-Who is no member any more is no acquaintance either.
+Without it, two nodes that joined through the same member could not connect while that member is
+offline. A node forwards the addresses from each peer's hello. The receiver accepts them only for
+current members and treats them as hints: the node that answers must prove that it owns the key.
 """
 
 from __future__ import annotations
@@ -28,29 +27,29 @@ from mesh.gossip.messages import Goodbye, GoodbyeCode, Message, Peers, Push, Tol
 from mesh.gossip.tree import put
 from mesh.replica.replica import Replica
 
-#: How much of the log that has its revocation somebody who was put out is shown: it may lack what
-#: stands before. A guess: the invitations and sessions of a busy day.
+#: Entries of the revoker's log sent to a revoked peer, which may lack those before the revocation.
+#: An estimate: the invitations and sessions of a busy day.
 SHOWN_ENTRIES_MAX: Final = 64
 SHOWN_BYTES_MAX: Final = 256 * 1024
 
 
 @define
 class Acquaintance:
-    """What the peer of one link has told of others."""
+    """The peer exchange state of one link."""
 
     peer: Peer
-    #: Members that it has told of since `told_ms`.
+    #: Number of members that the peer has announced since `told_ms`.
     told: int = 0
     told_ms: int = 0
-    #: Where those listen who are not known to be members yet, or were too many; ≤ PEERS_TOLD_MAX.
+    #: Addresses of nodes not yet known as members, or over the rate limit; ≤ PEERS_TOLD_MAX.
     unmet: dict[NodeKey, tuple[Address, ...]] = field(factory=dict)
-    #: When it is looked at again whether they are.
+    #: When to check those nodes again.
     recall_ms: int = 0
 
 
 @define
 class Introductions:
-    """Tells peers of each other, and hears of others from them."""
+    """Announces peers to each other and receives their announcements."""
 
     membership: Membership
     replica: Replica
@@ -58,11 +57,11 @@ class Introductions:
     links: dict[int, Acquaintance] = field(factory=dict)
 
     hears: tuple[type, ...] = (Peers,)
-    #: Whoever waits is looked for when anything else is due.
+    #: No deadline of its own: deferred announcements are checked on other ticks.
     deadline: int | None = None
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - as declared
-        """Tell the new peer of the others, and these of it."""
+        """Announce the other peers to the new one, and the new one to them."""
         others = {
             other: known.peer
             for other, known in sorted(self.links.items())
@@ -84,9 +83,9 @@ class Introductions:
 
     def handle(self, link: int, message: Peers, now: Now) -> list[Effect]:
         """
-        A peer names others: those that are members may be dialled, so many in a while.
+        Accept announced members as dial targets, subject to a rate limit.
 
-        Whoever has just joined knows no member yet, and nobody knows it: see `tick`.
+        A node that has just joined knows no members and is known to none; `tick` handles that.
         """
         known = self.links[link]
         for told in message.peers:
@@ -95,7 +94,7 @@ class Introductions:
         return self._learn(known, now)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Whom a peer has told of too early, or with too many others, may be dialled now."""
+        """Retry announcements that arrived too early or exceeded the rate limit."""
         effects: list[Effect] = []
         for known in self.links.values():
             if known.unmet and now.mono_ms >= known.recall_ms:
@@ -125,9 +124,9 @@ def farewell(
     text: str,
 ) -> list[Effect]:
     """
-    The end of a link: its peer is told why, and whoever was put out is shown by whom.
+    Close a link with a reason, first sending a revoked peer its revocation.
 
-    Nobody else will tell it any more, and its own people are to find it in its own log.
+    No other node will sync with that peer again, and its operator needs the entry in its log.
     """
     effects: list[Effect] = []
     if state is not None and code == GoodbyeCode.NOT_A_MEMBER:
@@ -151,10 +150,10 @@ def departed(
     links: Mapping[int, LinkState], replica: Replica, settled: Collection[LaneKey], now: Now
 ) -> list[tuple[int, str]]:
     """
-    Links whose peer is no member any more, and why; ascending.
+    Return the links whose peer is no longer a member, with the reason, ascending.
 
-    Each link is looked at every `REPAIR_INTERVAL_MS`, since a grant ends without a word, and all
-    of them at once when a revocation has come, or the fork of an authority log is *settled* anew.
+    Grants expire silently, so each link is checked every `REPAIR_INTERVAL_MS`. All links are
+    checked at once after a revocation, or when a fork of an authority log is *settled* again.
     """
     at_once = replica.held.had_cut() or any(lane == LANE_AUTHORITY for _, lane in settled)
     found = []

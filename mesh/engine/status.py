@@ -1,8 +1,8 @@
 """
-Status: what one node has measured, as plain values for its doors.
+Node status: measurements as plain values for the interfaces.
 
-Nothing here is a guess: what was not measured is None, and "in sync" means that frontier roots were
-exchanged with that peer and were equal, and nothing has moved here since (P6).
+Nothing is estimated. An unmeasured value is None, and "in sync" means that the frontier roots
+exchanged with that peer were equal and nothing has changed locally since.
 """
 
 from __future__ import annotations
@@ -33,73 +33,73 @@ from mesh.swarm.heartbeats import FEATURE_BEATS
 from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.text import iso
 
-#: Revocations that a status names.
+#: Revocations listed in a status.
 REVOCATIONS_TOLD_MAX: Final = 8
-#: Of a handshake's hash, so that both ends' logs and statuses name a link alike.
+#: Length of the handshake hash prefix that identifies a link at both ends.
 LINK_NAME_BYTES: Final = 8
-#: By how much a clock must have been set for peers to be told, in ms. A guess: far below what is
-#: called wrong, far above what a clock that is kept right moves by.
+#: Smallest clock adjustment that is reported to peers, in ms. An estimate: far below the skew
+#: warning, and far above the corrections of a synchronized clock.
 CLOCK_SET_MS_MIN: Final = 1_000
 
 
 @define
 class LinkState:
-    """One authenticated channel; `hello` is None until the peer has said it and was believed."""
+    """One authenticated channel. `hello` is None until the peer's hello has been accepted."""
 
     peer: NodeKey
     outbound: bool
     address: Address | None
     handshake_hash: bytes
     hello: Hello | None = None
-    #: What the peer's wall clock showed at this node's monotonic 0, by what it said last.
+    #: The peer's wall clock at this node's monotonic time 0, from its latest report.
     peer_began_ms: int = 0
-    #: The same of this node's own, by what the peer was told last.
+    #: The same for this node's wall clock, as last reported to the peer.
     own_began_ms: int = 0
     rtt_ms: float | None = None
     heard_ms: int = 0
-    #: When it is looked at again whether the peer is a member still.
+    #: When to check the peer's membership again.
     looked_ms: int = 0
 
     @classmethod
     def opened(cls, item: LinkOpened, now: Now) -> LinkState:
-        """That of a channel that is up."""
+        """Return the state of a newly opened channel."""
         state = cls(item.peer, item.outbound, item.address, item.handshake_hash)
         state.heard_ms, state.own_began_ms = now.mono_ms, now.wall_ms - now.mono_ms
         return state
 
     def greeted(self, hello: Hello, now: Now) -> list[Effect]:
-        """The peer's hello is accepted."""
+        """Record the peer's accepted hello."""
         self.hello = hello
         return self.hear_clock(hello.wall_ms, now)
 
     def hear_clock(self, wall_ms: int, now: Now) -> list[Effect]:
-        """The peer says what its clock shows; a line for the operator if it is far off."""
+        """Record the peer's clock, and log a warning if the skew is large."""
         self.peer_began_ms = wall_ms - now.mono_ms
         if abs(skew_ms := self.skew_ms(now)) <= SKEW_MS_MAX:
             return []
         return [Log("warning", "clock.differs", (("peer", self.peer.hex()), ("skew_ms", skew_ms)))]
 
     def skew_ms(self, now: Now) -> int:
-        """The peer's clock less this one, whichever was set since they last spoke of it."""
+        """Return the peer's clock minus this node's, allowing for later local adjustments."""
         return self.peer_began_ms - (now.wall_ms - now.mono_ms)
 
     def measured(self, rtt_ms: float, now: Now) -> Clock | None:
-        """A heart-beat came back; what the peer is to be told if this node's clock was set."""
+        """Record a round trip. Return a message for the peer if this node's clock was adjusted."""
         self.rtt_ms, self.heard_ms = rtt_ms, now.mono_ms
         began_ms = now.wall_ms - now.mono_ms
-        # Compared with what was told last, so that small steps add up.
+        # Compare with the last reported value, so that small adjustments accumulate.
         if abs(began_ms - self.own_began_ms) < CLOCK_SET_MS_MIN:
             return None
         self.own_began_ms = began_ms
         return Clock(max(now.wall_ms, 0))
 
     def names(self) -> tuple[tuple[str, object], ...]:
-        """What a line of the log names it by, the same on both ends."""
+        """The log fields that identify this link at both ends."""
         return ("link", self.handshake_hash[:LINK_NAME_BYTES]), ("peer", self.peer)
 
 
 def heard_at(links: Mapping[int, LinkState], heard_ms: Mapping[int, int]) -> dict[int, LinkState]:
-    """The same links; heart-beats, which no engine hears of, count as well."""
+    """Return the links with activity times that include keepalives, which bypass the engine."""
     return {
         link: evolve(state, heard_ms=max(state.heard_ms, heard_ms.get(link, 0)))
         for link, state in links.items()
@@ -107,7 +107,7 @@ def heard_at(links: Mapping[int, LinkState], heard_ms: Mapping[int, int]) -> dic
 
 
 def able_alone(syncs: Iterable[LinkSync], owed: Collection[NodeKey]) -> tuple[LinkSync, ...]:
-    """The same: who is *owed* the log holds everything by its own word, and could not go on."""
+    """Adjust the sync states: a peer still *owed* the log reports all entries but lacks them."""
     return tuple(evolve(each, in_sync=each.in_sync and each.peer not in owed) for each in syncs)
 
 
@@ -120,11 +120,11 @@ def status_of(
     farewells: Sequence[tuple[NodeKey, int, str]],
     now: Now,
 ) -> dict[str, object]:
-    """The node's own view of itself and of its peers; keys as users and scripts rely on them."""
+    """Return the node's view of itself and its peers. Scripts rely on the keys."""
     counts = replica.counts()
     members = frozenset(replica.held.ledger.members())
     is_member = replica.author in members
-    # Who is no member is no peer; but whoever is none itself cannot tell who is.
+    # Non-members are not peers, but a node that is not a member cannot tell who is.
     known = [view for view in peers if view.node and (view.node in members or not is_member)]
     skews = [state.skew_ms(now) for state in links.values() if state.hello is not None]
     return {
@@ -146,7 +146,7 @@ def status_of(
         "dials": _dials(view for view in peers if view not in known),
         "members": len(current_members(replica, {view.node for view in known})),
         "member": is_member,
-        # Of who is not (yet) a member nobody can say whether its use of a ticket is confirmed.
+        # Only for a member is it known whether its use of the ticket is confirmed.
         "provisional": replica.held.ledger.join_keys.provisional(replica.author)
         if is_member
         else None,
@@ -174,14 +174,14 @@ def status_of(
 
 
 def _lent(replica: Replica) -> dict[str, object]:
-    """What was lent and is not checked, and from whom the log of it is still to come."""
+    """Return how much bootstrap data is unverified, and which peer is still sending the log."""
     held = replica.held
     said = held.reader.meta(META_BEHIND) if held.is_behind else None
     return {"lent": held.lent_n, "lent_by": (said or b"")[:PUBLIC_BYTES].hex()}
 
 
 def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[str, object]]:
-    """Whom the last revocations put out, the latest first."""
+    """Return the subjects of the latest revocations, newest first."""
     ledger = replica.held.ledger
     links, named = ledger.links, {}
     if (rotation := ledger.rotation) is not None:
@@ -192,11 +192,11 @@ def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[st
         grant = target.grant if target is not None else None
         if target is None or grant is None:
             continue
-        # A ticket's grant is to its key: whoever came by it is meant.
+        # A ticket's grant names the join key; report the members that joined with it.
         made = (below.grant for below in links.made_by(target.id) if below.grant is not None)
         whom = next(made, grant).audience if grant.akind == JOIN else grant.audience
         session = session_of(grant)
-        # Who had several grants lost each by an entry of its own, or has others left.
+        # A member with several grants has one revocation for each, or still has some.
         if (whom, session) not in named and (session or whom not in members):
             named[whom, session] = _put_out(replica, whom, act, grant.label, is_agent=bool(session))
         if len(named) == REVOCATIONS_TOLD_MAX:
@@ -220,7 +220,7 @@ def _put_out(
 
 
 def _median(values: list[int]) -> int | None:
-    # Of the standard library it would cost every node half a MiB.
+    # Importing `statistics` would cost every node half a MiB.
     ordered, middle = sorted(values), len(values) // 2
     if not ordered:
         return None
@@ -228,7 +228,7 @@ def _median(values: list[int]) -> int | None:
 
 
 def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
-    """Who forked which log where, and what does not count for it. Cost: O(entries behind it)."""
+    """Describe a fork: author, lane, position and invalid entries. Cost: O(entries after it)."""
     held, table = replica.held.ledger.lane(author, lane), replica.table
     assert held is not None and held.fork_seq is not None, "a lane that has forked"
     numbers = (table.number[entry_id] for _, entry_id in held.held_from(held.fork_seq))
@@ -269,7 +269,7 @@ def _peers(
             software=state.hello.software,
             link=state.handshake_hash[:LINK_NAME_BYTES].hex(),
         )
-        # Who has dialled in says where it is now; what else is known of it may be long past.
+        # An inbound peer's hello has its current address; stored ones may be stale.
         where = state.address or next(iter(state.hello.addresses), None)
         if where is not None:
             row["address"] = _text_of(where)
@@ -277,7 +277,7 @@ def _peers(
 
 
 def _outdated(replica: Replica, links: Iterable[LinkState]) -> list[dict[str, str]]:
-    """Peers whose version sees no claims and no revocations, and passes no beats on."""
+    """Return the peers whose version ignores claims and revocations and relays no heartbeats."""
     old = {
         state.peer: state.hello.name or replica.label(state.peer)
         for state in links
@@ -287,7 +287,7 @@ def _outdated(replica: Replica, links: Iterable[LinkState]) -> list[dict[str, st
 
 
 def _dials(peers: Iterable[PeerView]) -> list[dict[str, object]]:
-    """Addresses that are tried, and behind which nobody or a stranger (`node_id`) was met."""
+    """Return the dialled addresses where no node, or an unexpected one (`node_id`), answered."""
     return [
         {
             "address": _text_of(address),

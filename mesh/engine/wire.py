@@ -1,9 +1,9 @@
 """
-The one table of peer messages: tag ↔ class, and the form of every field.
+The registry of peer messages: their tags, classes and field encodings.
 
-A message is one canonical MessagePack array, [tag, fields…]. A known tag with any other form is a
-`ProtocolViolation`; an unknown tag is `Unknown`, which a node ignores: the version range and the
-feature bits of the hello decide who may send what.
+A message is one canonical MessagePack array, [tag, fields…]. A known tag with malformed fields is a
+`ProtocolViolation`. An unknown tag decodes to `Unknown` and is ignored; the hello's version range
+and feature bits determine which messages a peer may send.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ from mesh.transfer.messages import (
 
 __all__ = ["TAGS", "Message", "Unknown", "decode_message", "encode_message"]
 
-#: All that peers say to each other.
+#: Every peer message.
 Message = (
     GossipMessage
     | Beat
@@ -110,7 +110,7 @@ Message = (
 
 @frozen
 class Unknown:
-    """A message of a later version."""
+    """A message from a newer protocol version."""
 
     tag: int
 
@@ -147,7 +147,7 @@ def _join(value: Value) -> Join | None:
 
 
 def _addresses(value: Value) -> tuple[Address, ...]:
-    """The first of them, which are the best; a machine with more is as good a peer."""
+    """Decode the first, preferred addresses. Extra ones are ignored rather than rejected."""
     listed = array(value, "addresses", most=limits.ADDRESSES_HEARD_MAX)
     return tuple(map(_address, listed))[:ADDRESSES_MAX]
 
@@ -367,11 +367,11 @@ def _read_beat(fields: Fields) -> Beat:
 
 
 def _plain(message: Message) -> Fields:
-    # The fields of most messages are values of the format already, in the order of the class.
+    # Most messages have fields that are already wire values, in declaration order.
     return astuple(message, recurse=False)
 
 
-#: Tag, class, what writes the fields, what reads them.
+#: Tag, class, field encoder, field decoder.
 _TABLE: Final[
     tuple[tuple[int, type, Callable[[Any], Fields], Callable[[Fields], Message]], ...]
 ] = (
@@ -412,16 +412,16 @@ _READERS: Final = {tag: read for tag, _, _, read in _TABLE}
 
 
 def encode_message(message: Message) -> bytes:
-    """The bytes of *message*, ready for a channel."""
+    """Encode *message* for a channel."""
     return encode((TAGS[type(message)], *_WRITERS[type(message)](message)))
 
 
 def decode_message(data: bytes, *, size_max: int) -> Message | Unknown:
     """
-    Read one message of at most *size_max* bytes.
+    Decode one message of at most *size_max* bytes.
 
     Raises:
-        ProtocolViolation: Not canonical, no tag, or a known tag with fields of another form.
+        ProtocolViolation: The data is not canonical, has no tag, or has malformed fields.
     """
     try:
         value = array(decode(data, size_max=size_max), "message", least=1, most=size_max)

@@ -1,15 +1,15 @@
 """
-Admission of an entry that a peer has sent (see docs/internals/formats/log.md).
+Admission of entries received from peers (see docs/internals/formats/log.md).
 
-    bad form, hash, size, signature   the link is closed
-    another mesh, not after its prev  refused for good, and reported
-    author not introduced             waiting room
-    gap before it                     deferred; ask from my head
-    another entry where prev should be  reported; a bisection by headers finds the fork
-    chained and introduced            held (`mesh.replica.state.entry_store`)
+    bad encoding, hash, size, signature   close the link
+    wrong mesh, or timestamp too early    reject permanently, and report
+    author has no known grant             buffer in the waiting room
+    gap before it                         defer, and request from the local head
+    a different predecessor is stored     report; bisection of headers finds the fork
+    chained, with a known author          store (`mesh.replica.state.entry_store`)
 
-Every entry that is kept anywhere has a verified signature, so a stranger cannot fill a room with
-noise under somebody else's name.
+Signatures are verified before an entry is buffered, so nobody can fill a buffer in another author's
+name.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _REFUSED: Final = {
 
 @frozen
 class Refusal:
-    """An entry that is refused for good, and why."""
+    """A permanently rejected entry and the reason."""
 
     author: NodeKey
     lane: int
@@ -55,37 +55,37 @@ class Refusal:
 
 @define
 class Outcome:
-    """What one batch of received entries came to."""
+    """The result of admitting one batch of entries."""
 
     held: list[Entry] = field(factory=list)
     records: list[Record] = field(factory=list)
-    #: Lanes with something deferred: ask from my head.
+    #: Lanes with deferred entries, to be requested from the local head.
     gaps: set[LaneKey] = field(factory=set)
-    #: Lanes in which the sender has another entry where I hold one, and the number of that place.
+    #: Lanes in which the sender has a different entry than this node, and its seq.
     mismatches: dict[LaneKey, int] = field(factory=dict)
-    #: Authors for whom no chain is held.
+    #: Authors with no stored grant chain.
     unknown: set[NodeKey] = field(factory=set)
     introduced: list[NodeKey] = field(factory=list)
     forked: list[LaneKey] = field(factory=list)
-    #: Forked lanes of which the proof or the branch that stands may be another now.
+    #: Forked lanes whose proof or winning branch may have changed.
     settled: set[LaneKey] = field(factory=set)
-    #: Data lanes that end elsewhere now, or no longer.
+    #: Data lanes whose end has moved or been lifted.
     ended: set[LaneKey] = field(factory=set)
     refused: list[Refusal] = field(factory=list)
-    #: (author, lane, seq) of each good entry of the batch that was held before or waited already.
+    #: (author, lane, seq) of each well-formed entry that was already stored or buffered.
     shown: list[tuple[NodeKey, int, int]] = field(factory=list)
-    #: The same of those that were not, and are held or wait now.
+    #: The same for entries that are newly stored or buffered.
     brought: list[tuple[NodeKey, int, int]] = field(factory=list)
-    #: A peer holds entries of this node's own log that this node has not written.
+    #: A peer has entries of this node's own log that this node did not write.
     own_branch: bool = False
 
     @property
     def parted(self) -> list[tuple[tuple[int, NodeKey], int]]:
-        """Where a peer holds other entries than this node, as reconciliation names lanes."""
+        """The positions at which a peer's lanes diverge, keyed as anti-entropy expects."""
         return sorted(((lane, author), seq) for (author, lane), seq in self.mismatches.items())
 
     def note(self, change: Change) -> None:
-        """Add what the ledger said of one entry or proof."""
+        """Merge in the ledger's result for one entry or proof."""
         self.introduced.extend(change.introduced)
         self.settled.update(change.lanes)
         self.ended.update(change.ended)
@@ -94,11 +94,11 @@ class Outcome:
 
 @define
 class Admission:
-    """The door for received entries: two rooms, a list of refusals, and what is held."""
+    """Verifies received entries, then stores, buffers or rejects them."""
 
     held: Held
     mesh_id: bytes
-    #: This node's own key: nobody else may bring a second branch of its log.
+    #: This node's key. A second branch of its own log is never accepted from a peer.
     own: NodeKey
     notary: Notary = ED25519
     deferred: Room = field(factory=lambda: Room(DEFERRED_ENTRIES_MAX, DEFERRED_BYTES_MAX))
@@ -107,14 +107,13 @@ class Admission:
 
     def receive(self, batch: Sequence[bytes], *, wall_ms: int) -> Outcome:
         """
-        Take in encoded entries, in any order, with duplicates.
+        Admit encoded entries, in any order and with duplicates.
 
         Raises:
-            ProtocolViolation: One of them is no entry of this mesh or its signature is wrong;
-                those before it in the batch are held (`outcome` of the error), the rest is not
-                looked at.
+            ProtocolViolation: An entry is malformed or has a bad signature. Earlier entries of the
+                batch are stored (see the error's `outcome`); later ones are ignored.
         """
-        # A proof, or what this node wrote itself, may have introduced somebody since.
+        # A proof or a local write may have introduced an author since the last batch.
         outcome = self.admit_newcomers(wall_ms=wall_ms)
         for data in batch:
             try:
@@ -135,10 +134,10 @@ class Admission:
 
     def receive_proof(self, first: SignedHeader, second: SignedHeader) -> Outcome:
         """
-        Take in a fork proof.
+        Admit a fork proof.
 
         Raises:
-            ProtocolViolation: It proves nothing, or a signature is wrong.
+            ProtocolViolation: The headers prove no fork, or a signature is invalid.
         """
         outcome = Outcome()
         try:
@@ -155,7 +154,7 @@ class Admission:
         return outcome
 
     def _note_parting(self, half: SignedHeader, outcome: Outcome) -> None:
-        """A proof that waits for another predecessor than is held shows an earlier fork."""
+        """Note an earlier fork if a proof's predecessor differs from the stored entry."""
         key, before = (half.header.author, half.header.lane), half.header.seq - 1
         lane = self.held.ledger.lane(*key)
         if lane is None or lane.lacks(before) or lane.holds(before, half.header.prev):
@@ -173,7 +172,7 @@ class Admission:
         )
 
     def admit_newcomers(self, *, wall_ms: int) -> Outcome:
-        """Look again at what waits of authors who were introduced since anything was admitted."""
+        """Retry the buffered entries of authors introduced since the last admission."""
         outcome = Outcome()
         self._admit(self._of_newcomers(), outcome, wall_ms)
         return outcome
@@ -186,7 +185,7 @@ class Admission:
                 queue.extend(self._of_newcomers())
 
     def _of_newcomers(self) -> list[Entry]:
-        """Take from the waiting room what it has of them, the last to be placed first."""
+        """Remove the new authors' entries from the waiting room, in reverse order of placement."""
         if not self.held.newcomers:
             return []
         authors, self.held.newcomers = self.held.newcomers, []
@@ -202,14 +201,14 @@ class Admission:
         return [self.deferred.take(entry_id) for entry_id in waiting]
 
     def _place(self, entry: Entry, outcome: Outcome, wall_ms: int) -> bool:
-        """Let one entry in where it belongs; whether it is held now and was not before."""
+        """Store, buffer or reject one entry. Return whether it is newly stored."""
         header = entry.header
         key = (header.author, header.lane)
         place = self.held.ledger.place(header, entry.id)
         if place is Place.FULL and entry.id in self.held.expected:
             place = self.held.ledger.continues(header, entry.id)
         if header.author == self.own and place is not Place.HELD:
-            # Nobody else can sign it, so this home is a copy: of this one, or this one of another.
+            # Only this node's key can sign it, so the home has been copied.
             outcome.own_branch = True
         if header.author == self.own and place in (Place.BRANCH, Place.MISMATCH):
             self.refuse(entry, "another branch of this node's own log", outcome)
@@ -237,12 +236,12 @@ class Admission:
         return False
 
     def _parts_below(self, key: LaneKey, seq: int) -> bool:
-        """Whether another entry at *seq* than is held there shows an earlier fork than is known."""
+        """Whether a conflicting entry at *seq* reveals an earlier fork than the known one."""
         lane = self.held.ledger.lane(*key)
         return lane is not None and (lane.fork_seq is None or seq < lane.fork_seq)
 
     def refuse(self, entry: Entry, reason: str, outcome: Outcome) -> None:
-        """Report an entry that will never be held."""
+        """Report a permanently rejected entry."""
         refusal = Refusal(entry.header.author, entry.header.lane, entry.header.seq, reason)
         outcome.refused.append(refusal)
         self.refusals.append(refusal)
@@ -250,7 +249,7 @@ class Admission:
 
 
 class BadEntry(ProtocolViolation):
-    """A peer sent bytes that no honest node sends; `outcome` is what had been held before them."""
+    """A peer sent data that no honest node would. `outcome` covers the entries before it."""
 
     code = "bad_entry"
 

@@ -1,4 +1,4 @@
-"""Whether a member's grants cover an operation, asked before anything is written."""
+"""Checks whether a member's grants cover an operation before it is written."""
 
 from __future__ import annotations
 

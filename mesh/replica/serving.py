@@ -1,7 +1,7 @@
 """
-What the replica shows its peers: frontier rows, ranges, headers and fork proofs.
+The replica's read side for peers: frontier rows, entry ranges, headers and fork proofs.
 
-`Serving` is the `ReplicaPort` that gossip works with. It never shows more than the required set.
+`Serving` implements the `ReplicaPort` that gossip uses. It never serves more than the required set.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from crdt.classes import define, field
 from mesh.core.errors import NotHereYet
 from mesh.replica.state.entry_store import Held
 
-#: Entries that one read looks up, whatever a peer asks for; their bytes end it long before.
+#: Entries looked up per read, whatever a peer requests. The byte budget usually ends a read first.
 _ENTRIES_AT_ONCE_MAX: Final = 4_096
 
 
 @define
 class Serving:
-    """Rows, kept in step with the ledger, and reads by (author, lane, seq)."""
+    """Frontier rows kept current with the ledger, and reads by (author, lane, seq)."""
 
     held: Held
     mesh_id: bytes
@@ -33,11 +33,11 @@ class Serving:
 
     @property
     def version(self) -> int:
-        """Grows whenever a row moves. It means nothing to a peer or after a restart."""
+        """A counter that increases when a row changes. It is local to this process."""
         return self.frontier.version
 
     def refresh(self) -> None:
-        """Take over what the ledger says now of the lanes that may have moved."""
+        """Update the rows of lanes that may have changed from the ledger."""
         if not self.held.moved:
             return
         for author, lane in sorted(self.held.moved):
@@ -45,26 +45,26 @@ class Serving:
         self.held.moved.clear()
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Frontier roots of the authority and the data lanes."""
+        """Return the frontier roots of the authority and data lanes."""
         return self.frontier.auth_root, self.frontier.data_root
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """All rows of one lane number, ascending by author."""
+        """Return all rows of one lane number, ascending by author."""
         return list(self.frontier.rows(lane))
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """Rows that moved after *version*, ascending by (lane, author)."""
+        """Return the rows that changed after *version*, ascending by (lane, author)."""
         moved = self.frontier.rows_since(version)
         return sorted(moved, key=lambda row: (row.lane, row.author))
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """One row; seq 0 when nothing is held."""
+        """Return one row. Its seq is 0 if no entry is stored."""
         row = self.frontier.row(author, lane)
         return row or FrontierRow(author, lane, 0, self.mesh_id, b"")
 
     def own_heads(self, author: NodeKey) -> tuple[int, int]:
-        """How far one author has written both lanes, required or not; 0 where nothing is held."""
-        # Asked with every input, so without a loop.
+        """Return the length of an author's two lanes, including entries that are not required."""
+        # Called for every input, so the loop is unrolled.
         ledger = self.held.ledger
         authority, data = ledger.lane(author, LANE_AUTHORITY), ledger.lane(author, LANE_DATA)
         return (
@@ -73,7 +73,7 @@ class Serving:
         )
 
     def _id_at(self, author: NodeKey, lane: int, seq: int) -> bytes | None:
-        """The id at *seq* on the branch that the row covers, else on the first held one."""
+        """Return the id at *seq* on the row's branch, or else on the first stored branch."""
         return self._ids_at(author, lane, (seq,))[0]
 
     def _ids_at(self, author: NodeKey, lane: int, seqs: Sequence[int]) -> list[bytes | None]:
@@ -82,7 +82,7 @@ class Serving:
             return [None] * len(seqs)
         path = self.held.ledger.pinned(author, lane)
         on_main = range(1, len(held) + 1)
-        # Who follows a branch asks for a few of its headers at a time: each is looked up alone.
+        # A peer following a branch requests only a few headers at a time, so look each one up.
         branch = [path.beyond_trunk(seq) if path is not None else None for seq in seqs]
         return [
             off_main or (held.at(seq) if seq in on_main else None)
@@ -90,7 +90,7 @@ class Serving:
         ]
 
     def _shown(self, n: int) -> Entry | None:
-        """An entry as it may be passed on: of a log that was lent only what its author signed."""
+        """Return an entry that may be forwarded. Unverified bootstrap entries are checked first."""
         try:
             entry = self.held.read(n)
         except NotHereYet:
@@ -105,7 +105,7 @@ class Serving:
     def read_range(
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
-        """Encoded entries first..last as far as the row covers them, within the budget."""
+        """Return encoded entries first..last, as far as the row and the budget allow."""
         found: list[bytes] = []
         size = 0
         first, last = max(first, 1), min(last, self.row(author, lane).seq)
@@ -124,12 +124,12 @@ class Serving:
         return found
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
-        """The signed header at *seq*."""
+        """Return the signed header at *seq*."""
         entry_id = self._id_at(author, lane, seq)
         return None if entry_id is None else self.signed_header(author, lane, entry_id)
 
     def signed_header(self, author: NodeKey, lane: int, entry_id: bytes) -> SignedHeader | None:
-        """A held entry's header, or that of one half of a held proof."""
+        """Return the header of a stored entry, or of one half of a stored fork proof."""
         n = self.held.table.number.get(entry_id)
         if n is not None:
             entry = self._shown(n)
@@ -138,7 +138,7 @@ class Serving:
         return held.witness(entry_id) if held is not None else None
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
-        """Encoded entries that are held, in the given order, within the budget."""
+        """Return the stored entries among *ids*, encoded and in order, within the budget."""
         found: list[bytes] = []
         size = 0
         for entry_id in ids:
@@ -154,16 +154,16 @@ class Serving:
         return found
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
-        """The canonical proof that the lane is forked."""
+        """Return the canonical proof that the lane is forked."""
         held = self.held.ledger.lane(author, lane)
         if held is None or not held.proof:
             return None
         first, second = (self.signed_header(author, lane, half) for half in held.proof)
-        # A proof has both headers; what was lent may have neither of its author's.
+        # A proof has both headers, but unverified bootstrap data may have forged ones.
         return None if first is None or second is None else (first, second)
 
     def chain_of(self, grant_id: bytes) -> tuple[bytes, ...]:
-        """Encoded entries from the genesis through every link to this grant; empty if unknown."""
+        """Return the encoded chain from the genesis to this grant; empty if it is unknown."""
         chain: list[bytes] = []
         leaf = grant_id
         while leaf:
@@ -179,13 +179,13 @@ class Serving:
         return (self.held.read(genesis).encode(), *reversed(chain))
 
     def pin_of(self, grant_id: bytes) -> tuple[bytes, ...]:
-        """The encoded pin that confirms the join which made this grant; empty if none is held."""
+        """Return the encoded pin that confirms the join behind this grant; empty if none."""
         pin_id = self.held.ledger.join_keys.confirmation(grant_id)
         n = self.held.table.number.get(pin_id) if pin_id is not None else None
         return () if n is None else (self.held.read(n).encode(),)
 
     def heads_of(self, author: NodeKey) -> tuple[SignedHeader | None, SignedHeader | None]:
-        """What is held of the author's two lanes, by the author's own signed headers."""
+        """Return the signed headers of the last stored entries in the author's two lanes."""
         authority, data = (
             self.header_at(author, lane, self.row(author, lane).seq)
             for lane in (LANE_AUTHORITY, LANE_DATA)
@@ -193,20 +193,20 @@ class Serving:
         return authority, data
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """The last number of a lane that takes no more, None while it goes on."""
+        """Return the last seq of a lane that has ended, or None if it is open."""
         return self.held.ledger.end(author, lane)
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
-        """Whether this very entry is held, on whatever branch; what precedes number 1 is."""
+        """Whether this exact entry is stored on any branch. True for the predecessor of seq 1."""
         if seq == 0:
             return entry_id == self.mesh_id
         held = self.held.ledger.lane(author, lane)
         return held is not None and held.holds(seq, entry_id)
 
     def awaits(self, row: FrontierRow) -> bool:
-        """Whether a row ends with a tip that a pin names and that is not held."""
+        """Whether the row's tip is pinned but not stored yet."""
         return self.held.ledger.awaits(row.author, row.lane, row.seq, row.head)
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Take these entries although their lane is full: a pin stands behind them."""
+        """Accept these pinned entries even though their lane is full."""
         self.held.expect(ids)

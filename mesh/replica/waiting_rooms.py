@@ -1,11 +1,10 @@
 """
-Where entries wait that cannot be held yet: deferred behind a gap, or of an unknown author.
+Buffers for entries that cannot be stored yet: after a gap, or from an unknown author.
 
-Both rooms are bounded in entries and bytes and hold only entries whose signature was verified.
-What no longer fits is dropped from the share of the author who takes up the most, its oldest
-first: so whoever has little waiting loses nothing to a flood, by whatever link it comes. What is
-dropped is asked for again by repair, so nothing is lost. Rooms never push back, since that would
-hold up the very repair that empties them.
+Both buffers are limited in entries and bytes, and contain only entries with verified signatures. On
+overflow, the oldest entry of the author using the most space is evicted, so a flood on any link
+cannot displace an author with few entries. Anti-entropy fetches evicted entries again. The buffers
+never apply backpressure, because that would block the anti-entropy that drains them.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ LaneKey = tuple[NodeKey, int]
 
 @define
 class Room:
-    """Entries by id in order of arrival, with an index by lane and the share of each author."""
+    """Entries by id in arrival order, with an index by lane and each author's share."""
 
     entries_max: int
     bytes_max: int
@@ -29,18 +28,18 @@ class Room:
     size: int = 0
     evicted: int = 0
     _lanes: dict[LaneKey, dict[int, dict[bytes, None]]] = field(factory=dict)
-    #: Of each author, ids in order of arrival and what each is charged: its bytes, at least as many
-    #: as there are for each of `entries_max`.
+    #: Per author, ids in arrival order with their charge: the entry's size, but at least the byte
+    #: limit divided by `entries_max`.
     _shares: dict[NodeKey, dict[bytes, int]] = field(factory=dict)
     _charged: dict[NodeKey, int] = field(factory=dict)
-    #: (charge, author), the greatest first; those that are out of date are skipped.
+    #: (charge, author), greatest first. Stale items are skipped.
     _greatest: list[tuple[int, NodeKey]] = field(factory=list)
 
     def __len__(self) -> int:
         return len(self.entries)
 
     def put(self, entry: Entry) -> bool:
-        """Let an entry wait; whether it was news. May evict. Cost: O(log entries)."""
+        """Buffer an entry, possibly evicting others. Return whether it is new. Cost: O(log n)."""
         if entry.id in self.entries:
             return False
         author = entry.header.author
@@ -63,7 +62,7 @@ class Room:
             heappush(self._greatest, (-total, author))
 
     def _greediest(self) -> NodeKey:
-        """Whose entries take up the most; of equals the one with the least key."""
+        """Return the author using the most space; the lowest key wins a tie."""
         if len(self._greatest) > 4 * len(self.entries) + 4:
             self._greatest = sorted((-total, author) for author, total in self._charged.items())
         while self._charged.get(self._greatest[0][1]) != -self._greatest[0][0]:
@@ -90,15 +89,15 @@ class Room:
         return entry
 
     def at(self, key: LaneKey, seq: int) -> list[bytes]:
-        """Ids that wait at this place."""
+        """Return the ids buffered at this position."""
         return list(self._lanes.get(key, {}).get(seq, ()))
 
     def least(self, author: NodeKey, lane: int) -> int:
-        """The least seq that waits in a lane, 0 if nothing does."""
+        """Return the lowest buffered seq in a lane, or 0."""
         return min(self._lanes.get((author, lane), ()), default=0)
 
     def of_author(self, author: NodeKey) -> list[bytes]:
-        """Ids that wait of one author, lowest lane and seq first."""
+        """Return one author's buffered ids, ascending by lane and seq."""
         found: list[bytes] = []
         for lane in (0, 1):
             seqs = self._lanes.get((author, lane), {})
@@ -107,5 +106,5 @@ class Room:
         return found
 
     def lanes(self) -> list[LaneKey]:
-        """Lanes of which something waits, ascending."""
+        """Return the lanes with buffered entries, ascending."""
         return sorted(self._lanes)

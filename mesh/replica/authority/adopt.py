@@ -1,8 +1,8 @@
 """
-Adopting: what a member wrote and does not count is taken in by this node's authority.
+Adoption: making a member's invalid entries valid under this node's authority.
 
-The entries stay their author's, and stay where they are in his log. Which of their operations count
-then is what this node might have written itself.
+The entries keep their author and their place in the log. An adopted operation is valid if this node
+could have written it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mesh.replica.write.writer import Writer
 
 
 def left_out(held: Held, author: NodeKey, node: WorknodeId | None) -> list[int]:
-    """The entries of *author* that could be adopted, all or those that touch *node*; ascending."""
+    """Return the adoptable entries of *author*, ascending; only those touching *node* if given."""
     table, lane = held.table, held.ledger.lane(author, LANE_DATA)
     covered = held.ledger.covered(author, LANE_DATA)
     if lane is None or covered is None:
@@ -40,7 +40,7 @@ def left_out(held: Held, author: NodeKey, node: WorknodeId | None) -> list[int]:
 
 
 def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
-    """The authority by which this node may take in what *author* wrote, None if it has none."""
+    """Return the authority under which this node can adopt entries of *author*, or None."""
     granted = [passes for _, passes in writer.held.ledger.grants_to(author)]
     mine = (by for by in writer.standing.candidates(b"", now) if not by.bars_acts())
     return next((by for by in mine if any(is_above(by, passes) for passes in granted)), None)
@@ -48,10 +48,10 @@ def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
 
 def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes]:
     """
-    Take entries in: effects and the id of the adoption.
+    Adopt entries. Return the effects and the id of the adoption.
 
     Raises:
-        Denied: This node does not stand above their author; nothing changed.
+        Denied: This node is not above the author in the grant chain. Nothing was changed.
     """
     writer.may_write(LANE_AUTHORITY)
     by = may_adopt(writer, request.author, now)

@@ -1,4 +1,4 @@
-"""What is asked of this node's authority: each request has its own module, and one reply."""
+"""Dispatch of authority requests to their modules. Each request gets one reply."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesh.replica.replica import Replica
 def issue(
     replica: Replica, request: IssueGrant | Revoke | Adopt | TakeIn, now: Now
 ) -> list[Effect]:
-    """Do what is asked of this node's authority; the reply has the ids of what was made."""
+    """Carry out an authority request. The reply contains the ids of the new entries."""
     made: object = None
     try:
         match request:
@@ -34,13 +34,13 @@ def issue(
 
 def _take_in(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     """
-    Hold entries that another key has signed here, and have them pushed as own ones are.
+    Store entries signed locally by another key, and broadcast them like this node's own.
 
     Raises:
-        Precondition: They do not go on with what is held; nothing changed.
+        Precondition: They do not continue the stored log. Nothing was changed.
     """
     first = decode_entry(request.entries[0])
-    # Beside what is held it would fork that key's log, and nothing of either would count.
+    # A conflicting entry would fork that key's log and invalidate both branches.
     if replica.held.ledger.continues(first.header, first.id) is not Place.NEXT:
         raise Precondition(
             "another node has already made this change", hint="see who leads now: mesh status"

@@ -1,9 +1,9 @@
 """
-Taking grants back: what a revocation names, and what stops counting by it.
+Revocation of grants: choosing the cutoff and finding the entries that become invalid.
 
-The plan is made from what this node holds, and shown before anything is signed. It names the last
-entry of everybody who acts under the grant, or under one that was passed on from it, so that what
-was seen by then goes on counting and nothing that is written later, under whatever date, ever does.
+A plan is computed from this node's entries and can be shown before anything is signed. It names the
+last entry of every author who acts under the grant or under one delegated from it. Entries seen so
+far stay valid, and later ones are invalid whatever their timestamp.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ from mesh.replica.write.writer import Writer
 @frozen
 class Plan:
     """
-    What the revocation of one grant says and does.
+    The content and consequences of revoking one grant.
 
     Attributes:
-        rows: The last entries that count, of each author.
-        authors: Who can do nothing more by it, the grant's own audience first.
-        grants: It, and all that were passed on from it.
-        lost: Numbers of the held entries that count now and will not.
+        rows: The last valid entry of each author.
+        authors: The authors who lose the grant, starting with its audience.
+        grants: The grant and all grants delegated from it.
+        lost: Local numbers of the stored entries that will become invalid.
     """
 
     grant: bytes
@@ -51,9 +51,10 @@ class Plan:
 
 def membership_of(held: Held, author: NodeKey) -> list[bytes]:
     """
-    The grants to take back so that *author* is no member any more.
+    Return the grants to revoke in order to end the membership of *author*.
 
-    Who came by a ticket of one use loses that: its key could else sign for another.
+    For a single-use ticket this is the ticket's grant, because its key could otherwise admit
+    another node.
     """
     found = []
     for act in held.ledger.grants_held(author):
@@ -67,7 +68,7 @@ def membership_of(held: Held, author: NodeKey) -> list[bytes]:
 
 
 def session_grants_of(held: Held, author: NodeKey, session: bytes) -> list[bytes]:
-    """The grants to take back so that a named session of *author* writes no more."""
+    """Return the grants to revoke so that a named session of *author* can no longer write."""
     return [
         act.id
         for act in held.ledger.grants_held(author)
@@ -80,12 +81,12 @@ def session_grants_of(held: Held, author: NodeKey, session: bytes) -> list[bytes
 
 
 def plan_of(held: Held, grant: bytes, since_ms: int | None) -> Plan:
-    """What the revocation of a held grant would say, with all that is held now. Cost: O(below)."""
+    """Plan the revocation of a stored grant from the current state. Cost: O(delegated grants)."""
     made = list(below(held, grant))
     authors = {act.grant.audience: act.grant.akind for act in made if act.grant is not None}
     rows: dict[NodeKey, PinRow] = {}
     for author, akind in authors.items():
-        # Whom a ticket let in stays known, or nobody would keep what he wrote.
+        # Members admitted by a ticket must stay known, or peers would drop their entries.
         before = None if since_ms is None or akind == JOIN else pack(since_ms, 0)
         tips = (tip_of(held, author, lane, before) for lane in (LANE_AUTHORITY, LANE_DATA))
         rows[author] = PinRow(author, *tips)
@@ -107,7 +108,7 @@ def plan_of(held: Held, grant: bytes, since_ms: int | None) -> Plan:
 
 
 def below(held: Held, grant: bytes) -> Iterator[Act]:
-    """The grant and those that were passed on from it and count, parents first."""
+    """Yield the grant and the valid grants delegated from it, parents first."""
     queue = [grant]
     for here in queue:
         act = held.ledger.links.acts.get(here)
@@ -117,7 +118,7 @@ def below(held: Held, grant: bytes) -> Iterator[Act]:
 
 
 def tip_of(held: Held, author: NodeKey, lane: int, before: int | None) -> Tip | None:
-    """The last required entry of a lane, of those with a stamp below *before*."""
+    """Return a lane's last required entry with a timestamp below *before*."""
     covered, log = held.ledger.covered(author, lane), held.ledger.lane(author, lane)
     if covered is None or log is None:
         return None
@@ -133,7 +134,7 @@ def tip_of(held: Held, author: NodeKey, lane: int, before: int | None) -> Tip | 
 
 
 def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
-    """The authority by which this node may take back a grant, None if it has none."""
+    """Return the authority under which this node can revoke a grant, or None."""
     act = writer.held.ledger.links.acts.get(grant)
     if act is None or act.passes is None:
         return None
@@ -143,10 +144,10 @@ def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
 
 def revocable(writer: Writer, grant: bytes, whom: NodeKey | None, now: Now) -> list[bytes]:
     """
-    What this node may take back so that *whom* has nothing more by a held grant.
+    Return what this node can revoke so that *whom* loses a stored grant.
 
-    That is the grant; or, where it is a ticket of somebody who ranks as this node does, what the
-    ticket's key made of it.
+    This is the grant itself or, for a ticket issued by a node of equal rank, the grants that the
+    ticket's key has issued.
     """
     if may_revoke(writer, grant, now):
         return [grant]
@@ -157,10 +158,10 @@ def revocable(writer: Writer, grant: bytes, whom: NodeKey | None, now: Now) -> l
 
 def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tuple[bytes, ...]]:
     """
-    Take grants back: effects and the ids of the revocations.
+    Revoke grants. Return the effects and the ids of the revocations.
 
     Raises:
-        Denied: One of them is not this node's to take back; nothing changed.
+        Denied: This node cannot revoke one of the grants. Nothing was changed.
     """
     writer.may_write(LANE_AUTHORITY)
     effects = writer.seal()

@@ -1,8 +1,8 @@
 """
-Taking a mesh over with its recovery key: the founder's key gives way, and this node leads.
+Takeover with the recovery key: the founder's key is retired and this node leads.
 
-All that the founder wrote and this node has seen goes on counting, and whoever was let in stays in.
-The recovery key signs here and is forgotten; what it signs comes in as a peer's entries would.
+The founder's entries that this node has seen stay valid, and existing members remain members. The
+recovery key signs locally and is then discarded; its entries are admitted like a peer's.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ from mesh.replica.state.entry_store import Held
 @frozen
 class Takeover:
     """
-    What the recovery key is to sign, and what follows.
+    What the recovery key will sign, and the consequences.
 
     Attributes:
-        rows: Of each founder's key the last entries that count; none if it gave way before.
-        leaders: The grants by which others lead, who took the mesh over before.
-        out: Keys that can do nothing more.
-        lost: Numbers of the held entries that count now and will not.
+        rows: The last valid entries of each founder key; none for a key that is already retired.
+        leaders: The grants of nodes that took over the mesh earlier.
+        out: Keys that lose all permissions.
+        lost: Local numbers of the stored entries that will become invalid.
     """
 
     rows: tuple[PinRow, ...]
@@ -52,7 +52,7 @@ class Takeover:
 
 
 def takeover_of(held: Held, key: bytes, me: NodeKey, since_ms: int | None) -> Takeover:
-    """What taking over by the recovery key *key* means, with all that is held now."""
+    """Plan a takeover with the recovery key *key* from the current state."""
     ledger = held.ledger
     if ledger.rotation is not None:
         made = (act for act in ledger.links.made_by(b"") if act.header.author == key)
@@ -83,7 +83,7 @@ def takeover_of(held: Held, key: bytes, me: NodeKey, since_ms: int | None) -> Ta
 
 
 def _beyond(held: Held, rows: Iterable[PinRow]) -> Iterable[Act]:
-    """The grants that the founders made behind these ends, and those that rest on them."""
+    """Return the grants that founders issued after these cutoffs, and their descendants."""
     for row in rows:
         log = held.ledger.lane(row.author, LANE_AUTHORITY)
         last = row.auth[0] if row.auth is not None else 0
@@ -100,7 +100,7 @@ def signed(
     reason: str,
     now: Now,
 ) -> tuple[bytes, ...]:
-    """The entries of the recovery key by which this node takes the mesh over."""
+    """Return the entries, signed by the recovery key, with which this node takes over."""
     held, author = replica.held, signer.public
     grant = Grant(
         audience=replica.author,

@@ -1,9 +1,10 @@
 """
-Following: a new member that was lent a state has the log sent after it, while it works.
+Backfill: a new member that received a snapshot downloads the log while it works.
 
-It asks whoever lent the state, since entries have that member's numbers, and has each part on disk
-before it asks for the next; so a node that was killed goes on where it was. If that member has gone
-and another has the whole log, all that was lent is thrown away, and comes from there by repair.
+It asks the peer that sent the snapshot, because the entries carry that peer's local numbers. Each
+part is committed before the next is requested, so the download resumes after a crash. If that peer
+is gone and another has the whole log, the transferred data is discarded and fetched again by
+anti-entropy.
 """
 
 from __future__ import annotations
@@ -24,37 +25,37 @@ from mesh.replica.bootstrap.sender import FEATURE_STATES, BorrowPart, Lent
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import META_FALSE
 
-#: What people wait for comes first. A guess: by then the new member has its first task.
+#: Delay before the backfill starts, so that it does not slow the member's first task. An estimate.
 FIRST_MS: Final = 2_000
-#: How often the link is asked for, while there is none.
-#: Shorter than `NEEDED_MS`, for which a requested link is kept.
+#: Interval between requests for a link to the sender. Shorter than `NEEDED_MS`, for which a
+#: requested link is kept.
 REACH_MS: Final = 2_500
-#: Who lent the state has gone when it was not there for so long, and others are. A guess.
-#: Long enough for a machine to restart.
+#: The sender is considered gone after being unreachable this long while other peers are reachable.
+#: An estimate, long enough for a machine to restart.
 GONE_MS: Final = 60_000
-#: A piece that has not come whole: the longest entry, and others with it.
+#: Size of an incomplete chunk: the largest entry plus the rest of its bundle.
 PIECE_BYTES_MAX: Final = 8 * 1024 * 1024
-#: Asked of others: who would lend this has a whole log, and was not lent it itself.
+#: A probe for other peers. Only one with a complete, verified log offers this range.
 _WHOLE: Final = BorrowPart(1, 1)
 _NUMBER_BYTES: Final = 8
 
 
 def behind(lender: NodeKey, after: int) -> PutMeta:
-    """That the log is still to come from *lender*, after entry *after*."""
+    """Return the record that marks the log after entry *after* as still due from *lender*."""
     return PutMeta(META_BEHIND, lender + after.to_bytes(_NUMBER_BYTES, "big"))
 
 
 @define
 class Following:
-    """Asks for what is missing of the log; idle in a node that has it."""
+    """Requests the missing part of the log. Idle on a node that has all of it."""
 
     replica: Replica
     encode: Callable[[BorrowPart], bytes]
-    #: Has a link with a node kept, or made.
+    #: Opens or keeps a link to a node.
     reach: Callable[[NodeKey, Now], list[Effect]]
     lender: NodeKey = NodeKey(b"")
     after: int = 0
-    #: The link with the lender, and those with others who may have the log.
+    #: The link to the sender, and links to other peers that may have the log.
     link: int | None = None
     others: set[int] = field(factory=set)
     deadline: int | None = None
@@ -71,13 +72,13 @@ class Following:
         encode: Callable[[BorrowPart], bytes],
         reach: Callable[[NodeKey, Now], list[Effect]],
     ) -> Following:
-        """As the last run has left it."""
+        """Restore the backfill position from storage."""
         said = reader.meta(META_BEHIND) or b""
         lender, after = NodeKey(said[:PUBLIC_BYTES]), int.from_bytes(said[PUBLIC_BYTES:], "big")
         return cls(replica, encode, reach, lender, after, deadline=0 if lender else None)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """The lender is here: ask it soon."""
+        """Schedule a request if the new link leads to the sender."""
         if not self.lender:
             return []
         if not peer.features & FEATURE_STATES:
@@ -96,11 +97,11 @@ class Following:
             self.deadline = 0
 
     def tick(self, now: Now) -> list[Effect]:
-        """Ask if it is time, or see to it that there is somebody to ask."""
+        """Send a request if one is due, or try to reach a peer that can answer it."""
         if self.deadline is None or now.mono_ms < self.deadline:
             return []
         if self.link is not None:
-            # Once it was asked the answers set the pace.
+            # After the first request, the responses set the pace.
             self.deadline = None
             return [] if self._asked is not None else self._ask()
         self.deadline = now.mono_ms + REACH_MS
@@ -109,7 +110,7 @@ class Following:
         elif self._gone_ms is None:
             self._gone_ms = now.mono_ms + GONE_MS
         elif now.mono_ms >= self._gone_ms:
-            # They may be as new, and what is here all that is left of the tree.
+            # Check first: they may be new members too, leaving this as the only copy.
             asked = [Send(link, self.encode(_WHOLE)) for link in sorted(self.others)]
             return [*self.reach(self.lender, now), *asked]
         return self.reach(self.lender, now)
@@ -121,7 +122,7 @@ class Following:
         return [Send(self.link, self.encode(self._asked))]
 
     def handle(self, link: int, message: Lent, now: Now) -> list[Effect]:
-        """The next part of the log, or its end."""
+        """Handle the next part of the log, or its end."""
         if link in self.others and self.link is None and self.lender and not message.done:
             return self._give_up("the peer that sent the state is gone")
         if link != self.link or self._asked is None:
@@ -137,7 +138,7 @@ class Following:
         return [*kept, *self.reach(self.lender, now), *self._ask()]
 
     def _read(self, pieces: bytes) -> list[Record]:
-        """What is to be written. Raises TypeError or ValueError if it is something else."""
+        """Decode chunks into records. Raises TypeError or ValueError if they are malformed."""
         if len(self._begun) > PIECE_BYTES_MAX:
             raise ValueError(f"chunk larger than {PIECE_BYTES_MAX} bytes")
         records: list[Record] = []
@@ -160,15 +161,15 @@ class Following:
     def _end(self, now: Now) -> list[Effect]:
         self._asked = None
         if self.after < self.replica.held.lent_n:
-            # It has too much to do, or has begun anew itself.
+            # The sender is busy, or has restarted its own bootstrap.
             self.deadline = now.mono_ms + REACH_MS
             return []
-        # All of it is on disk: each part was, before the next was asked for.
+        # The whole log is on disk: each part was committed before the next was requested.
         self.lender, self.deadline = NodeKey(b""), None
         self.replica.held.is_behind = False
         return [Persist((PutMeta(META_BEHIND, b""),)), Log("info", "loan.whole", ())]
 
     def _give_up(self, why: str) -> list[Effect]:
-        # Whoever checks the loan sees it, and has the engine built anew without it.
+        # The bootstrap verifier sees this mark and rebuilds the engine without the data.
         self.lender, self.deadline, self._asked = NodeKey(b""), None, None
         return [Persist((PutMeta(META_FALSE, why.encode()),))]

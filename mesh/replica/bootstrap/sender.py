@@ -1,10 +1,10 @@
 """
-Lending: a new member of a large mesh is given the whole log and its fold, to be at work at once.
+The sending side of bootstrap: transfers the state and log to a new member of a large mesh.
 
-It asks for one part after the other, on a link of its own, and looks at all signatures afterwards.
-Mostly the state comes first, and the log while the member works
-(`mesh.replica.bootstrap.backfill`). A small log comes as quickly by repair, which believes nothing
-that it has not checked.
+The new member requests one part at a time on a dedicated link and verifies the signatures
+afterwards. Usually the state goes first, and the log follows while the member works
+(`mesh.replica.bootstrap.backfill`). A small log is left to anti-entropy, which is as fast and
+verifies everything up front.
 """
 
 from __future__ import annotations
@@ -23,30 +23,30 @@ from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.ports import LogReader, Peer
 from mesh.replica.replica import Replica
 
-#: In the hello: this node lends its log.
+#: Hello feature bit: this node can transfer its log.
 FEATURE_LOANS: Final = 2
-#: It also lends the state alone, and the log after it.
+#: Hello feature bit: it can also transfer the state first and the log later.
 FEATURE_STATES: Final = 4
-#: Fewer entries are not lent: repair brings them within two seconds.
+#: Smaller logs are not transferred; anti-entropy delivers them within two seconds.
 LENT_ENTRIES_MIN: Final = 4_096
-#: Of so many entries one may be younger than the snapshot that is lent: the new member folds these.
+#: At most one entry in this many may be newer than the snapshot. The new member applies these.
 TAIL_DIVISOR: Final = 512
-#: A part has less than twice so many bytes, which fits one message.
+#: A part is smaller than twice this size, so it fits one message.
 PART_BYTES: Final = 480 * 1024
-#: Loans at once; each holds a snapshot in memory.
+#: Concurrent transfers. Each keeps a snapshot in memory.
 LOANS_MAX: Final = 4
-#: Who was lent the state asks for the log every few seconds. If not for so long, it has given up.
+#: A backfilling member sends a request every few seconds. After this much silence it has given up.
 OWED_MS: Final = 30_000
 
 
 @frozen
 class Borrow:
-    """Give me the next part."""
+    """A request for the next part."""
 
 
 @frozen
 class BorrowPart:
-    """Give me the next part of the log after entry *after* up to *until*; of the state at 0."""
+    """A request for the next part of the log in (*after*, *until*], or of the state if 0."""
 
     after: int
     until: int
@@ -54,26 +54,26 @@ class BorrowPart:
 
 @frozen
 class Lent:
-    """The next part of the stream; *done* is said with nothing, after the last or instead of it."""
+    """The next part of the stream. *done*, with no data, marks the end or a refusal."""
 
     data: bytes
     done: bool
 
 
 def read_borrow(fields: tuple[Value, ...]) -> Borrow:
-    """The question in its fields. Raises FormError."""
+    """Decode a `Borrow`. Raises FormError."""
     record(fields, 0, "borrow")
     return Borrow()
 
 
 def read_part(fields: tuple[Value, ...]) -> BorrowPart:
-    """The question in its fields. Raises FormError."""
+    """Decode a `BorrowPart`. Raises FormError."""
     after, until = record(fields, 2, "borrow part")
     return BorrowPart(unsigned(after, "after"), unsigned(until, "until"))
 
 
 def read_lent(fields: tuple[Value, ...]) -> Lent:
-    """The answer in its fields. Raises FormError."""
+    """Decode a `Lent`. Raises FormError."""
     data, done = record(fields, 2, "lent")
     if type(done) is not bool:
         raise FormError(f"done: expected a flag, got {done!r:.80}")
@@ -82,16 +82,16 @@ def read_lent(fields: tuple[Value, ...]) -> Lent:
 
 @define
 class Lending:
-    """Answers who borrows."""
+    """Serves bootstrap requests."""
 
     replica: Replica
     reader: LogReader
     encode: Callable[[Lent], bytes]
-    #: What was asked for on each link, and what of that is still to be sent.
+    #: The request on each link, and its remaining parts.
     loans: dict[int, tuple[Borrow | BorrowPart, Iterator[bytes]]] = field(factory=dict)
-    #: Who is at the other end of each link.
+    #: The peer on each link.
     peers: dict[int, NodeKey] = field(factory=dict)
-    #: When members last asked for a part who do not have all of the log yet.
+    #: When each member that still lacks part of the log last sent a request.
     asked_ms: dict[NodeKey, int] = field(factory=dict)
 
     hears: tuple[type, ...] = (Borrow, BorrowPart)
@@ -108,7 +108,7 @@ class Lending:
         self.peers.pop(link, None)
 
     def owed(self, now: Now) -> frozenset[NodeKey]:
-        """Members who say that they hold everything, and still wait for the log of it."""
+        """Return the members that report a full frontier but are still backfilling the log."""
         since_ms = now.mono_ms - OWED_MS
         return frozenset(key for key, at_ms in self.asked_ms.items() if at_ms > since_ms)
 
@@ -121,7 +121,7 @@ class Lending:
         message: Borrow | BorrowPart,
         now: Now,
     ) -> list[Effect]:
-        """The next part; on the first question none yet, and a fresh snapshot if one is needed."""
+        """Send the next part. The first request gets no data, and takes a snapshot if needed."""
         peer = self.peers[link]
         if peer in self.asked_ms:
             self.asked_ms[peer] = now.mono_ms
@@ -129,7 +129,7 @@ class Lending:
         if asked == message:
             part = next(left, b"")
             if not part and isinstance(message, BorrowPart) and message.until:
-                # That link stays, and this is no loan any more.
+                # The link stays open, but the transfer is over.
                 del self.loans[link], self.asked_ms[peer]
             return [Send(link, self.encode(Lent(part, done=not part)))]
         if not self._lends(link, message):
@@ -140,7 +140,7 @@ class Lending:
         if isinstance(message, BorrowPart) and message.until:
             pieces = self.reader.lend_log(message.after, message.until)
         else:
-            # It begins with what is on disk when the second question comes.
+            # The stream starts from what is on disk when the second request arrives.
             is_whole = isinstance(message, Borrow)
             pieces = self.reader.lend() if is_whole else self.reader.lend_state()
             effects += self.replica.snapshot(least=max(1, self.replica.table.last // TAIL_DIVISOR))
@@ -150,19 +150,19 @@ class Lending:
     def _lends(self, link: int, message: Borrow | BorrowPart) -> bool:
         replica, held = self.replica, self.replica.held
         is_small = replica.table.last < LENT_ENTRIES_MIN
-        # Who is lent something itself has not looked at all of it.
+        # A node with unverified bootstrap data of its own must not pass it on.
         if is_small or len(self.loans.keys() - {link}) >= LOANS_MAX or held.lent_n:
             return False
         if isinstance(message, Borrow):
             return True
         if message.until:
             return message.after <= message.until <= replica.table.last
-        # What a start folds again needs the log.
+        # Entries that are reapplied at start-up need the log.
         return not (held.table.adopted or held.table.parked or replica.forked())
 
 
 def parts_of(pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """The same bytes in parts of `PART_BYTES` or somewhat more, the last of what there is."""
+    """Regroup a byte stream into parts of at least `PART_BYTES`; the last may be shorter."""
     found: list[memoryview] = []
     size = 0
     for piece in pieces:

@@ -1,10 +1,10 @@
 """
-Rebuilding: from what could be read of a home to the records of a new one that cannot fork its log.
+Rebuild: turns the readable remains of a home into a new home that cannot fork its log.
 
-Entries go in as far as they continue their lanes. Own ones that do not, or that nobody else can
-have while peers hold other ones in their place, are set aside; the new home recovers
-(`mesh.replica.repair.recovery`) before it writes again. Where the bytes come from and go to is the
-caller's: `mesh doctor` has files, a simulation has memory.
+Entries are kept as far as they continue their lanes. The node's own entries are set aside if they
+do not, or if they were never sent and peers have different ones at their position. The new home
+recovers (`mesh.replica.repair.recovery`) before it writes again. The caller does the I/O: `mesh
+doctor` with files, the simulator in memory.
 """
 
 from __future__ import annotations
@@ -41,17 +41,17 @@ _SENT_BYTES_MAX: Final = 64
 @frozen
 class Remains:
     """
-    What could be read of a home.
+    The readable contents of a home.
 
     Attributes:
-        mesh_id: Of the genesis.
-        entries: In the order of the log; each is believed by its hash and its signature.
-        meta: What stands under names.
-        pending: LOCAL rows that wait to be sealed.
-        peers: What is remembered of them.
-        proofs: Of forks, each with its author and lane.
-        unreadable: How much was there and could not be read.
-        is_damaged: Whether anything may be missing; else the home is whole, and only behind.
+        mesh_id: The hash of the genesis.
+        entries: In log order, each verified by its hash and signature.
+        meta: Metadata values.
+        pending: Pending LOCAL rows.
+        peers: Peer records.
+        proofs: Fork proofs, each with its author and lane.
+        unreadable: The number of unreadable records.
+        is_damaged: Whether anything may be missing. Otherwise the home is intact but stale.
     """
 
     mesh_id: bytes
@@ -66,20 +66,20 @@ class Remains:
 
 @frozen
 class Rebuilt:
-    """The new home: its records, and what they came to."""
+    """The records of the new home, with a summary."""
 
     records: tuple[Record, ...]
     entries: int
-    #: Own entries that wait until the log is whole.
+    #: Own entries set aside until the log is complete.
     kept: int
     unreadable: int
-    #: Whether peers have to be met before this home writes again.
+    #: Whether the home must hear from peers before it writes again.
     waits: bool
 
 
 @define
 class PlacedLog:
-    """What of the readable entries continues the log, in their order."""
+    """The readable entries that continue the log, in order."""
 
     ledger: Ledger
     placed: list[Entry] = field(factory=list)
@@ -105,22 +105,21 @@ def rebuild(
     found: Remains, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
 ) -> Rebuilt:
     """
-    The records of a new home.
+    Return the records of a new home.
 
     Args:
-        found: What the old one still says.
-        author: The home's own key.
-        mode: Whom to wait for, `WAIT_FOR_ALL` or `WAIT_FOR_ONE`.
-        is_signed: Whether an entry is its author's: what an earlier repair set aside is not
-            believed yet.
+        found: The readable contents of the old home.
+        author: The home's key.
+        mode: Which peers to wait for: `WAIT_FOR_ALL` or `WAIT_FOR_ONE`.
+        is_signed: Verifies the signature of an entry that an earlier repair set aside.
 
     Raises:
-        StorageError: More would have to be set aside than `KEPT_BYTES_MAX`.
+        StorageError: More than `KEPT_BYTES_MAX` would have to be set aside.
     """
     sent = sent_marks(found)
     unsent: list[Entry] = []
     if not found.is_damaged or found.meta.get(META_BLOCKED):
-        # It does not continue what the peers hold, and nobody has it: it may be signed anew.
+        # These entries conflict with the peers' copy and were never sent, so they can be re-signed.
         own = [e for e in found.entries if e.header.author == author]
         unsent = [e for e in own if not has_left(e, sent)]
     log = _placed(found, unsent)
@@ -156,9 +155,9 @@ def _placed(found: Remains, unsent: Iterable[Entry]) -> PlacedLog:
 
 def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> list[Entry]:
     """
-    Own data that nobody has from the first on whose grant is lost: of a session, never sent either.
+    Return own unsent data entries, starting at the first whose session grant was lost.
 
-    It may be signed anew under another grant; in its place it would never count.
+    They could never become valid as they are, but can be re-signed under another grant.
     """
     own = [e for e in log.placed if e.header.author == author and e.header.lane == LANE_DATA]
     lost = [
@@ -174,7 +173,7 @@ def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> lis
 def records_of(
     found: Remains, placed: Sequence[Entry], author: NodeKey, metas: Mapping[str, bytes]
 ) -> tuple[Record, ...]:
-    """All of a new home: the log, what stands under names, and what stands beside."""
+    """Return all records of a new home: the log, the metadata and the side tables."""
     records: list[Record] = [
         PutEntry(n, entry, touched_by(data_of(entry)), own=entry.header.author == author)
         for n, entry in enumerate(placed, start=1)
@@ -193,7 +192,7 @@ def kept_before(
     *,
     key: str = META_KEPT,
 ) -> tuple[list[Entry], int]:
-    """What an earlier repair had set aside, if that was not over; and all that is unreadable."""
+    """Return the entries set aside by an unfinished earlier repair, and the unreadable count."""
     try:
         entries = decode_kept(found.meta.get(key, encode_kept(())))
     except (CapabilityError, CodecError):
@@ -203,10 +202,10 @@ def kept_before(
 
 
 def sent_marks(found: Remains) -> tuple[int, int] | None:
-    """How far the own lanes may have left this home, None if nobody can say."""
+    """Return how far this home's lanes may have been sent, or None if that is unknown."""
     data = found.meta.get("sent")
     if data is None:
-        # The mark is on disk before the first entry leaves.
+        # The mark is persisted before the first entry is sent.
         return None if found.is_damaged else (0, 0)
     try:
         value = decode(data, size_max=_SENT_BYTES_MAX)
@@ -219,8 +218,8 @@ def sent_marks(found: Remains) -> tuple[int, int] | None:
 
 
 def has_left(entry: Entry, sent: Sequence[int] | None) -> bool:
-    """Whether anybody else may hold an own entry."""
-    # Where the mark cannot be read everything may have left. A genesis is what makes the mesh.
+    """Whether another node may have one of this node's entries."""
+    # Without a readable mark, assume that everything was sent. The genesis defines the mesh.
     if sent is None or entry.header.kind == KIND_GENESIS:
         return True
     return entry.header.seq <= sent[entry.header.lane]

@@ -1,12 +1,13 @@
 """
-Recovery: how a home that is behind its peers gets its own log back before it may write again.
+Recovery: a stale home fetches its own log from its peers before it writes again.
 
-A home that was restored from a copy, or that has lost pages, must not write: its next entry would
-stand where another one stands already, and its log would fork. While it recovers its pen is stopped
-and links stay open, so that its own entries come back from the peers like anybody else's. It writes
-again when each member has stated its head of this node's lanes and all of these are held. Own
-entries that were set aside because nobody had them then enter the log: as they are if they continue
-it, else signed anew on its head, with the stamps at which they were made.
+A home that was restored from a copy or has lost pages must not write, because its next entry would
+reuse a position and fork its log. During recovery the writer is blocked and links stay open, so the
+node's own entries come back like any others. Writing resumes when every member has reported its
+heads of this node's lanes and all of those entries are stored.
+
+Own entries that were set aside because no peer had them are then appended: unchanged if they
+continue the log, otherwise re-signed on its head with their original timestamps.
 """
 
 from __future__ import annotations
@@ -44,27 +45,28 @@ from mesh.replica.state.entry_store import Held
 from mesh.replica.write.session_grants import Standing
 from mesh.worknode.store import Birth
 
-#: Whether the home recovers, and whom it waits for.
+#: Whether the home is recovering, and which peers it waits for.
 META_RECOVER: Final = "recover"
 WAIT_FOR_ALL: Final = b"all"
 WAIT_FOR_ONE: Final = b"one"
 WAIT_FOR_NOBODY: Final = b"none"
-#: Why the pen was stopped; kept, since a restart alone mends nothing.
+#: Why the writer is blocked. Persisted, because a restart does not fix the cause.
 META_BLOCKED: Final = "blocked"
 #: Own entries that were set aside, encoded; see `mesh.replica.repair.rebuild`.
 META_KEPT: Final = "kept"
-#: Keys that this home had before its present one, 32 bytes each: nobody runs under them any more.
+#: This home's previous keys, 32 bytes each. No node runs under them any more.
 META_FORMER: Final = "former"
-#: When the home was restored from a back-up, in wall-clock ms as decimal digits.
+#: When the home was restored from a backup, in wall-clock ms as decimal digits.
 META_RESTORED: Final = "restored"
-#: The last ones; each is a person's command. Who had more waits for the first of them in vain.
+#: Previous keys remembered; each takes a manual command. Beyond this, the home waits in vain for
+#: its oldest keys.
 FORMER_KEYS_MAX: Final = 64
 KEPT_BYTES_MAX: Final = 64 * 1024 * 1024
-#: Operations whose last field names what they take away.
+#: Operations whose last field lists the dots that they remove.
 _KILLING: Final = frozenset({OP_MULTI_VALUE, OP_ADD, OP_REMOVE})
-#: What goes when a recovery is over.
+#: Metadata that is deleted when recovery ends.
 _OVER: Final = (META_RECOVER, META_KEPT, META_BLOCKED, META_RESTORED)
-#: Members that a sentence names.
+#: Members named in a message.
 _NAMED_MAX: Final = 3
 
 #: Stored under `META_BLOCKED` and compared on load: this text is part of the storage format.
@@ -72,7 +74,7 @@ PARTED: Final = (
     "this home and its peers hold different entries at the same log position: the same home "
     "ran twice"
 )
-#: The pen is let go only when this is over; `mesh doctor --repair` begins to listen anew.
+#: Blocks the writer until `mesh doctor --repair` restarts the recovery.
 LIVES_ON: Final = (
     "the home that was backed up is still running: it has written since this one was restored from "
     "it; stop it permanently, then run here: mesh down, mesh doctor --repair, mesh up"
@@ -80,32 +82,32 @@ LIVES_ON: Final = (
 
 
 def called(author: NodeKey, label: str) -> str:
-    """A member in a sentence. Copies of one home have one name, so the key stands beside it."""
+    """Name a member in a message. Copies of a home share a name, so the key is included."""
     key = author.hex()[:8]
     return f"{label} ({key})" if label else key
 
 
 @define
 class Recovery:
-    """What is still to be waited for; idle in a home to which nothing has happened."""
+    """Tracks what a recovery still waits for. Idle in a healthy home."""
 
     held: Held
     author: NodeKey
     mode: bytes = b""
     kept: tuple[Entry, ...] = ()
     former: frozenset[NodeKey] = frozenset()
-    #: Whether no peer is remembered, nor that anything was ever sent to one.
+    #: Whether the home has no record of any peer, or of sending anything.
     knows_nobody: bool = False
-    #: Own entries of after this are another's, who runs with the same key; wall-clock ms.
+    #: Own entries after this time come from another node running with the same key; wall-clock ms.
     restored_ms: int | None = None
-    #: What each peer has stated of this node's lanes since the start.
+    #: The heads of this node's lanes that each peer has reported since start-up.
     stated: dict[NodeKey, tuple[SignedHeader | None, ...]] = field(factory=dict)
-    #: Not on disk yet.
+    #: Records that are not persisted yet.
     unsaved: list[Record] = field(factory=list)
 
     @classmethod
     def load(cls, reader: LogReader, held: Held, author: NodeKey) -> Recovery:
-        """What the last run has left."""
+        """Restore the recovery state from storage."""
         kept = read_aside(reader, META_KEPT)
         former = former_keys(reader.meta(META_FORMER))
         knows_nobody = not reader.peers() and reader.meta("sent") is None
@@ -119,7 +121,7 @@ class Recovery:
         return bool(self.mode)
 
     def note(self, peer: NodeKey, heads: Sequence[SignedHeader | None]) -> bool:
-        """What a peer states of the own lanes; whether the two can still be one log."""
+        """Record a peer's heads of this node's lanes. Return whether they fit the local log."""
         self.stated[peer] = tuple(heads)
         return not any(head and self._is_elsewhere(head) for head in heads)
 
@@ -132,7 +134,7 @@ class Recovery:
         return lane is not None and lane.holds(head.header.seq, head.id)
 
     def lives_on(self) -> bool:
-        """Whether entries of this home came in that were made while its own pen was stopped."""
+        """Whether own entries have arrived that were written while this writer was blocked."""
         if self.restored_ms is None:
             return False
         lanes = (
@@ -142,31 +144,31 @@ class Recovery:
         return any(milliseconds(last) > self.restored_ms for last in lasts)
 
     def absent(self) -> list[NodeKey]:
-        """Members that have not said yet what they hold of this node's log."""
+        """Return the members that have not yet reported their heads of this node's log."""
         own = {self.author, *self.former}
         members = self.held.ledger.members()
         return [one for one in members if one not in own and one not in self.stated]
 
     def is_over(self) -> bool:
-        """Whether everything that peers hold of the own log is held here again."""
+        """Whether every own entry that peers have is stored locally again."""
         if self.lives_on():
             return False
         if self.mode == WAIT_FOR_NOBODY:
             return self.holds_all_stated()
         if not self.stated and self.knows_nobody and self.mode == WAIT_FOR_ONE:
-            # Who is alone in his mesh would wait for ever for the one.
+            # The only member of a mesh would otherwise wait forever.
             return not self.absent()
         if not self.stated or (self.mode != WAIT_FOR_ONE and self.absent()):
             return False
         return self.holds_all_stated()
 
     def holds_all_stated(self) -> bool:
-        """Whether what those who have spoken hold of the own log is held here again."""
+        """Whether every own entry that peers have reported so far is stored locally again."""
         heads = (head for stated in self.stated.values() for head in stated if head)
         return all(map(self._holds, heads))
 
     def sentence(self, names: Sequence[str]) -> str:
-        """Why nothing may be written yet; *names* are those of the absent."""
+        """Explain why writes are blocked. *names* are the members that have not reported."""
         if self.lives_on():
             return LIVES_ON
         if names:
@@ -180,16 +182,16 @@ class Recovery:
         self, signer: Signer, mesh_id: bytes, body_of: Callable[[Entry], bytes]
     ) -> tuple[list[Effect], list[Entry]]:
         """
-        Let in what was set aside, and be over: one commit, and the entries that are new.
+        Append the set-aside entries and end recovery in one commit. Also return the new entries.
 
         Args:
-            signer: The own key.
-            mesh_id: What a first entry follows.
-            body_of: What of an entry is still to be said, now that the log is whole.
+            signer: This node's key.
+            mesh_id: The predecessor of a lane's first entry.
+            body_of: Returns the part of an entry that the recovered log does not already contain.
         """
         records: list[Record] = []
         fresh: list[Entry] = []
-        pen = _Pen(self.held, signer, mesh_id, body_of)
+        pen = _Resigner(self.held, signer, mesh_id, body_of)
         for kept in sorted(self.kept, key=lambda e: (e.header.lane, e.header.seq)):
             entry = pen.place(kept)
             if entry is not None:
@@ -203,30 +205,30 @@ class Recovery:
 
 
 @define
-class _Pen:
-    """Puts own entries that were set aside onto the head of their lane, lowest first."""
+class _Resigner:
+    """Appends set-aside entries to the head of their lane, lowest seq first."""
 
     held: Held
     signer: Signer
     mesh_id: bytes
     body_of: Callable[[Entry], bytes]
     signed_anew: int = 0
-    #: New ids of what was signed anew, and per lane the least old seq that was.
+    #: The new ids of re-signed entries, and the lowest original seq re-signed in each lane.
     _ids: dict[bytes, bytes] = field(factory=dict)
     _first: dict[int, int] = field(factory=dict)
 
     def place(self, entry: Entry) -> Entry | None:
-        """The entry as it may be held now, None if it is held."""
+        """Return the entry in a form that can be appended, or None if it is already stored."""
         place = self.held.ledger.continues(entry.header, entry.id)
         if place is Place.HELD:
             return None
-        # Before a grant is looked for, which has to be in time for its stamp.
+        # Do this before choosing a grant, which must be valid at the entry's timestamp.
         self.held.clock.observe(entry.header.hlc)
         body = self.body_of(entry)
         is_as_it_was = (body, self._leaf(entry)) == (entry.body, entry.header.leaf)
         if place is Place.NEXT and is_as_it_was and entry.header.lane not in self._first:
             return entry
-        # Also one of which nothing is left: what later ones say of distances is true then.
+        # Re-sign even an empty entry, so that relative references in later ones stay correct.
         return self._anew(entry, body)
 
     def _anew(self, entry: Entry, body: bytes) -> Entry:
@@ -258,7 +260,7 @@ class _Pen:
         return made
 
     def _leaf(self, entry: Entry, hlc: int | None = None) -> bytes:
-        """The grant under which it is said now: its own, unless that is nowhere any more."""
+        """Return the grant to cite: the original one, unless it has been lost."""
         old = entry.header
         leaf = self._ids.get(old.leaf, old.leaf)
         if old.kind != KIND_DATA or not leaf or self._serves(leaf, old.author, hlc):
@@ -269,26 +271,26 @@ class _Pen:
         births = self.held.store.judging_births(fresh)
         session = data.session if data is not None else b""
         try:
-            # Not just any: others may have signed grants to this key that allow little.
+            # Choose a covering grant: others may have issued narrow grants to this key.
             return standing.covering(draft, session, now, births=births).leaf
         except Denied:
             known = standing.candidates(session, now)
             return known[0].leaf if known else leaf
 
     def _serves(self, leaf: bytes, author: NodeKey, hlc: int | None) -> bool:
-        """Whether a grant is held, and what is signed anew with the stamp *hlc* counts by it."""
+        """Whether a grant is stored and authorizes an entry re-signed with timestamp *hlc*."""
         if hlc is None:
             return self.held.ledger.grant(leaf) is not None
         under = self.held.ledger.authority(leaf, author)
         return under is not None and under.nbf_ms <= milliseconds(hlc) < under.exp_ms
 
     def _moved(self, data: Data, *, age: int, first: int, old: int, new: int) -> bytes:
-        """The same operations, as an entry at *new* says them."""
+        """Return the same operations, adjusted for an entry at seq *new*."""
 
         def back(dot: Value) -> Value:
             r, index = cast("tuple[int, int]", dot)
-            # A negative reference counts own entries back. What it names has moved along, unless
-            # it stands before all that was set aside.
+            # A negative reference is relative to this entry. Its target has moved by the same
+            # amount, unless it precedes all set-aside entries.
             return (r - (new - old) if r < 0 and old + r < first else r, index)
 
         def moved(op: Value) -> Value:
@@ -296,7 +298,7 @@ class _Pen:
                 return op
             code, older, node, dots, *rest = op
             if isinstance(older, int) and code not in STRICT:
-                # Loose ones keep the time at which they were written.
+                # Loose operations keep their original time.
                 older += age
             killed = rest[-1] if code in _KILLING and rest else None
             if isinstance(killed, tuple):
@@ -318,7 +320,7 @@ def _birth(made: Create) -> Birth:
 
 
 def former_keys(data: bytes | None) -> frozenset[NodeKey]:
-    """What `META_FORMER` says."""
+    """Decode the value of `META_FORMER`."""
     data = data or b""
     return frozenset(
         NodeKey(data[at : at + PUBLIC_BYTES]) for at in range(0, len(data), PUBLIC_BYTES)
@@ -326,18 +328,18 @@ def former_keys(data: bytes | None) -> frozenset[NodeKey]:
 
 
 def with_former(data: bytes | None, key: NodeKey) -> bytes:
-    """The value of `META_FORMER` when *key* is one of them, too."""
+    """Return the value of `META_FORMER` with *key* added."""
     return ((data or b"") + key)[-FORMER_KEYS_MAX * PUBLIC_BYTES :]
 
 
 def encode_kept(entries: Sequence[Entry]) -> bytes:
-    """The value of `META_KEPT`."""
+    """Encode the value of `META_KEPT`."""
     return encode(tuple(entry.encode() for entry in entries))
 
 
 def read_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
     """
-    The entries that were set aside under *key*.
+    Return the entries set aside under *key*.
 
     Raises:
         StorageError: They cannot be read.
@@ -350,7 +352,7 @@ def read_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
 
 
 def unreadable_aside(error: Exception) -> StorageError:
-    """The error to raise for what a repair or a change of key has left and that is damaged."""
+    """Return the error for damaged data left by a repair or a key change."""
     return StorageError(
         f"the entries that the repair set aside cannot be read: {error}",
         hint="the log is damaged; run `mesh doctor`",
@@ -358,7 +360,7 @@ def unreadable_aside(error: Exception) -> StorageError:
 
 
 def decode_kept(data: bytes) -> tuple[Entry, ...]:
-    """Read it again. Raises CodecError or CapabilityError if it is damaged."""
+    """Decode the value of `META_KEPT`. Raises CodecError or CapabilityError if it is damaged."""
     listed = decode(data, size_max=len(data))
     items = listed if isinstance(listed, tuple) else ()
     return tuple(decode_entry(item) for item in items if isinstance(item, bytes))

@@ -1,14 +1,17 @@
 """
-Re-issue: the work of a key that cannot go on, said again under this node's new one.
+Reissue: rewrites the stranded work of a retired key under the node's new key.
 
-A home that ran twice, or whose clock ran ahead, gets a new key (`mesh.node.rekey`). The data of the
-old key's log is set aside; what the mesh holds of it comes back from the peers like anybody else's.
-When this node has compared with each member, whatever of it is not held or does not count is
-stranded, and enters this node's own log: operation by operation, loose ones with the time at which
-they were written, unless that is in the future; strict ones stamped now, since they have no other
-time than their entry's. It is done in steps, each one commit that also says how far it came, since
-links and doors wait for the engine. Worknodes keep their ids, which name the old key: a create with
-a key that is not one's own needs WRITE on its parent.
+A home that ran twice, or whose clock ran ahead, gets a new key (`mesh.node.rekey`). The old key's
+data entries are set aside, and those that the mesh has come back from peers. Once this node has
+synced with every member, any that are still missing or invalid are stranded, and their operations
+are appended to the new key's log. Loose operations keep their original time unless it is in the
+future. Strict operations have only their entry's timestamp, so they get the current time.
+
+The work is done in steps, so that links and interfaces are not blocked for long. Each step is one
+commit that also records the progress.
+
+Worknodes keep their ids, which name the old key. Creating one with another author's key requires
+WRITE on its parent.
 """
 
 from __future__ import annotations
@@ -46,14 +49,14 @@ from mesh.replica.state.entry_store import Held
 from mesh.replica.write.writer import Writer
 from mesh.worknode.store import Birth
 
-#: Data entries of the old key, set aside; and whom this node waits for, as in a recovery.
+#: The old key's set-aside data entries, and which peers to wait for, as in a recovery.
 META_STRANDED: Final = "stranded"
 META_REISSUE: Final = "reissue"
-#: How far the steps came: how many entries are done, and which own ones say which of them.
+#: Progress: how many entries are done, and which new entries replace them.
 META_REISSUED: Final = "reissued"
-#: What it says after a repair: the log that comes back may be further, and under other numbers.
+#: The progress value after a repair: the recovered log may be further along, with other numbers.
 IN_DOUBT: Final = encode((0, 0, ()))
-#: Half a millisecond each, so a step is about as long as a batch of the driver may be.
+#: At half a millisecond per entry, a step takes about as long as a driver batch.
 STEP_ENTRIES_MAX: Final = 100
 
 _DIGEST_BYTES: Final = 16
@@ -61,27 +64,27 @@ _DIGEST_BYTES: Final = 16
 
 @define
 class Reissue:
-    """What is still to be said again; idle in a home whose key is its first."""
+    """Tracks the entries still to be reissued. Idle in a home that has its first key."""
 
     held: Held
     writer: Writer
     mode: bytes = b""
-    #: Of one old key, or of several if that happened again; each log in its order.
+    #: Entries of one or more old keys, each log in order.
     entries: tuple[Entry, ...] = ()
     former: frozenset[NodeKey] = frozenset()
     #: When the next step is due, in monotonic ms; None before the first.
     due_ms: int | None = None
-    #: Of the entries so many are done; the runs (position, own seq, count) were said again.
+    #: How many entries are done, and the reissued runs as (position, new seq, count).
     done: int = 0
     runs: list[tuple[int, int, int]] = field(factory=list)
     lost: int = 0
-    #: Whether this start found it begun, and nobody has said yet that the home is no old copy.
+    #: Whether it was in progress at start-up, and no peer has confirmed that the home is current.
     is_found: bool = False
-    #: Whether a repair has come since the steps began, so that only the own log can tell.
+    #: Whether a repair has intervened, so that progress must be derived from the log.
     is_in_doubt: bool = False
     handed: Handed = field(init=False)
-    _pen: _Pen | None = None
-    #: Members with whom this node has been found equal since the start.
+    _pen: _Rewriter | None = None
+    #: Members that this node has been in sync with since start-up.
     met: set[NodeKey] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
@@ -89,7 +92,7 @@ class Reissue:
 
     @classmethod
     def load(cls, reader: LogReader, held: Held, writer: Writer) -> Reissue:
-        """What a change of key has left. Raises StorageError if it cannot be read."""
+        """Restore the state left by a key change. Raises StorageError if it is unreadable."""
         entries = read_aside(reader, META_STRANDED)
         former = former_keys(reader.meta(META_FORMER))
         made = cls(held, writer, reader.meta(META_REISSUE) or b"", ordered(entries), former)
@@ -107,26 +110,26 @@ class Reissue:
         return bool(self.entries)
 
     def absent(self) -> list[NodeKey]:
-        """Members with whom this node has not compared yet."""
-        # Also a key that was replaced before it wrote anything, or before it met anybody.
+        """Return the members that this node has not synced with yet."""
+        # Include keys that were replaced before they wrote anything or met any peer.
         own = {self.writer.author, *self.former, *(entry.header.author for entry in self.entries)}
         members = self.held.ledger.members()
         return [one for one in members if one not in own and one not in self.met]
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
-        """Whether those who are known to hold the same are enough to say what is stranded."""
-        # A pen that was stopped would fork its log.
+        """Whether enough members are in sync to determine which entries are stranded."""
+        # Writing while blocked would fork the log.
         if self.writer.bar() or not self.writer.standing.candidates(b"", now):
             return False
         if self.done:
-            # What others held had come before the first step.
+            # The peers' entries arrived before the first step.
             self.is_found = self.is_found and not list(equal)
             return not self.is_found
         self.met.update(equal)
         return bool(self.met) and (self.mode == WAIT_FOR_ONE or not self.absent())
 
     def run(self, now: Now) -> list[Effect]:
-        """Say the next of what is stranded again: one commit, and how far it came."""
+        """Reissue the next stranded entries and record the progress, in one commit."""
         assert self.writer.group is None, "what was open is sealed"
         effects: list[Effect] = []
         pen = self._pen = self._pen or self._restored()
@@ -162,14 +165,14 @@ class Reissue:
                 return
         self.runs.append((at, seq, 1))
 
-    def _restored(self) -> _Pen:
-        """The pen, with what it knew before a restart."""
+    def _restored(self) -> _Rewriter:
+        """Return the rewriter, with its state from before a restart."""
         if self.is_in_doubt:
             for at, seq in said_again(self.handed, self.writer.author, self.entries):
                 self._note(at, seq)
                 self.done = at + 1
             self.is_in_doubt = False
-        pen = _Pen(self.held, self.writer, self.entries, self.handed)
+        pen = _Rewriter(self.held, self.writer, self.entries, self.handed)
         lane = self.held.ledger.lane(self.writer.author, LANE_DATA)
         for position, seq, count in self.runs:
             assert lane is not None, "it was written with the same commit"
@@ -179,12 +182,12 @@ class Reissue:
 
 
 def ordered(entries: Iterable[Entry]) -> tuple[Entry, ...]:
-    """In the order in which they are said again."""
+    """Sort entries into reissue order."""
     return tuple(sorted(entries, key=lambda e: (e.header.author, e.header.seq, e.id)))
 
 
 def progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
-    """What `META_REISSUED` says: done, lost, runs. Raises CodecError if it is damaged."""
+    """Decode `META_REISSUED` as (done, lost, runs). Raises CodecError if it is damaged."""
     if not data:
         return 0, 0, []
     done, lost, runs = cast(
@@ -194,19 +197,19 @@ def progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
 
 
 @define
-class _Pen:
+class _Rewriter:
     """Turns entries of the old key into entries of the new one."""
 
     held: Held
     writer: Writer
     entries: Sequence[Entry]
     handed: Handed
-    #: Operations that no version of this program can say: malformed, or of a later one.
+    #: Operations that cannot be reissued: malformed, or from a newer version.
     lost: int = 0
-    #: Where an operation of the old key stands now.
+    #: The new dot of each reissued operation.
     _moved: dict[tuple[bytes, int], Dot] = field(factory=dict)
     _at: dict[tuple[bytes, int], bytes] = field(init=False)
-    #: What the old keys called their sessions: the labels of the grants that they made for them.
+    #: The old keys' session names, from the labels of their session grants.
     _names: dict[bytes, str] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -218,13 +221,13 @@ class _Pen:
                     self._names.setdefault(session_id(held.grant.label), held.grant.label)
 
     def remember(self, entry: Entry, n: int) -> None:
-        """An entry that was said again, by the one that is held as *n*."""
+        """Record that *entry* was reissued as the entry with local number *n*."""
         data = self.held.data_of(entry)
         for place, (index, _) in enumerate(self.handed.left(entry, data) if data else ()):
             self._moved[entry.id, index] = dot(n, place)
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
-        """One entry: the seq of the new one, 0 if nothing of it can be said; and effects."""
+        """Reissue one entry. Return the new seq (0 if nothing was written) and the effects."""
         data = self.held.data_of(entry)
         if data is None:
             self.lost += 1
@@ -251,7 +254,7 @@ class _Pen:
         return group.facts.seq, effects + self.writer.seal()
 
     def _open(self, draft: Sequence[Op], data: Data, size: int, now: Now) -> list[Effect]:
-        """The group that takes one entry's operations, under the grant by which most count."""
+        """Open a group for one entry's operations, under the grant that covers the most."""
         fresh = {
             op.node: Birth(op.payload.parent, op.payload.key_class, op.payload.key)
             for op in draft
@@ -266,7 +269,7 @@ class _Pen:
             if name:
                 authority, effects = self.writer.open_session(authority, name, now)
         except MeshError as error:
-            # What the old key alone may write is refused op by op, visibly; the rest counts.
+            # Operations that only the old key may write are rejected individually and visibly.
             if not isinstance(error, Denied):
                 effects = []
             authority = standing.candidates(session, now)[0]
@@ -288,7 +291,7 @@ class _Pen:
         data: Data,
         cite: Callable[[Sequence[Dot]], tuple[WireDot, ...]],
     ) -> tuple[WireDot, ...]:
-        """The same dots, as the new entry names them; those that nobody holds are gone anyway."""
+        """Translate dots for the new entry, dropping those of entries that no node has."""
         found: set[Dot] = set()
         for r, index in dots:
             named = self._entry_at(r, entry, data)
@@ -311,7 +314,7 @@ class _Pen:
 
 def said_again(handed: Handed, author: NodeKey, entries: Sequence[Entry]) -> list[tuple[int, int]]:
     """
-    Which of *entries*, in the order of a re-issue, *author* has said: (position, seq), ascending.
+    Return (position, seq), ascending, for those of *entries* that *author* has reissued.
 
     The stored progress of a restored or damaged home can be older than the log that its peers
     return, and trusting it would reissue entries twice. After a repair, progress is therefore
@@ -339,8 +342,8 @@ def said_again(handed: Handed, author: NodeKey, entries: Sequence[Entry]) -> lis
         if not queue:
             continue
         at, stamps = queue[0]
-        # What was stamped in the future was said with the stamp of that moment, as any new write
-        # is: it is one of a run.
+        # A future timestamp was replaced by the time of the reissue, like any new write, so such an
+        # entry only matches as part of a run.
         said_at = [min(stamp, entry.header.hlc) for stamp in stamps]
         is_in_run = said_at == stamps or not found or found[-1][1] == seq - 1
         if is_in_run and _stamps(entry, ops) == said_at:
@@ -350,7 +353,7 @@ def said_again(handed: Handed, author: NodeKey, entries: Sequence[Entry]) -> lis
 
 
 def _shape(data: Data, said: Sequence[Op]) -> bytes:
-    """A hash of what is said, but for when, and for dots, which have other names in each log."""
+    """Hash the operations, ignoring timestamps and dots, which differ between the logs."""
     ops = [evolve(op, age=0, cites=(), payload=_plain(op)) for op in said]
     body = encode_data(build_data(ops, session=data.session))
     return hashlib.blake2b(body, digest_size=_DIGEST_BYTES).digest()
@@ -365,5 +368,5 @@ def _plain(op: Op) -> Payload:
 
 
 def _stamps(entry: Entry, said: Sequence[Op]) -> list[int]:
-    """The times that a re-issue keeps."""
+    """Return the timestamps that a reissue preserves."""
     return [entry.header.hlc - op.age for op in said if op.code not in STRICT]

@@ -1,14 +1,14 @@
 """
-Succession: from what could be read of an old key's home to the records of one under a new key.
+Key change: turns the readable remains of a home into the records of one with a new key.
 
-Entries of others stay, and so does what the old key has sent of its authority log, since chains may
-pass through it. Its data is set aside for `mesh.replica.repair.reissue`: which of it others hold,
-nobody here can say.
+Other authors' entries are kept. So is the sent part of the old key's authority log, because grant
+chains may pass through it. The old key's data entries are set aside for
+`mesh.replica.repair.reissue`, since it is not yet known which of them peers have.
 
-What a clock that ran ahead has sent is held by others, parked, and would come to count one day,
-beside what is said again. So the old key ends its log itself: it signs a second header in the place
-of the first entry from the future. The two are a fork proof, after which nothing from there on
-counts, for anybody, for ever. What stands before it stays.
+Entries sent with a clock that ran ahead are parked on peers, and would eventually be applied in
+addition to their reissued copies. To prevent that, the old key forks its own log by signing a
+second header at the position of the first future entry. The resulting fork proof permanently
+invalidates everything from there on. Earlier entries stay valid.
 """
 
 from __future__ import annotations
@@ -69,13 +69,13 @@ _PROOF_BYTES_MAX: Final = 2048
 
 @frozen
 class Estate:
-    """What an old key leaves: the log without what is in doubt, and that, set aside."""
+    """What an old key leaves behind: the log, and the doubtful entries set aside from it."""
 
     found: Remains
     placed: tuple[Entry, ...]
     stranded: tuple[Entry, ...]
     unreadable: int
-    #: Which of that are LOCAL rows, for `mesh.replica.repair.rekeyed_rows`.
+    #: Marks the set-aside entries that came from LOCAL rows (`mesh.replica.repair.rekeyed_rows`).
     handed: bytes = b""
 
     @classmethod
@@ -83,13 +83,13 @@ class Estate:
         cls, found: Remains, *, old: Signer, wall_ms: int, is_signed: Callable[[Entry], bool]
     ) -> Estate:
         """
-        Sort what was read.
+        Divide the old home's contents into entries to keep and entries to set aside.
 
         Args:
-            found: What the old home still says.
-            old: Its key, which ends its own log if that ran ahead.
-            wall_ms: The present: the clock must be right by now.
-            is_signed: Whether an entry that was set aside earlier is its author's.
+            found: The readable contents of the old home.
+            old: Its key, used to end its log if the clock ran ahead.
+            wall_ms: The current time. The clock must have been corrected.
+            is_signed: Verifies the signature of an entry that was set aside earlier.
         """
         sent = sent_marks(found)
         own = [e for e in found.entries if e.header.author == old.public]
@@ -104,7 +104,7 @@ class Estate:
             if entry.header.author != old.public:
                 return True
             if entry.header.lane == LANE_AUTHORITY:
-                # What never left admits nobody.
+                # A grant that was never sent has admitted nobody.
                 return has_left(entry, sent)
             return entry.header.seq < first
 
@@ -113,7 +113,7 @@ class Estate:
         placed = {entry.id for entry in log.placed}
         stranded = [entry for entry in data if entry.id not in placed]
         unreadable = found.unreadable
-        # Of an earlier repair or change of key that was not over.
+        # Left by an unfinished earlier repair or key change.
         for key in (META_KEPT, META_STRANDED):
             known = placed | {entry.id for entry in stranded}
             before, seen = kept_before(found, known, is_signed, key=key)
@@ -131,15 +131,15 @@ class Estate:
         self, author: NodeKey, metas: Mapping[str, bytes], mode: bytes
     ) -> tuple[Record, ...]:
         """
-        The records of the new home.
+        Return the records of the new home.
 
         Args:
             author: The new key.
-            metas: What a new member's home says under names.
-            mode: Whom to wait for before anything is said again.
+            metas: The metadata of a new member's home.
+            mode: Which peers to wait for before reissuing.
 
         Raises:
-            StorageError: More would have to be set aside than `KEPT_BYTES_MAX`.
+            StorageError: More than `KEPT_BYTES_MAX` would have to be set aside.
         """
         kept = encode_kept(self.stranded)
         if len(kept) > KEPT_BYTES_MAX:
@@ -155,7 +155,7 @@ class Estate:
 
 
 def _said_again(found: Remains) -> set[bytes]:
-    """What a re-issue that was not over had done; the old key says it in its own log."""
+    """Return the entries that an unfinished reissue already rewrote into the old key's log."""
     try:
         entries = ordered(decode_kept(found.meta.get(META_STRANDED, encode_kept(()))))
         done, _, _ = progress(found.meta.get(META_REISSUED))
@@ -165,13 +165,13 @@ def _said_again(found: Remains) -> set[bytes]:
 
 
 def _first_ahead(own: Iterable[Entry], wall_ms: int) -> Entry | None:
-    """The first entry of the old key that others have parked, by this machine's clock."""
+    """Return the old key's first entry that peers have parked, judging by the local clock."""
     ahead = [e for e in own if e.header.hlc > pack(wall_ms + SKEW_MS_MAX, 0)]
     return min(ahead, key=lambda entry: entry.header.seq, default=None)
 
 
 def _is_in_doubt(found: Remains, old: NodeKey) -> bool:
-    """Whether the old key's log may not be the one that others hold."""
+    """Whether the old key's log may differ from the peers' copy."""
     if found.meta.get(META_BLOCKED) or found.meta.get(META_RECOVER):
         return True
     log = PlacedLog(Ledger(found.mesh_id))
@@ -193,7 +193,7 @@ def _halves(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, SignedHeader
 
 
 def _ended(ahead: Entry, old: Signer, mesh_id: bytes) -> bytes:
-    """The proof by which the old key ends its log before *ahead*."""
+    """Return the fork proof with which the old key ends its log before *ahead*."""
     header = ahead.header
     other = make_entry(
         old,

@@ -1,10 +1,11 @@
 """
-LOCAL rows that an old key leaves: were they sealed already, or not?
+Deduplication of the pending LOCAL rows that an old key leaves behind.
 
-As in `mesh.replica.repair.startup_rows`, a row that waits in a copy may have spread long ago. So
-with a change of key rows become entries of the old key, set aside with the others, and are said
-again when each member has been compared with: without what a counted entry of the old log has
-sealed. The same goes for what an operation had sealed before any peer was met.
+As in `mesh.replica.repair.startup_rows`, a row that is pending in a copied home may have been
+sealed and replicated long ago. On a key change, rows therefore become entries of the old key and
+are set aside with the others. After syncing with every member they are reissued, omitting whatever
+a valid entry of the old log already contains. The same applies to rows that an operation forced to
+be sealed before any peer was reached.
 """
 
 from __future__ import annotations
@@ -27,35 +28,35 @@ from mesh.replica.repair.startup_rows import META_FOUND, Sealed, ids_in, local_w
 from mesh.replica.state.entry_store import Held
 from mesh.replica.write.pending import META_EARLY, Row, decode_row
 
-#: Which of the entries that were set aside are of rows, and up to which stamp a copy may have
-#: brought these, so that the log may have them as what they grew to.
+#: Which set-aside entries came from rows, and the timestamp up to which those rows may come from a
+#: copy, in which case the log may contain them in coalesced form.
 META_HANDED: Final = "stranded_rows"
 
 
 def parsed(data: Data) -> list[tuple[int, Op]]:
-    """The operations that this version can read, each with its index."""
+    """Return the operations that this version can parse, each with its index."""
     return [(i, op) for i in range(len(data.ops)) if (op := parse_op(data, i)) is not None]
 
 
 @define
 class Handed:
-    """What of the entries to be said again is left to be said."""
+    """Filters already sealed operations out of the entries to be reissued."""
 
     held: Held
     ids: frozenset[bytes] = frozenset()
     old_until: int = 0
-    #: What the log had sealed before this is none of theirs.
+    #: Log entries before this timestamp cannot contain any of the rows.
     oldest: int = 0
     _sealed: dict[bytes, Sealed] = field(factory=dict)
 
     @classmethod
     def load(cls, held: Held, mark: bytes | None) -> Self:
-        """As `mark_of` has it."""
+        """Decode a value written by `mark_of`."""
         ids, until, oldest = _read(mark)
         return cls(held, frozenset(ids), until, oldest)
 
     def left(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
-        """The operations of *entry* that can be said and that the old log has not."""
+        """Return the parseable operations of *entry* that the old log does not contain."""
         found = parsed(data)
         if entry.id not in self.ids:
             return found
@@ -68,7 +69,7 @@ class Handed:
         return [(at, op) for at, op in found if at not in gone]
 
     def _log_of(self, author: NodeKey) -> Sealed:
-        """What the counted entries of an old key have sealed. Cost: O(those as young), once."""
+        """Return what an old key's valid entries have sealed. Cost: O(recent entries), once."""
         sealed = self._sealed.get(author)
         if sealed is None:
             sealed = self._sealed[author] = Sealed()
@@ -85,7 +86,7 @@ class Handed:
 def entries_of(
     rows: Sequence[tuple[int, bytes]], old: Signer, mesh_id: bytes, *, after: int
 ) -> Iterator[Entry]:
-    """The rows as entries of the old key, behind the place *after*; nobody else ever sees them."""
+    """Convert rows to entries of the old key, following *after*. They are never sent."""
     group: list[Row] = []
     size = 0
     for row in sorted((decode_row(data) for _, data in rows), key=lambda row: row.session):
@@ -119,17 +120,17 @@ def _sealed_by(old: Signer, mesh_id: bytes, rows: Sequence[Row], seq: int) -> En
 
 def mark_of(meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]) -> bytes:
     """
-    The value of `META_HANDED`.
+    Encode the value of `META_HANDED`.
 
     Args:
-        meta: What stands under names in the old home.
-        rows: The entries that its rows have become.
-        stranded: All that is set aside.
+        meta: The old home's metadata.
+        rows: The entries made from its rows.
+        stranded: All set-aside entries.
     """
     before, until, _ = _read(meta.get(META_HANDED))
     last = max((entry.header.hlc for entry in rows), default=0)
     kept = meta.get(META_FOUND)
-    # As `FoundRows.load` would: what was written since, before a repair, is the home's own.
+    # As in `FoundRows.load`: rows written after start-up and before a repair are this home's own.
     is_own = kept is not None and (META_BLOCKED in meta or META_RECOVER in meta)
     until = max(until, stamp_in(kept, else_=last) if is_own and kept is not None else last)
     known = {*before, *ids_in(meta.get(META_EARLY, b"")), *(entry.id for entry in rows)}
@@ -140,7 +141,7 @@ def mark_of(meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence
 
 
 def _read(mark: bytes | None) -> tuple[tuple[bytes, ...], int, int]:
-    """One that cannot be read names none, so that nothing is lost by it."""
+    """Decode a mark. An unreadable one names no entries, so that no write is dropped."""
     try:
         value = decode(mark, size_max=len(mark)) if mark else None
     except CodecError:

@@ -1,13 +1,15 @@
 """
-LOCAL rows that a node finds at its start: were they sealed already, or not?
+Deduplication of the pending LOCAL rows that a node finds at start-up.
 
-In a home that was put back from a copy a row may wait whose entry spread long ago; sealed again, an
-increment would count twice. Only a peer can tell: rows that were found wait until one has stated
-its head of this node's log and the node holds that much, or until one holds the same as the node.
-If the log has to come back first, the rows that it has sealed since are dropped. An operation on
-their Worknode does not wait, and seals them before it: what became of them then is an entry that
-nobody has, and that enters the log again without what the log had sealed already. Rows written
-since the start are this home's own.
+In a home restored from a copy, a pending row may have been sealed and replicated long ago, and
+sealing it again would apply an increment twice. Only a peer can tell. Rows found at start-up
+therefore wait until a peer has reported a head of this node's log that is stored locally, or is in
+sync with this node. If the log has to be recovered first, rows that it already contains are
+dropped.
+
+An operation on a row's Worknode does not wait: it seals the row first. No peer has the resulting
+entry, so a recovery appends it again without the writes that the log already contains. Rows written
+after start-up are known to be new.
 """
 
 from __future__ import annotations
@@ -34,17 +36,17 @@ from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.state.entry_store import Held
 from mesh.replica.write.pending import META_EARLY, PendingRows, Row
 
-#: The latest stamp of a row at the last start that was no repair, until a peer has told.
+#: The latest row timestamp at the last normal start-up. Kept until a peer has reported.
 META_FOUND: Final = "rows_found"
 _STAMP_BYTES_MAX: Final = 16
 
-#: Session, Worknode, cell: what LOCAL writes coalesce by.
+#: The coalescing key of LOCAL writes: session, Worknode, cell.
 Place = tuple[bytes, WorknodeId, CellKey]
 
 
 @define
 class Sealed:
-    """What the own log says of LOCAL writes: by place, and each by itself."""
+    """The LOCAL writes in this node's log, indexed by coalescing key and individually."""
 
     latest: dict[Place, int] = field(factory=dict)
     each: set[tuple[Place, int, bytes]] = field(factory=set)
@@ -54,9 +56,9 @@ class Sealed:
         self.each.add((place, stamp, encode(value)))
 
     def has(self, place: Place, stamp: int, value: Value, *, may_have_grown: bool) -> bool:
-        """Whether this write, or what it grew to, was sealed."""
-        # A later write of the same session to the same cell has either coalesced with this one or,
-        # since a place is sealed in the order of its stamps, been sealed after it.
+        """Whether this write was sealed, either as it is or coalesced with later ones."""
+        # A later write by the same session to the same cell either coalesced with this one or was
+        # sealed after it, because each key is sealed in timestamp order.
         if may_have_grown and place[2][2] != LOG:
             return self.latest.get(place, 0) >= stamp
         return (place, stamp, encode(value)) in self.each
@@ -64,10 +66,10 @@ class Sealed:
 
 def load_rows(reader: LogReader) -> PendingRows:
     """
-    The rows on disk.
+    Load the pending rows from storage.
 
     Raises:
-        StorageError: One cannot be read.
+        StorageError: A row cannot be read.
     """
     pending = PendingRows()
     try:
@@ -82,24 +84,24 @@ def load_rows(reader: LogReader) -> PendingRows:
 
 @define
 class FoundRows:
-    """Holds back what was found until it is known what became of it."""
+    """Holds back the rows found at start-up until it is known whether they were sealed."""
 
     held: Held
     author: NodeKey
     pending: PendingRows
-    #: Up to this stamp a copy may have brought rows: the log may have them as what they grew to.
-    #: What was written since, before a repair, is this home's own.
+    #: Rows up to this timestamp may come from a copy, and the log may contain them in coalesced
+    #: form. Later rows, written before a repair, are this home's own.
     old_until: int = 0
-    #: Not on disk yet.
+    #: Records that are not persisted yet.
     unsaved: list[Record] = field(factory=list)
-    #: What the log had sealed when it had come back whole; until then None.
+    #: What the log contained once it was fully recovered; None until then.
     _sealed: Sealed | None = None
 
     @classmethod
     def load(
         cls, reader: LogReader, held: Held, author: NodeKey, pending: PendingRows, now: Now
     ) -> FoundRows:
-        """As the last run has left it; rows of a mesh with no other member wait for nobody."""
+        """Restore the state from storage. In a mesh with no other member, rows do not wait."""
         found = cls(held, author, pending)
         mark = reader.meta(META_EARLY)
         pending.early += ids_in(mark or b"")
@@ -123,19 +125,19 @@ class FoundRows:
         return found
 
     def heard(self, heads: Sequence[SignedHeader | None]) -> None:
-        """A peer has stated heads of the own lanes, and all of that is held here."""
+        """Note that a peer reported heads of this node's lanes, all of which are stored locally."""
         lane = self.held.ledger.lane(self.author, LANE_DATA)
-        # Of who knows nothing of a log that is not empty nothing can be learnt.
+        # A peer that has none of a non-empty log proves nothing.
         if lane is None or len(lane) == 0 or heads[LANE_DATA] is not None:
             self.release()
 
     @property
     def waits(self) -> bool:
-        """Whether a peer's word would tell something."""
+        """Whether any rows or entries still wait for a peer's report."""
         return bool(self.pending.found_until or self.pending.early)
 
     def release(self) -> None:
-        """What was found is sealed next, and what became of it is like all other entries."""
+        """Allow the found rows to be sealed, and treat their entries like any others."""
         if self.waits:
             self.pending.found_until = self.old_until = 0
             self.pending.early.clear()
@@ -143,11 +145,11 @@ class FoundRows:
             self.pending.due_ms = 0 if self.pending.rows else None
 
     def came_back(self) -> None:
-        """The own log is whole again: what stands in it now was sealed before."""
+        """Note that the log is fully recovered, so its contents were sealed earlier."""
         self._sealed = Sealed()
         if not self.waits and not self.pending.rows:
             return
-        # What became of a row is younger than the row; of early entries that is not known here.
+        # A row's entry is newer than the row. For early entries that bound is not known here.
         rows = () if self.pending.early else self.pending.rows.values()
         oldest = min((row.hlc for row in rows), default=0)
         lane = self.held.ledger.lane(self.author, LANE_DATA)
@@ -160,7 +162,7 @@ class FoundRows:
                 self._sealed.add(place, stamp, value)
 
     def without_sealed(self, entry: Entry) -> bytes:
-        """The body of an own entry that was set aside, less what the log has sealed already."""
+        """Return the body of a set-aside entry, without the writes that the log already has."""
         data = self.held.data_of(entry) if entry.id in self.pending.early else None
         sealed = self._sealed
         if data is None or sealed is None:
@@ -173,12 +175,12 @@ class FoundRows:
         }
         if not gone:
             return entry.body
-        # No operation of such an entry is one that others name, so their places may change.
+        # Nothing refers to the operations of such an entry, so their indexes may change.
         ops = tuple(op for at, op in enumerate(data.ops) if at not in gone)
         return encode_data(evolve(data, ops=ops, registers=None, parsed=None))
 
     def recovered(self) -> list[Record]:
-        """What was set aside is in the log, too: found rows that were sealed before are dropped."""
+        """Drop the found rows that were already sealed, once set-aside entries are appended."""
         sealed, until = self._sealed or Sealed(), self.old_until
         slots = [
             slot
@@ -193,7 +195,7 @@ class FoundRows:
 
 
 def local_writes(entry: Entry, data: Data | None) -> Iterator[tuple[int, Place, int, Value]]:
-    """(index, place, stamp, value) of the operations that LOCAL writes may become."""
+    """Yield (index, key, timestamp, value) for operations that may come from LOCAL writes."""
     for index in range(len(data.ops) if data is not None else 0):
         assert data is not None
         op = parse_op(data, index)
@@ -223,7 +225,7 @@ def _write_of(row: Row) -> tuple[Place, int, Value]:
 
 
 def ids_in(data: bytes) -> list[bytes]:
-    """The entries of a mark; one that cannot be read names none, so that nothing is lost by it."""
+    """Decode the entry ids in a mark. An unreadable one names none, so no write is dropped."""
     try:
         listed = decode(data, size_max=len(data)) if data else ()
     except CodecError:
@@ -232,7 +234,7 @@ def ids_in(data: bytes) -> list[bytes]:
 
 
 def stamp_in(data: bytes, *, else_: int) -> int:
-    """The stamp of a mark; if it cannot be read any row may have come with a copy."""
+    """Decode a mark's timestamp. If it is unreadable, any row may have come from a copy."""
     try:
         stamp = decode(data, size_max=_STAMP_BYTES_MAX)
     except CodecError:

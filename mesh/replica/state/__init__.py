@@ -1,1 +1,10 @@
-"""The entry index, applying entries, and snapshots."""
+"""
+Stored entries and the state materialized from them.
+
+`entry_store` keeps three things consistent: the entry table (`entry_index`), the ledger that
+decides which entries are valid, and the fold (`fold`), which applies valid operations to the
+Worknode store. The result depends only on the set of entries, not on their arrival order.
+
+`load` rebuilds all three at start-up from a `snapshot` and the entries after it. Older parts of the
+entry table stay on disk until they are needed (`paged_index`).
+"""

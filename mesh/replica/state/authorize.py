@@ -1,9 +1,10 @@
 """
-Whether one operation counts: permission, scope and birth path (FORMATS rules 6 and 8).
+Authorization of one operation: permission, scope and origin path (log format rules 6, 8).
 
-Chain, cut and fork judge the entry; here an entry counts already and each of its operations is
-looked at by itself, so that one that is refused strands no other. The answer depends on the
-operation, the authority of its leaf and immutable births: never on a place, a clock or an order.
+The entry has already passed the chain, revocation and fork checks. Each operation is authorized
+separately, so rejecting one does not affect the others. The result depends only on the operation,
+the authority of the cited grant and immutable origins; never on the current tree, a clock or
+arrival order.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ from capability.verdict import Verdict
 from crdt.classes import frozen
 from mesh.worknode.store import Births
 
-#: What a field of each namespace asks for on the Worknode's birth path.
+#: The permission that each field namespace requires on the Worknode's origin path.
 NAMESPACE_PERMS: Final = {
     NS_PLAIN: WRITE,
     NS_WORK: WRITE,
@@ -56,13 +57,13 @@ NAMESPACE_PERMS: Final = {
     NS_SELF: OWN,
     NS_CONFIG: ADMIN,
 }
-#: Namespaces that OWN opens on a Worknode whose own-class key names the author.
+#: Namespaces that OWN covers on a Worknode whose own-class key names the author.
 _OWNED: Final = frozenset({NS_PLAIN, NS_WORK, NS_COMMENT, NS_SELF})
 
 
 @frozen
 class Judgement:
-    """The verdict on one operation, why, and the Worknode whose birth it waits for."""
+    """The verdict on one operation, the reason, and any Worknode whose origin is missing."""
 
     verdict: Verdict
     reason: str = ""
@@ -118,7 +119,7 @@ def _create(births: Births, authority: Authority, payload: Create, author: NodeK
 
 def _move(births: Births, authority: Authority, op: Op, payload: Move) -> Judgement:
     if op.node == births.root:
-        # The trash is not below the root, so the tree alone would let everything go there.
+        # The trash is not below the root, so the cycle check alone would allow this move.
         return _void("the root Worknode does not move")
     if payload.parent == TRASH:
         if not authority.perms & ARCHIVE:
@@ -137,11 +138,13 @@ def judge(
     op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, births: Births
 ) -> Judgement:
     """
-    Judge one well-formed operation of an entry that counts.
+    Authorize one well-formed operation of a valid entry.
 
     Returns:
-        COUNTS, VOID with the reason, or UNDECIDED with the Worknode whose birth is missing. An
-        operation that nothing issues yet is VOID: held and inert. Cost: O(depth of the birth path).
+        COUNTS, VOID with a reason, or UNDECIDED with the Worknode whose origin is missing.
+        A reserved operation is VOID: it is stored but has no effect.
+
+    Cost: O(depth of the origin path).
     """
     if op.code in STRICT and op.age != 0:
         return _void("a strict operation is stamped at sealing")

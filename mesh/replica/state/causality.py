@@ -1,9 +1,9 @@
 """
-What had been seen when something was written: before, after, or at the same time.
+Causal order between entries.
 
-Each data entry names as heads the last entry of every other node that has come since its author's
-one before, so that its causal past is what can be reached over heads and its own log. Stamps grow
-along every step of that, so nothing older than what is asked for need be looked at.
+Each data entry lists as its heads the latest entry of every other node that arrived since its
+author's previous entry. Its causal past is everything reachable through heads and its own log.
+Timestamps increase along every such edge, so a search can skip anything older than its target.
 
 Source: Schwarz, Mattern, "Detecting causal relationships in distributed computations", 1994.
 """
@@ -20,15 +20,16 @@ from capability.ids import NodeKey
 from capability.limits import HEADS_MAX
 from mesh.replica.state.entry_store import Held
 
-#: Entries that are looked at one by one: a new member would go through the whole log. A guess.
+#: Recent entries scanned one by one; without a limit, a new member would scan the whole log. An
+#: estimate.
 _NEAR: Final = 256
 
 
 def heads_of(held: Held, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
     """
-    What *author* has seen since its last entry, at most `HEADS_MAX`, for one numbered *before*.
+    Return up to `HEADS_MAX` heads for a new entry by *author* with local number *before*.
 
-    Cost: O(entries that have come since then), and O(lanes) if these are many.
+    Cost: O(entries since the author's last one), or O(lanes) if there are many.
     """
     table, found = held.table, dict[NodeKey, bytes]()
     for n in _backwards(held, author, before):
@@ -42,7 +43,7 @@ def heads_of(held: Held, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
 
 
 def _backwards(held: Held, author: NodeKey, before: int) -> Iterator[int]:
-    """Numbers below *before*: all that are near, and then those that may be the last of a lane."""
+    """Yield numbers below *before*: all recent ones, then those that may end a lane."""
     table, far = held.table, max(before - 1 - _NEAR, 0)
     yield from range(before - 1, far, -1)
     last: list[int] = []

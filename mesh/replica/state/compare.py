@@ -1,4 +1,4 @@
-"""Whether two loads of one log have come to the same: how a start from a snapshot is proved."""
+"""Comparison of two loads of one log, used to verify a snapshot against a full replay."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mesh.replica.state.entry_store import Held
 from mesh.replica.state.paged_index import Contents
 from mesh.worknode.record import Worknode, is_marked_rightly, pack_record, unpack_record
 
-#: Columns of the table, and what is different if they are.
+#: Columns of the entry table, and how to describe a difference in each.
 _COLUMNS: Final = {
     **dict.fromkeys(("ids", "authors", "leaves", "lanes", "seqs", "hlcs"), "the {} of entries"),
     **dict.fromkeys(("verdicts", "required", "parked", "adopted"), "what is {}"),
@@ -19,7 +19,7 @@ _COLUMNS: Final = {
 
 
 def difference(one: Held, other: Held) -> str:
-    """What *one*, of a snapshot, shows otherwise than *other*; empty if nothing. Cost: O(both)."""
+    """Describe how *one*, from a snapshot, differs from *other*; empty if equal. Cost: O(both)."""
     for column, what in _COLUMNS.items():
         if getattr(one.table, column) != getattr(other.table, column):
             return what.format(column)
@@ -33,14 +33,15 @@ def difference(one: Held, other: Held) -> str:
 
 
 def _other_register(one: Held, other: Held) -> str:
-    """Who lends could leave a page out of the contents, so that a revocation would miss it."""
+    """Compare page directories: a sender could omit a page to hide it from a revocation."""
     if any(entry != other.read(n) for n, entry in one.kept.items()):
         return "the acts, or the ends of lanes"
     if one.table.past.count:
         said, true = deepcopy(one.table.past.contents), Contents()
         one.table.paged(said)
         other.table.paged(true)
-        # Another zlib packs a page to other bytes; the sums were looked at as each was read.
+        # Other zlib versions compress differently. Checksums were verified when the pages were
+        # read.
         for contents in (said, true):
             contents.full = [summary._replace(checksum=0) for summary in contents.full]
         if said != true:
@@ -54,13 +55,13 @@ def _other_state(one: Held, other: Held) -> str:
         held.claims.look()
     if one.hash.value(0) != other.hash.value(0) or one.hash.leaves != other.hash.leaves:
         return "the state"
-    # Their hashes are in the snapshot, too, and need not be those of what is beside them.
+    # The snapshot also stores hashes, which may not match the records stored with them.
     for here, there in ((one, other), (other, one)):
         for node, record in here.store.worknodes.items():
             packed = here.store.worknodes.packed(node)
             if packed and not is_marked_rightly(packed, record, here.store.order):
                 return f"what is said of the Worknode {node.hex()[:8]}"
-            if _told(record) != _told(there.store.worknodes.get(node) or Worknode()):
+            if _normalized(record) != _normalized(there.store.worknodes.get(node) or Worknode()):
                 return f"the Worknode {node.hex()[:8]}"
     return "" if one.claims.open == other.claims.open else "the open claims"
 
@@ -69,8 +70,8 @@ def _rows(held: Held) -> list[object]:
     return [row_of(held.ledger, author, lane) for author, lane in sorted(held.ledger.lanes())]
 
 
-def _told(record: Worknode) -> object:
-    """A record as it is at rest, whatever order its steps have come in."""
+def _normalized(record: Worknode) -> object:
+    """Return a record's packed form, independent of the order in which its steps arrived."""
     rested = unpack_record(pack_record(record))
     rested.steps.sort(key=lambda step: step.at)
     return rested
@@ -78,10 +79,10 @@ def _told(record: Worknode) -> object:
 
 def waits_alike(one: Held, other: Held) -> bool:
     """
-    Whether the same operations wait for the same births.
+    Whether the same operations wait for the same origins.
 
-    Two loads may differ in this alone: once births were forgotten an operation may wait for more
-    than one of those that its path lacks, and is judged again when the first of them comes.
+    Two correct loads can differ in this alone. After origins are forgotten, an operation may wait
+    for several missing ancestors, and is authorized again when the first arrives.
     """
     return _waiting(one) == _waiting(other)
 

@@ -1,4 +1,4 @@
-"""Wire dots, which name operations by the references of an entry, as the dots of this replica."""
+"""Translation of wire dots, which are relative to an entry's references, into local dots."""
 
 from __future__ import annotations
 
@@ -17,17 +17,16 @@ from mesh.worknode.task_state import Step
 
 def says_itself(op: Op) -> bool:
     """
-    Whether a status only repeats, for nodes of older versions, what a step of its entry says.
+    Whether a status write only echoes a task operation in its entry, for older nodes.
 
-    Claims, releases and results write the status that follows beside themselves, and cite
-    themselves by it.
+    Claims, releases and results also write the resulting status, and that write cites them.
     """
     return any(r == 0 for r, _ in op.cites)
 
 
 @frozen
 class Dots:
-    """Looks up what operations name."""
+    """Resolves the dots that operations refer to."""
 
     table: EntryTable
     ledger: Ledger
@@ -35,7 +34,7 @@ class Dots:
     def named(
         self, dots: Iterable[WireDot], facts: Facts, refs: Sequence[bytes]
     ) -> list[tuple[Dot | None, bytes]]:
-        """Each as (local dot if its entry is held, its name everywhere)."""
+        """Return each dot as (local dot if its entry is stored, global name)."""
         found: list[tuple[Dot | None, bytes]] = []
         for r, index in dots:
             if r == 0:
@@ -49,9 +48,9 @@ class Dots:
 
     def _own_ancestor(self, facts: Facts, back: int) -> bytes:
         """
-        The id of the author's entry *back* places before this one, on this one's branch.
+        Return the id of the author's entry *back* positions earlier on the same branch.
 
-        Cost: O(1); off the main chain O(its branch).
+        Cost: O(1), or O(branch length) off the main chain.
         """
         lane = self.ledger.lane(facts.author, LANE_DATA)
         assert lane is not None and back < facts.seq
@@ -71,15 +70,15 @@ class Dots:
         may_release: bool,
     ) -> Step:
         """
-        An operation as a step on the course of its Worknode.
+        Convert an operation to a step in its Worknode's task history.
 
         Args:
-            op: A claim, release or result, or a write of the status.
+            op: A claim, release, result or status write.
             at: Its local dot.
-            facts: Of its entry.
-            refs: Of its entry.
-            session: Of its entry.
-            may_release: Whether its author may give back what others hold.
+            facts: The metadata of its entry.
+            refs: The references of its entry.
+            session: The session of its entry.
+            may_release: Whether its author may release other holders' claims.
         """
         dots, attempt = op.cites, 0
         value: Value

@@ -1,8 +1,8 @@
 """
-The table of held entries: what is known of each without reading it.
+The entry table: metadata of stored entries, available without reading the log.
 
-A local number *n* is the entry's place in this replica's log, from 1, ascending by arrival. Dots,
-indexes and the fold speak of entries by it, since an int costs a tenth of a hash.
+A local number *n* is an entry's position in this replica's log, from 1 in arrival order. Dots,
+indexes and the fold refer to entries by it, because an int takes a tenth of the memory of a hash.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from mesh.replica.state.paged_index import Contents, Past, numbers_of
 
 Item = TypeVar("Item")
 
-#: Pages that are entered after a search in vain, 2 ms each. Peers may ask for what is not there as
-#: often as they like: soon no page is left to be searched.
+#: Pages indexed after each failed search, at 2 ms each. However often peers ask for missing ids,
+#: soon no page is left to search.
 ENTERED_AT_ONCE: Final = 8
 
 
@@ -48,24 +48,24 @@ class Numbers(dict[bytes, int]):
         return isinstance(entry_id, bytes) and self.get(entry_id) is not None
 
     def get(self, entry_id: bytes, default: Any = None) -> Any:
-        """The number of an entry that is held. Cost: O(1), or 50 µs for each page that is left."""
+        """Return a stored entry's number. Cost: O(1), or 50 µs per page not yet indexed."""
         found = super().get(entry_id)
         if found is None and self._left and len(entry_id) == ID_BYTES:
             found = self._search(entry_id)
         return default if found is None else found
 
     def whole(self) -> dict[bytes, int]:
-        """The same with all entries, for whoever looks at each."""
+        """Return the complete mapping, loading all pages."""
         for page in self._left[:]:
             self._enter(page)
         return self
 
     def _search(self, entry_id: bytes) -> int | None:
-        # What is asked for is mostly young.
+        # Most lookups are for recent entries.
         for page in self._left[::-1]:
             if entry_id in self._past.page(page).ids:
                 self._enter(page)
-                # The bytes may have been the end of one id and the beginning of the next.
+                # The match may have straddled two adjacent ids.
                 if (found := super().get(entry_id)) is not None:
                     return found
         for page in self._left[-ENTERED_AT_ONCE:]:
@@ -79,7 +79,7 @@ class Numbers(dict[bytes, int]):
 
 
 class Column(Generic[Item]):
-    """Values by local number: *pick* finds those of the *past* in their page."""
+    """Values by local number. *pick* reads older ones from their page in *past*."""
 
     __slots__ = ("_past", "_pick", "fresh")
 
@@ -87,7 +87,7 @@ class Column(Generic[Item]):
         self, past: Past, pick: Callable[[TablePage, int], Item], fresh: MutableSequence[Item]
     ) -> None:
         self._past, self._pick = past, pick
-        #: Row 0, and then all after the past.
+        #: Row 0, followed by the rows after the paged part.
         self.fresh = fresh
 
     def __len__(self) -> int:
@@ -120,23 +120,23 @@ class EntryTable:
     hlcs: Column[int] = field(init=False)
     lanes: bytearray = field(factory=lambda: bytearray(1))
     verdicts: bytearray = field(factory=lambda: bytearray(1))
-    #: Whether the frontier covers the entry: only then may anything rest on it.
+    #: Whether the frontier covers the entry. Only then may anything depend on it.
     required: bytearray = field(factory=lambda: bytearray(1))
     parked: set[int] = field(factory=set)
-    #: What counts by the authority of another than its author.
+    #: Entries that are valid under an authority other than their author's.
     adopted: set[int] = field(factory=set)
     number: Numbers = field(init=False)
-    #: One object for equal authors and leaves.
+    #: Interned author keys and grant ids.
     _names: dict[bytes, bytes] = field(factory=dict)
     _by_leaf: dict[bytes, array[int]] = field(factory=dict)
-    #: So far `_by_leaf` goes, from the end of the past.
+    #: How many entries after the paged part `_by_leaf` covers.
     _cited: int = 0
 
     def __attrs_post_init__(self) -> None:
         self.begin_after(Past())
 
     def begin_after(self, past: Past) -> None:
-        """Have an empty table go on behind *past*; the columns of single bytes are the caller's."""
+        """Continue an empty table after *past*. The caller fills the single-byte columns."""
         self.past, self.number, self._cited = past, Numbers(past), past.count
         self.ids = Column(past, TablePage.id, [b""])
         self.authors = Column(past, TablePage.author, [NodeKey(b"")])
@@ -146,11 +146,11 @@ class EntryTable:
 
     @property
     def last(self) -> int:
-        """The greatest local number; 0 while nothing is held."""
+        """The greatest local number, or 0 if the table is empty."""
         return len(self.lanes) - 1
 
     def append(self, entry_id: bytes, header: Header) -> int:
-        """Give the next local number to an entry; its id may still be empty while it is open."""
+        """Assign the next local number to an entry. Its id is empty while its group is open."""
         n, shared = len(self.lanes), self._names.setdefault
         self.ids.fresh.append(entry_id)
         self.authors.fresh.append(NodeKey(shared(header.author, header.author)))
@@ -165,9 +165,9 @@ class EntryTable:
         return n
 
     def citing(self, leaf: bytes) -> list[int]:
-        """What was made under a grant, ascending. Cost: O(these + entries since the last call)."""
+        """Return the entries citing a grant, ascending. Cost: O(result + new entries)."""
         n = self._cited + 1
-        # One grant is mostly cited many times on end.
+        # A grant is usually cited by many consecutive entries.
         for cited, run in groupby(self.leaves.fresh[n - self.past.count :]):
             numbers = range(n, n + len(list(run)))
             self._by_leaf.setdefault(cited, array("Q")).extend(numbers)
@@ -176,7 +176,7 @@ class EntryTable:
         return [*self.past.citing(leaf), *self._by_leaf.get(leaf, ())]
 
     def count_since(self, hlc: int) -> int:
-        """How many have this stamp or a later one. Cost: O(pages that have some and not all)."""
+        """Count the entries at or after this timestamp. Cost: O(pages that straddle it)."""
         count, full = 0, self.past.contents.full
         mixed = [range(numbers_of(len(full)).start, self.last + 1)]
         for page, summary in enumerate(full):
@@ -187,7 +187,7 @@ class EntryTable:
         return count + sum(self.hlcs[n] >= hlc for numbers in mixed for n in numbers)
 
     def paged(self, contents: Contents) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
-        """Add to *contents* what it lacks: the pages that are full by number, and the rest."""
+        """Update *contents*. Return the newly filled pages by number, and the partial page."""
         filled: list[tuple[int, bytes]] = []
         while (whole := numbers_of(number := len(contents.full))).start <= self.last:
             rows = range(whole.start, min(whole.stop, self.last + 1))
@@ -198,7 +198,7 @@ class EntryTable:
         return tuple(filled), b""
 
     def judged(self, n: int, verdict: Verdict, reason: Reason) -> None:
-        """Take over what the ledger says of an entry."""
+        """Record the ledger's verdict on an entry."""
         self.verdicts[n] = verdict
         if reason is Reason.ADOPTED:
             self.adopted.add(n)
@@ -206,17 +206,17 @@ class EntryTable:
             self.adopted.discard(n)
 
     def name(self, n: int, entry: Entry) -> None:
-        """Give a provisional row the id that sealing has made."""
+        """Set the id of a provisional row once its group is sealed."""
         assert not self.ids[n], f"entry {n} is named already"
         self.ids.fresh[n - self.past.count] = entry.id
         self.number[entry.id] = n
 
     def counts(self, n: int) -> bool:
-        """Whether the entry's operations are to be folded now."""
+        """Whether the entry's operations should currently be applied."""
         return self.verdicts[n] == Verdict.COUNTS and n not in self.parked
 
     def order(self, n: int) -> tuple[NodeKey, int, bytes]:
-        """(author, seq, id): what breaks a tie of stamps."""
+        """Return (author, seq, id), the tie-breaker for equal timestamps."""
         if 0 < n <= self.past.count:
             page, row = self.past.row(n)
             return page.author(row), page.seqs[row], page.id(row)
@@ -224,16 +224,16 @@ class EntryTable:
         return self.authors.fresh[at], self.seqs.fresh[at], self.ids.fresh[at]
 
     def dot_id(self, at: Dot) -> bytes:
-        """A dot's name everywhere: entry id ‖ index in two bytes."""
-        # `dot_entry` and `dot_index`, which each hash of a state would call once per value.
+        """Return a dot's global name: entry id ‖ two-byte index."""
+        # `dot_entry` and `dot_index` inlined, because the state hash calls this once per value.
         return self.ids[at >> DOT_INDEX_BITS] + (at & DOT_INDEX_MASK).to_bytes(2, "big")
 
     def header_facts(self, n: int) -> TableRow:
-        """(author, lane, seq, hlc, leaf)."""
+        """Return (author, lane, seq, hlc, leaf)."""
         return self.authors[n], self.lanes[n], self.seqs[n], self.hlcs[n], self.leaves[n]
 
     def header(self, n: int) -> Header:
-        """All of a header that a verdict or a clock looks at, without reading the log for it."""
+        """Return the header fields needed for validation and clocks, without reading the log."""
         author, lane, seq, hlc, leaf = self.header_facts(n)
         kind = KIND_DATA if lane == LANE_DATA else KIND_GRANT
         return Header(author, lane, seq, ZERO_ID, hlc, kind, leaf, 0, ZERO_ID)

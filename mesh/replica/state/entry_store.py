@@ -1,9 +1,9 @@
 """
-Holding: what happens when an entry enters the required set, and when verdicts change.
+The entry store: adds entries to the required set and handles changes of validity.
 
-This is the part of the replica that received, own and reloaded entries share. It keeps the table,
-the ledger and the fold in step, parks what is stamped in the future, and says which Worknodes must
-be folded again.
+Received, local and reloaded entries all pass through it. It keeps the entry table, the ledger and
+the fold consistent, parks entries with future timestamps, and determines which Worknodes must be
+rebuilt.
 """
 
 from __future__ import annotations
@@ -47,61 +47,62 @@ LaneKey = tuple[NodeKey, int]
 
 _COMING: Final = "this new member is still downloading the log"
 
-#: Entries that are kept decoded because they are not committed or were read lately.
+#: Uncommitted or recently read entries that are kept decoded.
 _RECENT_MAX: Final = 2_048
-#: Moves that came are looked at once in so long, and one ms more for each of so many that there
-#: are: a look may redo all of them, at 1.5 µs each, and anybody may see to that. So it takes 2 %.
+#: Interval between checks for displaced Worknodes, plus 1 ms per batch of known moves. Any member
+#: can force a check to replay all moves, at 1.5 µs each; this limits the cost to 2 % of the time.
 PLACES_MS: Final = 1_000
 _MOVES_PER_MS: Final = 10
-#: The least stamp that was parked: who starts later folds from there on, and tells of it.
+#: The lowest parked timestamp. The next start-up applies entries from there and emits events.
 META_PARKED: Final = "parked"
-#: How far the log was lent and is not checked; 0 once it was found to be false.
+#: How much of the log is unverified bootstrap data; 0 once verification has failed.
 META_LENT: Final = "lent"
-#: Why what was lent is false; with the next load it is thrown away.
+#: Why the bootstrap data failed verification. The next load discards the data.
 META_FALSE: Final = "lent_false"
 
 
 @define
 class Held:
-    """Everything that is held, judged and folded."""
+    """All stored entries, their validity and the materialized state."""
 
     ledger: Ledger
     table: EntryTable
     store: Store
     clock: Clock
     reader: LogReader
-    #: This node's own key: what it wrote itself is never parked.
+    #: This node's key. Its own entries are never parked.
     author: NodeKey = NodeKey(b"")
-    #: How bodies are read (`capability.notary`).
+    #: Decodes entry bodies (`capability.notary`).
     data_of: Callable[[Entry], Data | None] = data_of
     fold: Fold = field(init=False)
-    #: Held but not committed: the reader does not have them yet.
+    #: Stored but not committed, so not yet available from the reader.
     uncommitted: dict[int, Entry] = field(factory=dict)
     recent: dict[int, Entry] = field(factory=dict)
-    #: Acts and the ends of lanes, as of the last snapshot: in the log each costs a whole bundle.
+    #: Authority entries and lane tips from the last snapshot. Reading each from the log costs a
+    #: bundle.
     kept: dict[int, Entry] = field(factory=dict)
     touch_uncommitted: dict[WorknodeId, list[int]] = field(factory=dict)
-    #: Lanes whose frontier row may have moved since the last look.
+    #: Lanes whose frontier row may have changed since the last refresh.
     moved: set[LaneKey] = field(factory=set)
-    #: Whether a revocation has come, and nobody has looked yet whose links it ends.
+    #: Whether a revocation has arrived that links have not been checked against.
     has_cut: bool = False
-    #: Authors who were introduced since admission last looked.
+    #: Authors introduced since admission last checked.
     newcomers: list[NodeKey] = field(factory=list)
-    #: Entries on a branch that a pin names, asked for: to be taken however full their lane is.
+    #: Requested entries of a pinned branch, to be accepted even if their lane is full.
     expected: dict[bytes, None] = field(factory=dict)
-    #: (stamp, number) of just what is parked, as a heap: peers may park as much as they like.
+    #: (timestamp, number) of the parked entries. A heap, because peers can park any number.
     _alarms: list[tuple[int, int]] = field(factory=list, repr=False)
     hash: StateHash = field(factory=StateHash)
-    #: What stands under `META_PARKED`, 0 while nothing is parked.
+    #: The stored value of `META_PARKED`; 0 if nothing is parked.
     parked_from: int = 0
     #: When `tell_displaced` is due, in monotonic ms.
     places_due_ms: int | None = None
     claims: OwnClaims = field(init=False)
-    #: The last local number that the start has found.
+    #: The last local number at start-up.
     found_n: int = 0
-    #: So far goes the saved state from which it has started, 0 if it has none.
+    #: The last local number covered by the snapshot loaded at start-up; 0 if there was none.
     saved_n: int = 0
-    #: So far the log was lent, and nobody has looked at its signatures yet (`META_LENT`).
+    #: The last local number of unverified bootstrap data (`META_LENT`).
     lent_n: int = 0
     #: Whether that log is still arriving (`mesh.replica.bootstrap.backfill`).
     is_behind: bool = False
@@ -113,7 +114,7 @@ class Held:
     # -- reading --------------------------------------------------------------------------------
 
     def read(self, n: int) -> Entry:
-        """The entry under a local number, from memory or the log."""
+        """Return the entry with a local number, from memory or the log."""
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         if entry is None:
             entry = self._found(n, self.reader.entry(n))
@@ -121,7 +122,7 @@ class Held:
         return entry
 
     def data_at(self, n: int) -> Data | None:
-        """`data_of` an entry, without the rest of it. Cost: of an old one a tenth of `read`."""
+        """Return only an entry's decoded body. Cost: a tenth of `read` for an old entry."""
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         return self.data_of(entry or self._found(n, self.reader.glance(n)))
 
@@ -132,23 +133,23 @@ class Held:
         return entry
 
     def remember(self, n: int, entry: Entry) -> None:
-        """Have an entry at hand that will be read soon."""
+        """Cache an entry that will be read soon."""
         if len(self.recent) >= _RECENT_MAX:
             self.recent.pop(next(iter(self.recent)))
         self.recent[n] = entry
 
     def touching(self, node: WorknodeId) -> list[int]:
-        """Numbers of the held entries that touch *node*, ascending."""
+        """Return the numbers of the stored entries that touch *node*, ascending."""
         if self.is_behind:
             raise NotHereYet(_COMING, hint="try again in a moment")
         found = self.reader.touching(node)
         last = found[-1] if found else 0
-        # Between the end of a commit and `committed` both know of its entries. A commit takes all
-        # that is uncommitted, so what the log does not have yet comes after all that it has.
+        # Between the end of a commit and `committed`, its entries are in both places. A commit
+        # includes everything uncommitted, so entries missing from the log follow all those in it.
         return found + [n for n in self.touch_uncommitted.get(node, ()) if n > last]
 
     def committed(self) -> None:
-        """What was uncommitted is in the log now."""
+        """Note that all uncommitted entries are now in the log."""
         if self.uncommitted:
             for n, entry in self.uncommitted.items():
                 self.remember(n, entry)
@@ -157,7 +158,7 @@ class Held:
         self.store.worknodes.cool()
 
     def expect(self, ids: Iterable[bytes]) -> None:
-        """Take these entries whenever they come; beyond `EXPECTED_MAX` the oldest are forgotten."""
+        """Accept these entries when they arrive. Beyond `EXPECTED_MAX`, the oldest are dropped."""
         for entry_id in ids:
             self.expected.pop(entry_id, None)
             self.expected[entry_id] = None
@@ -167,7 +168,7 @@ class Held:
     # -- holding --------------------------------------------------------------------------------
 
     def hold(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[WorknodeId, ...], Change]:
-        """Take an entry into the required set: number, touched Worknodes, what it changed."""
+        """Add an entry to the required set. Return its number, Worknodes and ledger change."""
         change = self.ledger.add(entry)
         self.has_cut |= entry.header.kind in (KIND_REVOKE, KIND_SEAL, KIND_ROTATE)
         self.moved.add((entry.header.author, entry.header.lane))
@@ -181,18 +182,18 @@ class Held:
         return n, touched, change
 
     def had_cut(self) -> bool:
-        """Whether a revocation has come since the last call."""
+        """Whether a revocation has arrived since the last call."""
         has_cut, self.has_cut = self.has_cut, False
         return has_cut
 
     def note_uncommitted(self, n: int, entry: Entry, touched: Iterable[WorknodeId]) -> None:
-        """Until the commit, *n* is read from memory."""
+        """Serve entry *n* from memory until it is committed."""
         self.uncommitted[n] = entry
         for node in touched:
             self.touch_uncommitted.setdefault(node, []).append(n)
 
     def settle(self, n: int, entry: Entry, data: Data | None, *, wall_ms: int) -> None:
-        """Learn births, park or judge and fold one entry that the ledger has taken."""
+        """Record the origins in an entry that the ledger accepted, then park or apply it."""
         header = entry.header
         if self.ledger.requires(header, entry.id):
             self.fold.learn_births(data)
@@ -211,10 +212,10 @@ class Held:
 
     def observe(self, n: int, header: Header, *, wall_ms: int) -> bool:
         """
-        Take note of a stamp, or park the entry if it is too far ahead; whether it may be folded.
+        Advance the clock, or park an entry that is too far ahead. Return whether to apply it.
 
-        Stamps ascend along a chain, so what follows a parked entry is parked by itself. Own entries
-        are taken whatever the clock says now, since a stamp of one's own must never come again.
+        Timestamps increase along a chain, so the successors of a parked entry are parked too. This
+        node's own entries are never parked, because it must not reuse one of its timestamps.
         """
         if milliseconds(header.hlc) <= wall_ms + SKEW_MS_MAX or header.author == self.author:
             self.clock.observe(header.hlc)
@@ -228,7 +229,7 @@ class Held:
     # -- parking --------------------------------------------------------------------------------
 
     def wake_parked(self, wall_ms: int) -> int:
-        """Fold what is no longer in the future; how many entries that were."""
+        """Apply parked entries that are no longer in the future, and return their count."""
         table = self.table
         due = []
         while self._alarms and milliseconds(self._alarms[0][0]) <= wall_ms + SKEW_MS_MAX:
@@ -244,11 +245,11 @@ class Held:
         return len(due)
 
     def next_wake_ms(self) -> int | None:
-        """The wall time at which something parked may be folded."""
+        """Return the wall time at which the next parked entry can be applied."""
         return milliseconds(self._alarms[0][0]) - SKEW_MS_MAX if self._alarms else None
 
     def note_parked(self) -> list[Record]:
-        """What a start has to know of what is parked, if that is another than is on disk."""
+        """Return the record that persists the lowest parked timestamp, if it has changed."""
         least = self._alarms[0][0] if self._alarms else 0
         if least == self.parked_from:
             return []
@@ -258,19 +259,19 @@ class Held:
     # -- places ---------------------------------------------------------------------------------
 
     def look_at_places(self, mono_ms: int) -> None:
-        """The end of a batch: have `tell_displaced` called if any moves have come."""
+        """At the end of a batch, schedule `tell_displaced` if any moves have arrived."""
         if self.places_due_ms is None and self.store.may_displace:
             pause_ms = PLACES_MS + self.store.move_count // _MOVES_PER_MS
             self.places_due_ms = mono_ms + pause_ms
 
     def wake(self, now: Now) -> None:
-        """Do what is due by either clock."""
+        """Do any work that is due on either clock."""
         self.wake_parked(now.wall_ms)
         if self.places_due_ms is not None and self.places_due_ms <= now.mono_ms:
             self.tell_displaced()
 
     def tell_displaced(self) -> None:
-        """Subscribers hear of Worknodes that stand elsewhere than they were told."""
+        """Emit events for Worknodes whose position differs from the one last reported."""
         self.places_due_ms = None
         hlc = self.clock.last
         self.fold.drafts += [correction(node, hlc) for node in self.store.displaced()]
@@ -278,7 +279,7 @@ class Held:
     # -- verdicts -------------------------------------------------------------------------------
 
     def apply_change(self, change: Change) -> None:
-        """Judge anew what *change* bears on; `Fold.fold_due` folds again what that touches."""
+        """Revalidate the entries that *change* affects. `Fold.fold_due` rebuilds their state."""
         self.newcomers.extend(change.introduced)
         self.moved.update(change.lanes, change.forked, change.ended)
         for author in (*change.introduced, *map(NodeKey, change.dropped)):
@@ -292,7 +293,7 @@ class Held:
             self.fold.learn_births(self.data_at(n))
 
     def _suspects(self, change: Change) -> set[int]:
-        """The entries of which the verdict may be another one."""
+        """Return the entries whose verdict may have changed."""
         suspects: set[int] = set()
         for leaf in change.leaves:
             suspects.update(self.table.citing(leaf))
@@ -302,13 +303,13 @@ class Held:
         return suspects
 
     def _judge_anew(self, suspects: Iterable[int]) -> set[WorknodeId]:
-        """The Worknodes touched by what counts now and did not, or the reverse."""
+        """Revalidate entries. Return the Worknodes touched by those whose validity changed."""
         nodes: set[WorknodeId] = set()
         for n in sorted(suspects):
-            # By what the table has of it: most verdicts stay, and the log need not be read then.
+            # Use the table's header: most verdicts are unchanged, and need no read of the log.
             found = self.ledger.judge(self.table.header(n), self.table.ids[n])
             verdict, before = found[0], self.table.verdicts[n]
-            # By another's authority other operations of it may count.
+            # Under an adopter's authority, a different set of its operations may be valid.
             is_other = verdict != before or n in self.table.adopted
             self.table.judged(n, *found)
             if not is_other and n not in self.table.adopted:
@@ -317,14 +318,14 @@ class Held:
                 touched = touched_by(self.data_at(n))
                 nodes.update(touched)
                 if before == Verdict.UNDECIDED:
-                    # The grant that it cites has come after it, and subscribers wait.
+                    # Its grant arrived after it, so subscribers have not seen its events yet.
                     self.fold.unheard.add(n)
                 else:
                     self.fold.corrected.update(touched)
         return nodes
 
     def _cover_anew(self, change: Change) -> tuple[list[int], list[int]]:
-        """Entries of data lanes that are required now and were not, and the reverse."""
+        """Return the data entries that have entered and left the required set."""
         authors = (*change.introduced, *map(NodeKey, change.dropped))
         found = [n for author in authors for n in self._from(author, LANE_DATA, 1)]
         found += self._between_ends(change)
@@ -341,15 +342,15 @@ class Held:
         return gained, lost
 
     def cover(self, n: int) -> set[WorknodeId]:
-        """Forget what an entry stated that was taken for a required one, if it is none."""
+        """Forget the origins in an entry that was assumed to be required but is not."""
         if self.ledger.requires(self.table.header(n), self.table.ids[n]):
             return set()
         self.table.required[n] = 0
         return self.forget([n])
 
     def forget(self, lost: Iterable[int]) -> set[WorknodeId]:
-        """Forget the births that only these entries stated: the Worknodes to be folded again."""
-        # One body after the other: a lane may be long, and takes 17 times its bytes when decoded.
+        """Forget origins stated only by these entries. Return the Worknodes to rebuild."""
+        # Decode one body at a time: a lane may be long, and decoding expands it 17 times.
         gone = {node for n in lost for node in self._born_in(n)}
         others = {n for node in gone for n in self.touching(node) if self.table.required[n]}
         for n in sorted(others):
@@ -360,7 +361,7 @@ class Held:
         return (node for node, _ in births_in(self.data_at(n)))
 
     def _between_ends(self, change: Change) -> list[int]:
-        """What stands between where a lane has ended and where it ends now."""
+        """Return the entries between a lane's previous end and its current one."""
         ended = zip(change.ended, change.between, strict=True)
         return [n for key, (low, high) in ended for n in self._from(*key, low + 1, high)]
 

@@ -1,4 +1,4 @@
-"""What one entry changed, as events that have no cursor yet."""
+"""Event drafts: the changes made by one entry, before they are assigned cursors."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _ENDED: Final = {True: "task.completed", False: "task.failed"}
 
 
 class Draft(NamedTuple):
-    """An event before it has a cursor. A tuple, since one is made for nearly every change."""
+    """An event without a cursor. A tuple for speed: nearly every change creates one."""
 
     hlc: int
     type: str
@@ -27,17 +27,17 @@ class Draft(NamedTuple):
 
 
 def correction(node: WorknodeId, hlc: int) -> Draft:
-    """*node* is to be looked at anew: nobody wrote, but what had counted does not, or does now."""
+    """Return an event saying that *node* changed because a write's validity did."""
     return Draft(hlc, "node.updated", node, NodeKey(b""), b"", ())
 
 
-# Past the Python code of a named tuple's constructor: 0.1 µs against 0.3 µs.
+# Bypass the named tuple's Python constructor: 0.1 µs instead of 0.3 µs.
 _new_draft: Final[Callable[[Iterable[object]], Draft]] = partial(tuple.__new__, Draft)
 
 
 @frozen
 class Facts:
-    """What folding needs of an entry besides its operations."""
+    """The metadata of an entry that applying its operations requires."""
 
     n: int
     id: bytes
@@ -48,7 +48,7 @@ class Facts:
 
 
 class EventDrafts:
-    """Collects what one entry changed into one event per Worknode and type."""
+    """Collects the changes of one entry into one event per Worknode and type."""
 
     __slots__ = ("_facts", "_fields", "_others", "_session")
 
@@ -77,7 +77,7 @@ class EventDrafts:
             names[getattr(payload, "name", "")] = None
 
     def note_fields(self, written: Iterable[tuple[WorknodeId, str]]) -> None:
-        """Plain writes: (Worknode, name of the field)."""
+        """Record plain writes, given as (Worknode, field name)."""
         fields = self._fields
         for node, name in written:
             names = fields.get(node)
@@ -89,7 +89,7 @@ class EventDrafts:
     def drafts(self) -> list[Draft]:
         hlc, author, session = self._facts.hlc, self._facts.author, self._session
         made = [Draft(hlc, kind, node, author, session, data) for kind, node, data in self._others]
-        # Most entries write the same fields of each Worknode: one tuple of names serves them all.
+        # Most entries write the same fields of each Worknode, so share one tuple of names.
         shared: dict[tuple[str, ...], tuple[str, ...]] = {}
         names = map(tuple, self._fields.values())
         rows = zip(

@@ -1,10 +1,10 @@
 """
-The hot path of the fold: an entry's plain register writes, judged and joined as a whole.
+The fold's fast path: authorizes and applies an entry's plain register writes in bulk.
 
-All operations of an entry share author, leaf, session and seq, so what `judge` asks of each is
-asked once per field and once per Worknode. Only where every answer is yes do they go this way;
-otherwise nothing is done, and each is looked at by itself, as all other operations always are.
-A test shows that both ways give the same state, events and refusals.
+All operations of an entry share an author, grant, session and seq, so the checks of `judge` can run
+once per field and once per Worknode. If any check fails, nothing is applied here and the general
+path handles each operation separately. A test shows that both paths produce the same state, events
+and rejections.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from mesh.replica.state.authorize import NAMESPACE_PERMS
 from mesh.replica.state.event_drafts import Facts
 from mesh.worknode.store import Births, Store
 
-#: Worknodes that are remembered to lie in the scope of a grant, of all grants together: anybody may
-#: sign as many of these as he likes. A guess: 15 MB at most.
+#: Cached (grant, Worknode) scope results, over all grants, since any member can issue any number of
+#: grants. An estimate: at most 15 MB.
 _COVERED_MAX = 131_072
 _NOTHING: Final = frozenset[WorknodeId]()
 
@@ -30,16 +30,17 @@ _NOTHING: Final = frozenset[WorknodeId]()
 @define
 class Coverage:
     """
-    Worknodes known to lie in the scopes of a grant.
+    A cache of the Worknodes known to be within a grant's scopes.
 
-    Births and the bytes of a grant never change, so a yes stands for ever; a no is not remembered.
+    Origins and grants are immutable, so a positive result is permanent. Negative results are not
+    cached.
     """
 
     _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
     _count: int = 0
 
     def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], births: Births) -> bool:
-        """Whether all of *nodes* are known to lie in scope. Cost: O(nodes), new ones O(depth)."""
+        """Whether all *nodes* are in scope. Cost: O(nodes), and O(depth) per uncached one."""
         known = self._covered.get(authority.leaf, _NOTHING)
         if known.issuperset(nodes):
             return True
@@ -58,9 +59,9 @@ class Coverage:
 def fields_count(
     authority: Authority, fields: Iterable[tuple[int, str]], *, session: bytes, seq: int
 ) -> bool:
-    """Whether a write to each (namespace, name) is permitted to others than a Worknode's owner."""
+    """Whether the authority can write each (namespace, name) without owning the Worknode."""
     for ns, name in fields:
-        # The namespace SELF is the owner's alone, whatever else is granted.
+        # Only the owner can write the SELF namespace, whatever else is granted.
         if ns == NS_SELF or not authority.perms & NAMESPACE_PERMS[ns]:
             return False
         denied = authority.denies(op_code=OP_REGISTER, field=name, session=session, seq=seq)
@@ -71,7 +72,7 @@ def fields_count(
 
 @define
 class PlainFold:
-    """Folds entries of plain register writes of which every one counts."""
+    """Applies the plain register writes of an entry if all of them are valid."""
 
     store: Store
     coverage: Coverage = field(factory=Coverage)
@@ -80,11 +81,13 @@ class PlainFold:
         self, facts: Facts, data: Data, authority: Authority, births: Births
     ) -> Iterator[tuple[WorknodeId, str]] | None:
         """
-        Join the plain register writes of an entry that counts.
+        Apply the plain register writes of a valid entry.
 
         Returns:
-            The fields written, as (Worknode, name); None, with nothing changed, if it has none or
-            one of them may not count. Cost: 1 µs per operation.
+            The written fields as (Worknode, name). None, with nothing changed, if there are no
+            such writes or one may be invalid.
+
+        Cost: 1 µs per operation.
         """
         columns = data.registers
         if columns is None or max(columns.ages) > facts.hlc:

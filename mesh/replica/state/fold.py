@@ -1,9 +1,10 @@
 """
-From entries to state: which operations are folded, which wait, and what is folded anew.
+The fold: applies the operations of entries to the materialized state.
 
-An operation is folded once, when its entry counts and it counts itself. One whose birth path is
-not known waits under the missing Worknode. When the verdict of an entry changes, the Worknodes it
-touches are cleared and folded again from the log; the result is the same as folding from scratch.
+An operation is applied once, when both it and its entry are valid. If its origin path is unknown,
+it waits for the missing Worknode. When an entry's validity changes, the Worknodes that it touches
+are cleared and rebuilt from the log, which gives the same result as applying everything from
+scratch.
 """
 
 from __future__ import annotations
@@ -47,27 +48,28 @@ from mesh.worknode.origins import Stops
 from mesh.worknode.store import STATUS, Birth, Births, Creation, Store
 from mesh.worknode.task_state import Step
 
-#: Remembered permissions: per grant, and grants. A guess: the Worknodes that one agent works on.
+#: Limits of the permission cache: results per grant, and grants. An estimate of the Worknodes that
+#: one agent works on.
 _ALLOWED_MAX: Final = 4_096
 _ALLOWED_GRANTS_MAX: Final = 64
-#: Decoded bodies that are kept for operations which wait. A guess: one per author who is ahead.
+#: Decoded bodies cached for waiting operations. An estimate: one per author who is ahead.
 _BODIES_MAX: Final = 8
 
 
 def facts_of(n: int, entry: Entry) -> Facts:
-    """The facts of a held entry."""
+    """Return the metadata of a stored entry."""
     header = entry.header
     return Facts(n, entry.id, header.author, header.seq, header.hlc, header.leaf)
 
 
 def touched_by(data: Data | None) -> tuple[WorknodeId, ...]:
-    """The Worknodes whose fold depends on this body."""
+    """Return the Worknodes whose state depends on this body."""
     return () if data is None else data.nodes
 
 
 @frozen
 class Context:
-    """One entry while its operations are folded; `moves` and `events` are collected."""
+    """The state of one entry while it is applied. Collects `moves` and `events`."""
 
     facts: Facts
     session: bytes
@@ -75,13 +77,13 @@ class Context:
     authority: Authority
     moves: list[tuple[tree.Move[WorknodeId], int, Dot]]
     events: EventDrafts
-    #: (Worknode, namespace) pairs found to be allowed: that stays so until births are forgotten.
+    #: Authorized (Worknode, namespace) pairs. They stay valid until origins are forgotten.
     allowed: set[tuple[WorknodeId, int]] = field(factory=set)
 
 
 def _names_before_first(op: Op, seq: int) -> bool:
-    """Whether a dot of the operation names an own entry before seq 1."""
-    # Ascending, so that the first dot reaches furthest back.
+    """Whether the operation refers to an entry of its author before seq 1."""
+    # Dots are sorted, so the first one reaches furthest back.
     if op.cites and -op.cites[0][0] >= seq:
         return True
     kills: tuple[WireDot, ...] = getattr(op.payload, "kills", ())
@@ -90,33 +92,33 @@ def _names_before_first(op: Op, seq: int) -> bool:
 
 @define
 class Fold:
-    """The store, and the operations that wait. *data_at* gives the bodies of held entries."""
+    """The Worknode store and the waiting operations. *data_at* reads stored entry bodies."""
 
     store: Store
     table: EntryTable
     ledger: Ledger
     data_at: Callable[[int], Data | None]
     touching: Callable[[WorknodeId], Iterable[int]]
-    #: missing Worknode → operations that wait for its birth: (n, index).
+    #: Missing Worknode → the operations waiting for its origin, as (n, index).
     waiting: dict[WorknodeId, dict[tuple[int, int], None]] = field(factory=dict)
-    #: Operations refused, by reason, since the start; for `status` and the audit.
+    #: Rejected operations since start-up, by reason; for `status` and the audit.
     refused: dict[str, int] = field(factory=dict)
     drafts: list[Draft] = field(factory=list)
-    #: While nobody is to hear of what is folded: it happened before.
+    #: Suppresses events while old entries are reapplied.
     is_quiet: bool = False
     births: Births = field(init=False)
     dots: Dots = field(init=False)
-    #: Scopes of whatever has waited, and the root; found when first asked for.
+    #: The root and the scopes of operations that have waited; computed on first use.
     _stops: Stops | None = field(default=None, repr=False)
     _plain: PlainFold = field(init=False)
     _bodies: dict[int, Data | None] = field(factory=dict)
-    #: What `fold_due` folds again.
+    #: Worknodes that `fold_due` will rebuild.
     _due: set[WorknodeId] = field(factory=set)
-    #: Of what is folded then these entries have never counted before: nobody has heard of them.
+    #: Entries that become valid for the first time in that rebuild, and so need events.
     unheard: set[int] = field(factory=set)
-    #: Worknodes of which something was told that does not count now, or the reverse.
+    #: Worknodes that need a correction event because a write's validity changed.
     corrected: set[WorknodeId] = field(factory=set)
-    #: What `Context.allowed` has by (leaf, author): bounded, since it can be found anew.
+    #: A bounded cache of `Context.allowed` by (leaf, author).
     _allowed: dict[tuple[bytes, NodeKey], set[tuple[WorknodeId, int]]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
@@ -126,22 +128,22 @@ class Fold:
 
     @property
     def undecided(self) -> int:
-        """How many operations wait for a birth."""
-        # Where births were forgotten, one may wait under two of those that its path lacks.
+        """Return the number of operations waiting for an origin."""
+        # After origins are forgotten, an operation may wait for two missing ancestors.
         counts = self.table.counts
         return len({op for ops in self.waiting.values() for op in ops if counts(op[0])})
 
     def learn_births(self, data: Data | None) -> None:
-        """Take note of the births that a required body states, whether or not it counts."""
+        """Record the origins stated in a required body, whether or not it is valid."""
         for node, payload in births_in(data):
             self.learn_birth(node, payload)
 
     def forget_births(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
-        Births that no required body states any more; the Worknodes to be folded again.
+        Forget origins that no required body states any more. Return the Worknodes to rebuild.
 
-        Cost: O(births below + moves). It takes a fork, or a grant that counts no more, of somebody
-        who wrote below what only he had created.
+        Cost: O(descendant origins + moves). This happens only after a fork or revocation of an
+        author who wrote below a Worknode that nobody else created.
         """
         touched = self.store.forget_births(gone)
         if self._stops is not None:
@@ -152,7 +154,7 @@ class Fold:
         return touched
 
     def learn_birth(self, node: WorknodeId, payload: Create) -> None:
-        """One birth; operations that waited for it are judged anew."""
+        """Record one origin, and authorize the operations that waited for it."""
         birth = Birth(payload.parent, payload.key_class, payload.key)
         if self.store.birth(node, birth):
             self._wake(node)
@@ -172,10 +174,10 @@ class Fold:
 
     def _wait_above(self, node: WorknodeId, waiting: dict[tuple[int, int], None]) -> bool:
         """
-        Let what waited for *node* wait for the next unknown birth above it, if there is one.
+        Move the operations waiting for *node* to its nearest unknown ancestor, if any.
 
-        No operation is judged for that: a member could let thousands wait at the lower end of a
-        chain of births, and show it from below. Where a scope lies between, each is judged.
+        They are not authorized again unless a scope lies in between. Otherwise a member could queue
+        thousands at the bottom of a chain and then reveal the chain from below, one step at a time.
         """
         if self._stops is None:
             stops = {self.births.root}
@@ -183,7 +185,7 @@ class Fold:
                 grant = self.ledger.grant(self.table.header_facts(n)[4])
                 stops.update(scope.id for scope in (grant.scopes if grant else ()))
             self._stops = Stops(stops)
-        # By what is remembered of walks: many may wait below one end of a chain of any length.
+        # Use the cached walks: many operations may wait below an arbitrarily long chain.
         _, missing = self._stops.missing_ancestor(node, self.births)
         if missing is None:
             return False
@@ -200,7 +202,7 @@ class Fold:
         return Facts(n, self.table.ids[n], author, seq, hlc, leaf)
 
     def _body(self, n: int) -> Data | None:
-        """A body, kept for a while: the births that an entry waits for tend to come together."""
+        """Return a body through a small cache: the origins an entry needs often arrive together."""
         if n not in self._bodies:
             if len(self._bodies) >= _BODIES_MAX:
                 self._bodies.pop(next(iter(self._bodies)))
@@ -215,13 +217,13 @@ class Fold:
         indexes: Iterable[int] | None = None,
         only: Collection[WorknodeId] | None = None,
     ) -> None:
-        """Fold the operations of a counted entry: all, those of *indexes*, or those on *only*."""
+        """Apply a valid entry's operations: all, those at *indexes*, or those on *only*."""
         authority = self._authority(facts)
         if authority is None:
             return
         events = EventDrafts(facts, data.session)
         left: Iterable[int] = range(len(data.ops)) if indexes is None else indexes
-        # Of what is folded again most entries speak of one Worknode, so mostly all of it is due.
+        # In a rebuild most entries touch a single Worknode, so usually the whole entry applies.
         if indexes is None and (only is None or all(node in only for node in data.nodes)):
             written = self._plain.fold(facts, data, authority, self.births)
             if written is not None:
@@ -256,7 +258,7 @@ class Fold:
         return allowed
 
     def fold_op(self, context: Context, index: int, op: Op) -> None:
-        """Judge one operation and join it if it counts; moves are left to the caller to join."""
+        """Authorize one operation and apply it if valid. The caller applies moves."""
         facts = context.facts
         hlc = facts.hlc - op.age
         if hlc < 0:
@@ -278,9 +280,9 @@ class Fold:
             context.events.note(op)
 
     def _may(self, context: Context, index: int, op: Op) -> bool:
-        """Whether the operation counts; if that is not known yet it is left to wait."""
+        """Whether the operation is valid. If that is still unknown, queue it."""
         facts, authority = context.facts, context.authority
-        # Without caveats the answer for a field depends on its Worknode and namespace alone.
+        # Without caveats, a field's authorization depends only on its Worknode and namespace.
         plain = op.code in LOOSE and not authority.caveats
         if plain and (op.node, op.payload.ns) in context.allowed:  # type: ignore[union-attr]
             return True
@@ -309,7 +311,7 @@ class Fold:
         self.refused[reason] = self.refused.get(reason, 0) + 1
 
     def _join(self, op: Op, hlc: int, at: Dot, context: Context) -> None:
-        # Most operations are these, and a class pattern costs more than the join.
+        # The common case, checked first because a class pattern costs more than the join.
         if isinstance(op.payload, Register):
             ns, name = op.payload.ns, op.payload.name
             self.store.put(op.node, (ns, name, REGISTER), hlc, at, op.payload.value)
@@ -354,14 +356,14 @@ class Fold:
 
     def fold_later(self, nodes: Iterable[WorknodeId]) -> None:
         """
-        Have `fold_due` fold these Worknodes again; until then they are not to be read.
+        Schedule these Worknodes for `fold_due`. They must not be read until then.
 
-        One message may bring many forks, each of which changes one entry of the same Worknode.
+        One message may bring many forks that each change one entry of the same Worknode.
         """
         self._due.update(nodes)
 
     def fold_due(self, hlc: int) -> None:
-        """Do what `fold_later` was asked for; *hlc* stamps the events of what was corrected."""
+        """Rebuild the Worknodes scheduled by `fold_later`. *hlc* stamps the correction events."""
         if self._due:
             due, self._due = self._due, set()
             self.fold_again(due)
@@ -371,9 +373,9 @@ class Fold:
 
     def fold_again(self, nodes: Iterable[WorknodeId]) -> None:
         """
-        Clear these Worknodes and fold them from the log, with events of the `unheard` alone.
+        Clear these Worknodes and rebuild them, emitting events only for `unheard` entries.
 
-        Cost: O(entries that touch them): each is read once, however many of them it touches.
+        Cost: O(entries that touch them). Each entry is read once.
         """
         again = set(nodes)
         self.store.clear_all(sorted(again))

@@ -1,12 +1,12 @@
 """
-A page of the entry table: ids, stamps, authors and grants of entries that follow each other.
+A page of the entry table: ids, timestamps, authors and grants of consecutive entries.
 
-It follows from the log alone, so a full one is written once and never changes.
+A page depends only on the log, so a full one is written once and never changes.
 
     ids ‖ [names, zlib(hlcs ‖ seqs ‖ authors ‖ leaves ‖ lanes)]
 
-Authors and leaves are places in *names*. Numbers are little-endian and stand byte plane by byte
-plane, which packs them to a tenth.
+Authors and leaves are indexes into *names*. Numbers are little-endian and stored in byte planes,
+which compresses them to a tenth.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from crdt.classes import define, field
 from crdt.codec import encode, unpack
 from mesh.core.compression import inflate
 
-#: Of the columns, as `array` calls them.
+#: The `array` type codes of the columns.
 _TYPES: Final = "QQHHB"
 _ROW_BYTES: Final = sum(array(code).itemsize for code in _TYPES)
 
@@ -33,7 +33,7 @@ TableRow = tuple[NodeKey, int, int, int, bytes]
 
 @define(eq=False)
 class TablePage:
-    """Columns by row, from 0."""
+    """Columns indexed by row, from 0."""
 
     ids: bytes
     names: Sequence[bytes]
@@ -46,7 +46,7 @@ class TablePage:
 
     @classmethod
     def of(cls, ids: Sequence[bytes], rows: Sequence[TableRow]) -> TablePage:
-        """The page of these entries, of which there is one at least."""
+        """Build the page for one or more entries."""
         authors, lanes, seqs, hlcs, leaves = zip(*rows, strict=True)
         names = sorted({*authors, *leaves})
         place = {name: at for at, name in enumerate(names)}.__getitem__
@@ -60,10 +60,10 @@ class TablePage:
     @classmethod
     def decode(cls, data: bytes, count: int) -> TablePage:
         """
-        The page of *count* entries in *data*, which somebody may have lent. Cost: 0.1 µs a row.
+        Decode a page of *count* entries from untrusted *data*. Cost: 0.1 µs per row.
 
         Raises:
-            CodecError, TypeError, ValueError: It is none.
+            CodecError, TypeError, ValueError: The data is not a valid page.
         """
         ids, rest = data[: count * ID_BYTES], data[count * ID_BYTES :]
         fields: Any = unpack(rest, size_max=len(rest), depth_max=2, length_max=2 * count)
@@ -98,7 +98,7 @@ class TablePage:
         return self.hlcs[row]
 
     def written(self) -> dict[NodeKey, array[int]]:
-        """The rows of data by author. Cost: O(rows), once."""
+        """Return the rows of data entries by author. Cost: O(rows), once."""
         if not self._written:
             rows = [array("H") for _ in self.names]
             for row, (author, lane) in enumerate(zip(self.authors, self.lanes, strict=True)):
@@ -110,7 +110,7 @@ class TablePage:
         return self._written
 
     def citing(self, leaf: bytes) -> list[int]:
-        """The rows of what was made under a grant."""
+        """Return the rows of the entries that cite a grant."""
         return [row for row, at in enumerate(self.leaves) if self.names[at] == leaf]
 
 

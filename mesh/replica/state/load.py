@@ -1,9 +1,9 @@
 """
-Start-up: from the log on disk to the state in memory.
+Start-up: builds the in-memory state from the log on disk.
 
-The ledger is whole first, so that every verdict is final before anything is folded. Ledger and fold
-come from this node's own snapshot and the tail after it, or from the log alone: both give the same
-state, which tests show.
+The ledger is loaded first, so that every verdict is final before anything is applied. The ledger
+and the state come either from a snapshot and the entries after it, or from the log alone. Tests
+check that both give the same result.
 """
 
 from __future__ import annotations
@@ -44,11 +44,12 @@ def load_held(
     notary: Notary = ED25519,
 ) -> Held:
     """
-    Everything that is held, judged and folded.
+    Load the stored entries, their validity and the materialized state.
 
     Raises:
-        StorageError: The log contradicts itself. Cost: of the tail after the snapshot; of the whole
-            log where a log has forked, or without a snapshot.
+        StorageError: The log is inconsistent.
+
+    Cost: O(entries after the snapshot), or O(log) if there is no snapshot or a lane has forked.
     """
     kept = reader.snapshot()
     if kept is None or not 0 < kept[0] <= reader.last_n():
@@ -56,7 +57,7 @@ def load_held(
     try:
         return _load(_empty(reader, mesh_id, author, notary), kept, wall_ms=wall_ms, rules=rules)
     except (snapshot.Unreadable, DamagedRecord):
-        # It may have been put in by half, so nothing that it was put into is used.
+        # The snapshot may have been partly restored, so start again from an empty state.
         return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
 
 
@@ -72,7 +73,7 @@ def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: in
     held.lent_n = int.from_bytes(held.reader.meta(META_LENT) or b"", "big")
     held.is_behind = held.reader.meta(META_BEHIND) is not None
     if held.parked_from:
-        # Parked until the first batch ends: nobody has heard of it, and a load tells nobody.
+        # Keep them parked until the first batch ends: they need events, and a load emits none.
         wall_ms = min(wall_ms, milliseconds(held.parked_from) - SKEW_MS_MAX - 1)
     is_lent = bool(held.lent_n)
     parts = kept and snapshot.read(kept[1], n=folded, rules=rules, is_lent=is_lent)
@@ -93,25 +94,25 @@ def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: in
     else:
         _fold_tail(held, snapshot.restore(held, parts), numbers)
     held.found_n = table.last
-    held.store.displaced()  # All of that was told before.
+    held.store.displaced()  # These moves were reported before the restart.
     held.fold.is_quiet = False
     return held
 
 
 def _fold_tail(held: Held, basis: snapshot.Basis, tail: Iterable[int]) -> None:
-    """What came after the snapshot, and what rested on verdicts that are different now."""
+    """Apply the entries after the snapshot, and rebuild what depended on changed verdicts."""
     try:
         for n in tail:
             _fold_one(held, n)
         snapshot.settle(held, basis)
     except snapshot.DISORDER as error:
-        # A record of the snapshot is unpacked only when something is folded into it. A mistake of
-        # the fold itself shows again when everything is folded from the log.
+        # Snapshot records are decoded lazily, so damage surfaces here. A bug in the fold itself
+        # will be raised again by the full replay.
         raise snapshot.Unreadable(f"{type(error).__name__}: {error}") from error
 
 
 def _load_ledger(held: Held, *, after: int) -> list[Change]:
-    """Feed the log after *after* to ledger and table; what that changes of verdicts."""
+    """Feed the log after *after* to the ledger and table. Return the verdict changes."""
     changes: list[Change] = []
     total = held.reader.last_n() - after
     for stored in counted("reading the log (1/3)", held.reader.entries(after), total):
@@ -140,19 +141,19 @@ def _is_of_forks(change: Change) -> bool:
 
 
 def _suspects(held: Held, changes: Iterable[Change], *, until: int) -> list[int]:
-    """Entries up to *until* that may count otherwise, by grants and members that came later."""
+    """Return entries up to *until* whose validity later grants or members may have changed."""
     table = held.table
     leaves = {leaf for change in changes for leaf in change.leaves}
     found = {n for leaf in leaves for n in table.citing(leaf) if n <= until}
     introduced = {author for change in changes for author in change.introduced}
-    # Who came in the tail has written nothing before it, unless that had waited.
+    # An author introduced after the snapshot has no earlier entries, unless those had waited.
     if not introduced.isdisjoint(entry.header.author for entry in held.kept.values()):
         found.update(n for n in range(1, until + 1) if table.authors[n] in introduced)
     return sorted(found)
 
 
 def _load_proofs(held: Held) -> bool:
-    """Feed the fork proofs to the ledger; whether there are any."""
+    """Feed the fork proofs to the ledger. Return whether there are any."""
     found = held.reader.proofs()
     for data in found:
         held.ledger.add_proof(*read_proof(data), was_held=True)
@@ -160,7 +161,7 @@ def _load_proofs(held: Held) -> bool:
 
 
 def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
-    """The halves of a fork proof as it stands on disk. Raises StorageError."""
+    """Decode the two headers of a stored fork proof. Raises StorageError."""
     try:
         first, second = record(decode(data, size_max=_PROOF_BYTES_MAX), 2, "fork proof")
         return decode_signed_header(first), decode_signed_header(second)
@@ -171,13 +172,13 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
 
 
 def _judge(held: Held, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:
-    """Set the verdicts after *after*, and *again* those of some before; find what is parked now."""
+    """Set the verdicts of entries after *after* and of those in *again*; park future entries."""
     table = held.table
     if after:
         _observe(held, wall_ms, until=after)
     new = range(after + 1, table.last + 1)
     for n in chain(again, counted("checking rights (2/3)", new, len(new))):
-        # Reading the log again would cost as much as the rest of the start.
+        # Reading the log again would double the start-up time.
         header = table.header(n)
         table.judged(n, *held.ledger.judge(header, table.ids[n]))
         table.required[n] = held.ledger.requires(header, table.ids[n])
@@ -186,8 +187,8 @@ def _judge(held: Held, wall_ms: int, *, after: int, again: Iterable[int] = ()) -
 
 
 def _observe(held: Held, wall_ms: int, *, until: int) -> None:
-    """Take note of the stamps up to *until*; each is looked at only if one is in the future."""
-    # Stamps ascend along a chain, and no log has forked.
+    """Observe the timestamps up to *until*, individually only if one is in the future."""
+    # Timestamps increase along a chain, and no lane has forked.
     lanes = (held.ledger.lane(*key) for key in held.ledger.lanes())
     table, last = held.table, max(lane.stamp for lane in lanes if lane is not None)
     if milliseconds(last) <= wall_ms + SKEW_MS_MAX:

@@ -1,10 +1,10 @@
 """
-This node's own claims that are open: neither finished nor given back.
+This node's open claims: those that are neither finished nor released.
 
-Whoever is told that a claim of his is over stops working. An earlier step that comes later could
-give him the task again, and nobody would work on it; so the node gives the claim back in the log as
-soon as it does not hold. What is open follows from the steps that count, so that nothing is given
-back twice, whatever order entries come in and however often the node starts.
+An agent stops working when it learns that its claim is lost. A late-arriving earlier step could
+make that claim valid again, leaving the task held with nobody working on it. The node therefore
+releases a claim in the log as soon as it is lost. Open claims are derived from the valid steps, so
+none is released twice, regardless of arrival order and restarts.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from mesh.worknode.task_state import Step
 
 @define
 class OwnClaims:
-    """Follows the store. Cost: O(Worknodes that have changed since the last look)."""
+    """Tracks open claims in the store. Cost: O(Worknodes changed since the last update)."""
 
     store: Store
     author: NodeKey
-    #: Worknodes with open claims, and those of them on which one does not hold.
+    #: Worknodes with open claims, and the subset on which a claim is lost.
     open: set[WorknodeId] = field(factory=set)
     over: set[WorknodeId] = field(factory=set)
     _changed: set[WorknodeId] = field(init=False, repr=False)
@@ -35,11 +35,11 @@ class OwnClaims:
         self._changed = self.store.follow()
 
     def found(self, nodes: Iterable[WorknodeId]) -> None:
-        """Worknodes that had open claims when the node stopped."""
+        """Restore the Worknodes that had open claims when the node stopped."""
         self._changed.update(nodes)
 
     def look(self) -> None:
-        """Take note of what has changed."""
+        """Update from the Worknodes that have changed."""
         for node in self._changed:
             self.open.discard(node)
             self.over.discard(node)
@@ -51,7 +51,7 @@ class OwnClaims:
         self._changed.clear()
 
     def _is_claimed(self, node: WorknodeId) -> bool:
-        """Whether anybody has claimed it; of nearly all that changes nobody has."""
+        """Whether *node* was ever claimed. Most changed Worknodes were not."""
         mark = self.store.worknodes.mark(node)
         if mark is not None:
             return is_claimed(mark)
@@ -59,7 +59,7 @@ class OwnClaims:
         return record is not None and any(step.code == OP_CLAIM for step in record.steps)
 
     def of(self, node: WorknodeId) -> list[Step]:
-        """The open claims on *node*."""
+        """Return the open claims on *node*."""
         record = self.store.worknodes.get(node)
         own = [
             step
@@ -75,7 +75,7 @@ class OwnClaims:
         ]
 
     def take_over(self) -> list[tuple[WorknodeId, Step]]:
-        """The claims of whose end their agents are told; each is given out once while it lasts."""
+        """Return the lost claims to be released. Each is returned once per loss."""
         nodes, self.over = sorted(self.over), set()
         return [
             (node, claim)

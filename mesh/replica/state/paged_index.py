@@ -1,8 +1,8 @@
 """
-The part of the entry table that stays on disk: a page is read when somebody asks for a row of it.
+The on-disk part of the entry table, whose pages are loaded on demand.
 
-A snapshot has the `Contents` alone, by which the page of a number, of a place in a lane, of a
-grant or of a time is found. So a start reads only the pages that its tail needs.
+A snapshot contains only the `Contents`, a directory that finds pages by local number, lane
+position, grant or time. Start-up reads only the pages that the entries after the snapshot need.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from crdt.errors import CodecError
 from mesh.core.errors import DamagedRecord
 from mesh.replica.state.index_page import TablePage
 
-#: Entries of a page: 140 KB on disk, read within a millisecond. Part of the snapshot's layout.
+#: Entries per page: 140 KB on disk, read within a millisecond. Part of the snapshot format.
 PAGE_ENTRIES: Final = 4_096
 
 
 class Summary(NamedTuple):
-    """Of a full page: the CRC-32 of its bytes, its least stamp and its greatest."""
+    """A full page's CRC-32 and its lowest and highest timestamps."""
 
     checksum: int
     earliest: int
@@ -33,16 +33,16 @@ class Summary(NamedTuple):
 
 @define
 class Contents:
-    """What stands in which page, as of the last snapshot."""
+    """The page directory as of the last snapshot."""
 
     full: list[Summary] = field(factory=list)
-    #: By author: the first seq of the data lane in each page that has some of it, and that page.
+    #: By author: the first data seq in each page that has any, and those page numbers.
     starts: dict[NodeKey, tuple[list[int], list[int]]] = field(factory=dict)
-    #: By grant: the pages in which it is cited.
+    #: By grant: the pages that cite it.
     cited: dict[bytes, list[int]] = field(factory=dict)
 
     def add(self, page: TablePage) -> bytes:
-        """List the page behind the full ones, again if it has grown; its bytes."""
+        """Add or update the page after the full ones, and return its encoding."""
         number, data = len(self.full), page.encode()
         for author, rows in page.written().items():
             seqs, pages = self.starts.setdefault(author, ([], []))
@@ -60,15 +60,15 @@ class Contents:
 
 @define(eq=False)
 class Past:
-    """The entries 1 to *count*, which a start has found. All reading may raise DamagedRecord."""
+    """Entries 1 to *count*, as found at start-up. Any read may raise DamagedRecord."""
 
     count: int = 0
     contents: Contents = field(factory=Contents)
-    #: The bytes of a full page by its number, empty if there is none.
+    #: Reads a full page by number; empty if there is none.
     read: Callable[[int], bytes] = lambda _: b""
-    #: The lane of each local number, as the table has it.
+    #: The lane of each local number, from the table.
     lanes: bytearray = field(factory=bytearray, repr=False)
-    #: What was read stays: 53 bytes an entry. A last page that is not full is here from the start.
+    #: Loaded pages, kept at 53 bytes per entry. A partial last page is present from the start.
     opened: dict[int, TablePage] = field(factory=dict, repr=False)
 
     @property
@@ -76,7 +76,7 @@ class Past:
         return range(-(-self.count // PAGE_ENTRIES))
 
     def page(self, number: int) -> TablePage:
-        """Cost: a read of the disk, once."""
+        """Return a page. Cost: one disk read on first use."""
         page = self.opened.get(number)
         if page is None:
             data = self.read(number) if number in self.pages else b""
@@ -88,7 +88,7 @@ class Past:
         return page
 
     def open(self, number: int, data: bytes) -> TablePage:
-        """Take the bytes of a page, whose lanes are those that the check of a loan looks at."""
+        """Decode and cache a page, checking its lanes against those that bootstrap verifies."""
         rows = numbers_of(number)
         lanes = self.lanes[rows.start : min(rows.stop, self.count + 1)]
         try:
@@ -101,12 +101,12 @@ class Past:
         return page
 
     def row(self, n: int) -> tuple[TablePage, int]:
-        """Where the entry with this local number stands."""
+        """Return the page and row of the entry with this local number."""
         number, row = divmod(n - 1, PAGE_ENTRIES)
         return self.opened.get(number) or self.page(number), row
 
     def citing(self, leaf: bytes) -> Iterator[int]:
-        """Numbers of what was made under a grant, ascending. Cost: O(pages that have some)."""
+        """Yield the entries that cite a grant, ascending. Cost: O(pages that contain any)."""
         for number in self.contents.cited.get(leaf, ()):
             if number in self.pages:
                 first = numbers_of(number).start
@@ -139,5 +139,5 @@ class PastOfLane:
 
 
 def numbers_of(page: int) -> range:
-    """The local numbers that a page has when it is full."""
+    """Return the local numbers of a full page."""
     return range(page * PAGE_ENTRIES + 1, (page + 1) * PAGE_ENTRIES + 1)

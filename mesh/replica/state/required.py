@@ -1,10 +1,10 @@
 """
-What follows when entries enter or leave the required set: births are learned and forgotten.
+Origins stated by entries, which are learned and forgotten with the required set.
 
-An operation counts if the birth path of its Worknode is known. Births are facts, whoever states
-them, but which of them a replica *knows* must follow from the required set alone: otherwise an
-entry that only some hold, on a branch that nobody need ever fetch, would let an operation count
-with them and wait with the others.
+An operation can be valid only if its Worknode's origin path is known. An origin is a fact
+regardless of who states it, but the origins that a replica *knows* must depend only on the required
+set. Otherwise an entry on a branch that only some replicas have would make an operation valid there
+while it waits on the others.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ __all__ = ["births_in"]
 
 
 def births_in(data: Data | None) -> Iterator[tuple[WorknodeId, Create]]:
-    """The births that a body states, whether or not its creates count."""
+    """Yield the origins that a body states, whether or not its creates are valid."""
     if data is None or (data.registers is not None and data.registers.are_all):
         return
     for index, fields in enumerate(data.ops):
-        # Most operations are no creates, and parsing is what costs.
+        # Skip other operations without parsing them, which is the expensive part.
         if isinstance(fields, tuple) and fields and fields[0] == OP_CREATE:
             op = parse_op(data, index)
             if op is not None and isinstance(op.payload, Create):

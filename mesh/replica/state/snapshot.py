@@ -1,8 +1,8 @@
 """
-A node's own snapshot of its fold: what start-up reads instead of folding the whole log again.
+Snapshots of the materialized state, which start-up reads instead of replaying the log.
 
-It is labelled with the fold's version and with the verdicts on which it rests; where those differ
-from what the ledger says now, the Worknodes concerned are folded again.
+A snapshot records the fold's version and the verdicts that it depends on. Where those differ from
+the ledger's current verdicts, the affected Worknodes are rebuilt.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from mesh.worknode.origin_index import BirthPage
 from mesh.worknode.pages import Page, apart
 from mesh.worknode.store import Store
 
-#: Raised when the meaning of a folded operation or of this layout changes.
+#: Increment this when the meaning of an operation or the snapshot format changes.
 FOLD_VERSION: Final = 7
 _DEPTH_MAX: Final = 8
-#: Beside the verdicts: it counts, and by the authority of another than its author.
+#: An extra verdict value: valid under an authority other than the author's.
 _ADOPTED: Final = 1 + max(Verdict)
-#: What comes of bytes that are taken for rows and are none.
+#: The exceptions that decoding malformed rows can raise.
 DISORDER: Final = (
     CrdtError,
     DamagedRecord,
@@ -44,7 +44,7 @@ DISORDER: Final = (
 
 
 def dump(held: Held, *, rules: int) -> PutSnapshot:
-    """The whole fold as bytes. Cost: O(state), of which what rests is copied."""
+    """Encode the whole state. Cost: O(state); records that are still packed are only copied."""
     store = held.store
     held.hash.update(store)
     births = tuple((b"".join(page.nodes), page.parents, page.data) for page in store.births.pages())
@@ -68,7 +68,7 @@ def dump(held: Held, *, rules: int) -> PutSnapshot:
 
 @frozen
 class Basis:
-    """What a snapshot rests on, by local number: verdicts, what was required, what was parked."""
+    """What a snapshot depends on, by local number: verdicts, required and parked entries."""
 
     verdicts: bytes
     required: bytes
@@ -76,11 +76,11 @@ class Basis:
 
 
 class Unreadable(Exception):
-    """The bytes are in no order; what they were put into is good for nothing any more."""
+    """The snapshot is malformed. Any state partly restored from it must be discarded."""
 
 
 def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] | None:
-    """The parts of a snapshot that covers the log up to *n*; None if it is of another version."""
+    """Decode the parts of a snapshot covering the log up to *n*; None for another version."""
     try:
         value: Any = borrowed(data, depth_max=_DEPTH_MAX) if is_lent else own(data)
         version, labelled, (verdicts, required), *parts = value
@@ -94,10 +94,10 @@ def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] |
 
 def restore_log(held: Held, parts: tuple[Any, ...]) -> bool:
     """
-    Have table and ledger as they were, without the log; whether the snapshot knows enough for it.
+    Restore the table and ledger without the log. Return whether the snapshot allows that.
 
     Raises:
-        Unreadable: It says that it does, and does not.
+        Unreadable: The snapshot has an index, but it is malformed.
     """
     verdicts, required, *_, found = parts
     if found is None:
@@ -111,13 +111,13 @@ def restore_log(held: Held, parts: tuple[Any, ...]) -> bool:
 
 def restore(held: Held, parts: tuple[Any, ...]) -> Basis:
     """
-    Put the parts of a snapshot into an empty store.
+    Restore the parts of a snapshot into an empty store.
 
     Returns:
-        What it rests on, for `settle` once the tail is folded.
+        What the snapshot depends on, for `settle` once the later entries are applied.
 
     Raises:
-        Unreadable: It says that it is of this version, and is not.
+        Unreadable: The snapshot has this version but is malformed.
     """
     try:
         verdicts, required, parked, births, worknodes, waiting, claimed, moves, _ = parts
@@ -137,7 +137,7 @@ def _restore_births(store: Store, rows: Any) -> None:
     store.births.restore(pages)
     families = [family for page in pages for family in page.families()]
     store.tree.restore(families)
-    # Those that somebody has lent may go round in a circle, and that would be one of parents.
+    # A snapshot from a peer could contain a cycle of parents.
     above = {parent: store.parent(parent) for parent, _ in families}
     MovableTree[WorknodeId]().births(
         (node, parent) for node, parent in above.items() if parent is not None
@@ -158,16 +158,16 @@ def _restore_worknodes(held: Held, rows: Any) -> None:
 
 def settle(held: Held, basis: Basis) -> None:
     """
-    Fold again what rested on verdicts or parking that are different now.
+    Rebuild whatever depended on verdicts or parking that have since changed.
 
-    The tail must be folded before, since a Worknode is folded again from the whole log.
+    Apply the entries after the snapshot first, because a rebuild reads the whole log.
     """
     nodes: set[WorknodeId] = set()
     gained: list[int] = []
     lost: list[int] = []
     for n in _doubted(held, basis):
         was = basis.verdicts[n] == Verdict.COUNTS and n not in basis.parked
-        # By another's authority other operations of it may count.
+        # Under an adopter's authority, a different set of its operations may be valid.
         is_adopted = basis.verdicts[n] == _ADOPTED or n in held.table.adopted
         if was != held.table.counts(n) or is_adopted:
             nodes.update(touched_by(held.data_at(n)))
@@ -181,7 +181,7 @@ def settle(held: Held, basis: Basis) -> None:
 
 
 def _doubted(held: Held, basis: Basis) -> list[int]:
-    """The entries of which something is or may be another now. Cost: O(1) where nothing is."""
+    """Return the entries whose status may have changed. Cost: O(1) if there are none."""
     table, count = held.table, len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}
     pairs = ((basis.verdicts, table.verdicts[:count]), (basis.required, table.required[:count]))

@@ -1,10 +1,10 @@
 """
-The part of a snapshot by which a start need not read the log: table and ledger.
+The entry table and ledger within a snapshot, which let start-up skip reading the log.
 
-It is made where no log has forked, which is nearly everywhere. It has all acts, which are few, and
-the entry with which each data lane ends; all else of the lanes stays in the pages of the table
-(`mesh.replica.state.paged_index`). The ledger's verdicts follow from what it holds and from no
-order, so they are those that the snapshot names.
+The index is written only if no lane has forked, which is the usual case. It contains all authority
+entries, which are few, and the last entry of each data lane. The rest stays in the table's pages
+(`mesh.replica.state.paged_index`). Verdicts do not depend on arrival order, so the restored ledger
+agrees with the snapshot.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ Pages = tuple[tuple[int, bytes], ...]
 
 def dump(held: Held) -> tuple[Value, Pages]:
     """
-    What `restore` takes, nil where a lane is no plain chain; and the pages that have filled since.
+    Return the input for `restore` (nil if a lane is not a plain chain) and newly full pages.
 
-    These count as saved from now on. Cost: O(acts + lanes + entries since the last call).
+    The pages are considered saved from now on. Cost: O(authority entries + lanes + entries since
+    the last call).
     """
     table, ledger = held.table, held.ledger
     lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
@@ -52,10 +53,10 @@ def dump(held: Held) -> tuple[Value, Pages]:
 
 def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted: int) -> None:
     """
-    Put into an empty table and ledger what *found* has.
+    Restore *found* into an empty table and ledger.
 
     Raises:
-        LookupError, TypeError, ValueError, AssertionError, FormError: The bytes are in no order.
+        LookupError, TypeError, ValueError, AssertionError, FormError: The data is malformed.
     """
     *listed, rest, kept = found
     table, contents = held.table, _contents(*listed)
@@ -80,7 +81,7 @@ def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted
 
 
 def _contents(full: Any, starts: Any, cited: Any) -> Contents:
-    """Raises TypeError where something else stands for a number: somebody may have lent it."""
+    """Decode the page directory, which may come from a peer. Raises TypeError for non-numbers."""
     return Contents(
         [Summary(*map(index, summary)) for summary in full],
         {by: ([*map(index, seqs)], [*map(index, pages)]) for by, seqs, pages in starts},
@@ -105,7 +106,7 @@ def _restore_ledger(held: Held) -> None:
 
 
 def _doubted(table: EntryTable) -> dict[NodeKey, list[int]]:
-    """By author the seqs of data that does not count, or not by his rights."""
+    """Return, by author, the seqs of data entries that are invalid or adopted."""
     others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
     found: dict[NodeKey, list[int]] = {}
     for n in sorted(table.adopted.union(*(_places(table.verdicts, one) for one in others))):
@@ -115,7 +116,7 @@ def _doubted(table: EntryTable) -> dict[NodeKey, list[int]]:
 
 
 def _places(column: bytearray, value: int) -> Iterator[int]:
-    """The local numbers at which a rare *value* stands."""
+    """Yield the local numbers at which a rare *value* occurs."""
     n = 0
     while (n := column.find(value, n + 1)) > 0:
         yield n

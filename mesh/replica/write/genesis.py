@@ -1,8 +1,8 @@
 """
-What the log of a home begins with: a mesh's genesis, or a new member's chain and its own grant.
+The first records of a home: a mesh's genesis, or a new member's chain and grant.
 
-Pure: keys, nonces and the present are handed in. `mesh.node.setup` puts the records on disk, the
-simulator into memory, so that both begin with the same bytes.
+These functions are pure: keys, nonces and the time are arguments. `mesh.node.setup` writes the
+records to disk and the simulator to memory, so both start from the same bytes.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ from mesh.core.records import PutEntry, PutMeta, Record
 META_MESH: Final = "mesh_id"
 META_NAME: Final = "name"
 META_MESH_NAME: Final = "mesh_name"
-#: The ticket's secret; it signs the join proof of each link until this node is admitted.
+#: The ticket's secret. It signs the join proof on each link until this node is admitted.
 META_JOIN_SEED: Final = "join_seed"
-#: The ticket's chain and the member grant made from it, encoded: what the hello shows.
+#: The encoded ticket chain and the member grant derived from it, as sent in the hello.
 META_JOIN_CHAIN: Final = "join_chain"
 RULES_VERSION: Final = 1
 
@@ -45,9 +45,9 @@ def genesis_entry(
     signer: Signer, name: str, *, nonce: bytes, wall_ms: int, recovery: bytes = ZERO_ID
 ) -> Entry:
     """
-    The first entry of a new mesh, whose one root is *signer*; *nonce* is 16 random bytes.
+    Return the first entry of a new mesh with *signer* as its root. *nonce* is 16 random bytes.
 
-    *recovery* is what `capability.recovery.recovery_of` gives for the key that may replace it.
+    *recovery* is the result of `capability.recovery.recovery_of` for the key that can replace it.
     """
     body = Genesis(
         name=name,
@@ -58,7 +58,7 @@ def genesis_entry(
         recovery=recovery,
         rules=RULES_VERSION,
         features=0,
-        # Written out, although they are the defaults: a verdict may depend on nothing else.
+        # Write the defaults explicitly: validity must depend on nothing outside the log.
         limits=(
             (LIMIT_AUTHORITY_SEQ, AUTHORITY_SEQ_MAX),
             (LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX),
@@ -79,7 +79,7 @@ def genesis_entry(
 
 
 def founding(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Record]:
-    """The records of a founder's home; the genesis stands under the local number *n*."""
+    """Return the records of a founder's home, with the genesis at local number *n*."""
     return [
         PutEntry(n, genesis, (), own=True),
         PutMeta(META_MESH, genesis.id),
@@ -91,9 +91,9 @@ def founding(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Recor
 def membership(
     ticket: Ticket, facts: TicketFacts, grant: Entry, n: int, *, name: str
 ) -> list[Record]:
-    """The records of a new member's home; the genesis stands under the local number *n*."""
-    # Only the genesis has its place yet: the links stand in logs whose earlier entries are not
-    # here, so the chain is kept beside the log and taken in when repair has filled the gap.
+    """Return the records of a new member's home, with the genesis at local number *n*."""
+    # Only the genesis can be stored yet. The chain's other entries lack their predecessors, so they
+    # are kept as metadata until anti-entropy has filled the gaps.
     chain = tuple(entry.encode() for entry in (*facts.entries, grant))
     return [
         PutEntry(n, facts.entries[0], (), own=False),
@@ -109,10 +109,10 @@ def member_grant(
     ticket: Ticket, facts: TicketFacts, node_key: NodeKey, name: str, wall_ms: int
 ) -> Entry:
     """
-    The entry by which the join key admits *node_key*, at seq 1 of its authority lane.
+    Return the entry with which the join key admits *node_key*, at seq 1 of its authority lane.
 
     Raises:
-        Denied: The ticket's chain does not allow it, so that nobody would let it count.
+        Denied: The ticket's chain does not allow it, so every peer would reject it.
     """
     join = facts.grant
     mask = join.caveat(CAVEAT_CHILD_PERMS)
@@ -133,7 +133,7 @@ def member_grant(
         lane=LANE_AUTHORITY,
         seq=1,
         prev=ticket.mesh,
-        # Later than the grant it rests on, even if this machine's clock is behind the inviter's.
+        # Later than its parent grant, even if this machine's clock is behind the inviter's.
         hlc=max(pack(wall_ms, 0), facts.entries[-1].header.hlc + 1),
         kind=KIND_GRANT,
         leaf=ticket.grant,
@@ -144,7 +144,7 @@ def member_grant(
 
 
 def _refuse_widening(ticket: Ticket, facts: TicketFacts, entry: Entry, grant: Grant) -> None:
-    # What would not count with anybody is better said here than found out by waiting.
+    # Fail now instead of waiting for every peer to reject the grant.
     depth_max = facts.genesis.limit(LIMIT_CHAIN_DEPTH, CHAIN_DEPTH_MAX)
     authority = root_authority(ticket.mesh, depth_max=depth_max)
     links = [(link, decode_grant(link.body)) for link in facts.entries[1:]]

@@ -1,4 +1,4 @@
-"""Bodies of the grants that this node issues: to a ticket's join key, and to its own sessions."""
+"""Bodies of the grants that this node issues to a ticket's join key and to its sessions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesh.core.inputs import IssueGrant
 from mesh.worknode.store import Store
 from mesh.worknode.text import iso
 
-#: A session grant's label is the session's name, cut to what a label holds in any alphabet.
+#: A session grant's label is the session name, truncated to a length that fits in any script.
 _LABEL_CHARACTERS = 16
 
 
@@ -30,7 +30,7 @@ def may_issue(authority: Authority, perms: int) -> bool:
 
 
 def grant_under(authority: Authority, request: IssueGrant, store: Store) -> Grant | None:
-    """The grant that is asked for, as an attenuation of *authority*; None if it is none."""
+    """Return the requested grant as an attenuation of *authority*, or None if it is not one."""
     scopes = scopes_under(authority, request.scopes, store)
     if scopes is None or not may_issue(authority, request.perms):
         return None
@@ -50,7 +50,7 @@ def grant_under(authority: Authority, request: IssueGrant, store: Store) -> Gran
 def scopes_under(
     authority: Authority, wanted: Sequence[WorknodeId], store: Store
 ) -> tuple[Scope, ...] | None:
-    """Scopes with their birth-key steps from the authority's own; None if one is outside."""
+    """Return scopes with their origin steps from the authority's scopes; None if one is outside."""
     found = []
     for node in wanted:
         steps: list[tuple[int, bytes]] = []
@@ -66,7 +66,7 @@ def scopes_under(
 
 
 def session_grant(authority: Authority, audience: NodeKey, session: bytes, name: str) -> Grant:
-    """What one local session may do: all that its node may, but not pass it on."""
+    """Return a local session's grant: the node's permissions, without delegation."""
     order = sorted(enumerate(authority.scopes), key=lambda item: item[1])
     return Grant(
         audience=audience,
@@ -82,25 +82,25 @@ def session_grant(authority: Authority, audience: NodeKey, session: bytes, name:
 
 
 def label_of(ledger: Ledger, author: NodeKey) -> str:
-    """The name that an author's member grant gives it, the first held; empty if none is."""
-    # Anybody may sign a later one, which must not rename it.
+    """Return the name in an author's first stored member grant, or an empty string."""
+    # Any member can issue a later grant, which must not rename the author.
     granted = (act.grant for act in ledger.grants_held(author) if act.counts)
     return next((each.label for each in granted if each and each.akind == MEMBER), "")
 
 
 def revoked_by(ledger: Ledger, cut: Act) -> str:
-    """Who took back what, when and why: a sentence for whoever had it."""
+    """Describe who revoked a grant, when and why, for its former holder."""
     author = cut.header.author
     name = label_of(ledger, author) or ("the founder" if author in ledger.links.roots else "")
     who = f"{name} ({author.hex()[:8]})" if name else author.hex()[:8]
     if cut.rotates:
         who = "whoever has the recovery code of this mesh"
     why = cut.cut.text.replace("\n", " ") if cut.cut is not None else ""
-    told = f"{who} took back the right to write here, {iso(milliseconds(cut.header.hlc))}"
-    return f"{told}: {why}" if why else told
+    summary = f"{who} took back the right to write here, {iso(milliseconds(cut.header.hlc))}"
+    return f"{summary}: {why}" if why else summary
 
 
 def session_of(grant: Grant) -> bytes:
-    """The session that a session grant names, else empty."""
+    """Return the session that a session grant names; empty for other grants."""
     named = grant.caveat(CAVEAT_SESSION)
     return named if isinstance(named, bytes) else b""

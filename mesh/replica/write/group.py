@@ -1,9 +1,9 @@
 """
 The open group: local writes that will become one signed entry.
 
-A group is a maximal run of writes with the same leaf and session. Its operations are folded as
-they come, under a provisional local number, so that the next write sees them; sealing gives the
-entry its id. Between opening and sealing nothing else is folded.
+A group is a maximal run of writes with the same grant and session. Its operations are applied
+immediately under a provisional local number, so that the next write sees them. Sealing assigns the
+entry's id. Nothing else is applied between opening and sealing.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from mesh.replica.state.fold import Context
 
 @define
 class Group:
-    """Operations of one coming entry, already folded."""
+    """The already applied operations of an entry that is not signed yet."""
 
     facts: Facts
     session: bytes
     authority: Authority
     table: EntryTable
     ops: list[Op] = field(factory=list)
-    #: What the author has seen of others; these stand first among the references.
+    #: The latest entries seen from other authors. They come first among the references.
     heads: tuple[bytes, ...] = ()
     refs: list[bytes] = field(init=False)
     moves: list[tuple[tree.Move[WorknodeId], int, Dot]] = field(factory=list)
@@ -52,7 +52,7 @@ class Group:
         self.context = Context(self.facts, self.session, self.refs, self.authority, [], self.events)
 
     def fits(self, authority: Authority, session: bytes, writes: int, size: int) -> bool:
-        """Whether more writes of this leaf and session may join the group."""
+        """Whether more writes with this grant and session fit into the group."""
         return (
             authority.leaf == self.authority.leaf
             and session == self.session
@@ -62,7 +62,7 @@ class Group:
         )
 
     def cite(self, dots: Sequence[Dot]) -> tuple[WireDot, ...]:
-        """Local dots as wire dots of this entry, ascending; its references grow as needed."""
+        """Convert local dots to this entry's wire dots, ascending, adding references as needed."""
         return tuple(sorted((self._reference(dot_entry(at)), dot_index(at)) for at in dots))
 
     def _reference(self, n: int) -> int:
@@ -76,7 +76,7 @@ class Group:
         return at
 
     def body(self) -> tuple[bytes, tuple[WorknodeId, ...]]:
-        """The encoded body and the Worknodes that it touches."""
+        """Return the encoded body and the Worknodes that it touches."""
         data = build_data(
             self.ops, session=self.session, refs=tuple(self.refs), nheads=len(self.heads)
         )

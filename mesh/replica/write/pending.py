@@ -1,9 +1,9 @@
 """
-LOCAL writes: durable as rows with their stamps, shared with nobody until they are sealed.
+Pending LOCAL writes: durable, timestamped rows that are not replicated until sealed.
 
-A row holds one register write, increment or append. A later write of the same session to the same
-register replaces it, increments add up: ten progress reports a second cost one operation every
-`FLUSH_INTERVAL_MS`. Reads overlay the rows; the state hash covers sealed entries only.
+A row holds one register write, increment or append. A later write by the same session to the same
+register replaces it, and increments are summed, so ten progress reports a second cost one operation
+per `FLUSH_INTERVAL_MS`. Reads overlay the rows; the state hash covers only sealed entries.
 
 A *soft* row is a progress report that peers receive by gossip. It is sealed with the next other
 write to its task, or after `SOFT_FLUSH_MS`. Softness is not stored: a restart seals all rows.
@@ -30,7 +30,7 @@ from mesh.worknode.store import Reported
 
 LocalWrite = SetRegister | Increment | Append
 
-#: Ids of own entries that rows became before a peer told whether they had been sealed already.
+#: Ids of entries sealed from start-up rows before a peer confirmed that the rows were new.
 META_EARLY: Final = "rows_early"
 
 _ROW_BYTES_MAX = TEXT_BYTES_MAX + 1024
@@ -38,7 +38,7 @@ _ROW_BYTES_MAX = TEXT_BYTES_MAX + 1024
 
 @frozen
 class Row:
-    """One waiting write, when it was made and by which session."""
+    """One pending write, with its timestamp and session."""
 
     session: str
     hlc: int
@@ -51,18 +51,18 @@ class Row:
 
     @property
     def place(self) -> tuple[str, WorknodeId, CellKey]:
-        """What writes coalesce by."""
+        """The coalescing key."""
         return self.session, *self.cell
 
     def encode(self) -> bytes:
-        """The bytes of the row on disk; of this node only."""
+        """Encode the row for local storage."""
         write = self.write
         value: Value = write.amount if isinstance(write, Increment) else write.value
         kind = self.cell[1][2]
         return encode((self.session, self.hlc, kind, write.node, write.ns, write.name, value))
 
     def operation(self, age: int) -> Op:
-        """The operation of an entry that is *age* younger than the row."""
+        """Return the row as an operation of an entry that is *age* newer than it."""
         match self.write:
             case SetRegister(node=node, ns=ns, name=name, value=value):
                 return Op(ops.OP_REGISTER, age, node, (), ops.Register(ns, name, value))
@@ -73,7 +73,7 @@ class Row:
 
 
 def decode_row(data: bytes) -> Row:
-    """Read a row of this node's own disk. Raises CodecError or FormError if it is damaged."""
+    """Decode a stored row. Raises CodecError or FormError if it is damaged."""
     value = decode(data, size_max=_ROW_BYTES_MAX)
     session, hlc, kind, node, ns, name, held = record(value, 7, "pending row")
     place = (
@@ -99,20 +99,20 @@ def decode_row(data: bytes) -> Row:
 
 @define
 class PendingRows:
-    """All waiting rows by slot, in the order in which they will be sealed."""
+    """All pending rows by slot, in sealing order."""
 
     rows: dict[int, Row] = field(factory=dict)
     next_slot: int = 1
-    #: When the oldest row is to be sealed, monotonic ms.
+    #: When the oldest row must be sealed, in monotonic ms.
     due_ms: int | None = None
     #: The slots of soft rows, when they are to be sealed, and the stamp of the latest.
     soft: dict[int, None] = field(factory=dict)
     soft_due_ms: int | None = None
     soft_hlc: int = 0
-    #: Rows up to this slot wait for a peer's word (`mesh.replica.repair.startup_rows`).
+    #: Rows up to this slot wait for a peer's report (`mesh.replica.repair.startup_rows`).
     found_until: int = 0
-    #: What of these an operation sealed before that word: the entries, all of such rows, the
-    #: first `EARLY_ENTRIES_MAX` of them.
+    #: Entries into which an operation forced such rows before that report; the first
+    #: `EARLY_ENTRIES_MAX` of them. They contain no other writes.
     early: list[bytes] = field(factory=list)
     _by_node: dict[WorknodeId, list[int]] = field(factory=dict)
 
@@ -121,7 +121,7 @@ class PendingRows:
 
     @property
     def deadline(self) -> int | None:
-        """When some rows are to be sealed, in monotonic ms."""
+        """When the next rows must be sealed, in monotonic ms."""
         return min(
             (due for due in (self.due_ms, self.soft_due_ms) if due is not None), default=None
         )
@@ -153,18 +153,18 @@ class PendingRows:
         return found
 
     def load(self, stored: list[tuple[int, bytes]]) -> None:
-        """Take over what is on disk."""
+        """Load the stored rows."""
         for slot, data in stored:
             self._put(slot, decode_row(data))
             self.next_slot = slot + 1
 
     def add(self, row: Row) -> tuple[int, Row]:
-        """Coalesce or append a row: the slot, and the row as it is to be stored there."""
+        """Coalesce or append a row. Return its slot and the row to store there."""
         if not isinstance(row.write, Append):
             for slot in self._by_node.get(row.write.node, ()):
                 old = self.rows[slot]
                 if slot <= self.found_until:
-                    # What was found may be dropped; what is written now may not.
+                    # A start-up row may still be dropped, so a new write must not merge into it.
                     continue
                 if old.cell == row.cell and old.session == row.session:
                     if isinstance(row.write, Increment) and isinstance(old.write, Increment):
@@ -185,37 +185,37 @@ class PendingRows:
         self._by_node.setdefault(row.write.node, []).append(slot)
 
     def of_node(self, node: WorknodeId) -> list[Row]:
-        """Rows that overlay *node*, oldest first."""
+        """Return the rows that overlay *node*, oldest first."""
         return [self.rows[slot] for slot in self._by_node.get(node, ())]
 
     def nodes(self) -> Collection[WorknodeId]:
-        """The Worknodes for which rows wait."""
+        """Return the Worknodes that have pending rows."""
         return self._by_node.keys()
 
     def touches(self, node: WorknodeId) -> bool:
-        """Whether a row waits for *node*."""
+        """Whether *node* has a pending row."""
         return node in self._by_node
 
     def has_found(self) -> bool:
-        """Whether rows that were found at the start still wait."""
+        """Whether any rows found at start-up are still pending."""
         return self.found_until > 0 and min(self.rows, default=INT_MAX) <= self.found_until
 
     def last_hlc(self) -> int:
-        """The latest stamp of a row, 0 if none waits."""
+        """Return the latest row timestamp, or 0 if there are no rows."""
         return max((row.hlc for row in self.rows.values()), default=0)
 
     def keep(self, slot: int, row: Row) -> None:
-        """Put back what was drained and could not be sealed."""
+        """Put back a drained row that could not be sealed."""
         self._put(slot, row)
 
     def drain(
         self, *, whole: bool, only: Collection[WorknodeId] | None = None
     ) -> list[tuple[int, Row]]:
         """
-        Take all rows, or those of the Worknodes *only*: found ones first, then by session and slot.
+        Remove all rows, or those of *only*: start-up rows first, then by session and slot.
 
-        Found ones only if *whole*; else they stay, and with them what was written to their places
-        since: of one place nothing is ever sealed before what is older.
+        Start-up rows are included only with *whole*. Otherwise they stay, along with later writes
+        to the same keys, because each key must be sealed in timestamp order.
         """
         until = self.found_until
         slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
@@ -230,18 +230,18 @@ class PendingRows:
         return sorted(drained, key=lambda item: (item[0] > until, item[1].session, item[0]))
 
     def sealed(self, entry_id: bytes, slots: Sequence[int]) -> list[Record]:
-        """What is on disk with the entry that these rows became."""
+        """Return the records to commit with the entry made from these rows."""
         records: list[Record] = [DeletePending(tuple(slots))]
         if min(slots) <= self.found_until:
             assert max(slots) <= self.found_until, "what was found has an entry of its own"
-            # What came with a copy was sealed first; later starts find what was written here.
+            # Rows from a copy are sealed first; later starts find only rows written here.
             if len(self.early) < EARLY_ENTRIES_MAX:
                 self.early.append(entry_id)
                 records.append(PutMeta(META_EARLY, encode(tuple(self.early))))
         return records
 
     def drop(self, slots: list[int]) -> None:
-        """Forget these rows."""
+        """Discard these rows."""
         for slot in slots:
             node = self.rows.pop(slot).write.node
             self.soft.pop(slot, None)

@@ -1,8 +1,8 @@
 """
-From a local session's writes to operations: what they name must exist, what they do must count.
+Planning: validates a local session's writes and converts them to operations.
 
-A plan is made before anything changes, so that a submit is applied whole or not at all, and "this
-will not count" is said at the door and not discovered by the peers.
+Planning precedes any change, so a request is applied atomically, and an invalid write is reported
+to the caller instead of being rejected later by peers.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ from mesh.replica.write.group import Group
 from mesh.replica.write.task_ops import Citer, CoursePlanner
 from mesh.worknode.store import STATUS, Birth, Store
 
-#: Encoded: [r, index], and an id among the references.
+#: Encoded size of a dot, [r, index], and of an id among the references.
 _DOT_BYTES: Final = 7
 _REFERENCE_BYTES: Final = 34
 
 
 def check_text(what: str, text: str, *, least: int = 1) -> None:
-    """Raises UsageError unless *text* is valid and of *least* to `NAME_BYTES_MAX` bytes."""
+    """Raise UsageError unless *text* is valid and *least* to `NAME_BYTES_MAX` bytes long."""
     try:
         size = len(text.encode())
     except UnicodeEncodeError as error:
@@ -76,41 +76,41 @@ def _checked_value(name: str, value: Value) -> None:
 
 
 def size_of(write: Write) -> int:
-    """The bytes that count towards the size of an entry: those of all its parts."""
+    """Return how many bytes a write contributes to the size of an entry."""
     return len(encode(tuple(getattr(write, name) for name in type(write).__match_args__)))
 
 
 @define
 class Planner:
-    """Turns the writes of one submit into operations against the store as it is now."""
+    """Converts the writes of one request to operations against the current store."""
 
     store: Store
     author: NodeKey
-    #: `H16(session, name)`, empty for the node's own.
+    #: `H16(session, name)`; empty for the node's default session.
     session: bytes = b""
     created: list[WorknodeId] = field(factory=list)
-    #: Births that this submit will make.
+    #: The origins of the Worknodes that this request creates.
     fresh: dict[WorknodeId, Birth] = field(factory=dict)
     course: CoursePlanner = field(init=False)
-    #: Whether acts on a task say beside themselves which status follows.
+    #: Whether task operations also write the resulting status.
     echoes: bool = True
 
     def __attrs_post_init__(self) -> None:
         self.course = CoursePlanner(self.store, self.author, self.session)
 
     def allow(self, perms: int) -> None:
-        """Take in what the writer may do. Raises Denied if that is not enough."""
+        """Set the writer's permissions. Raises Denied if they are insufficient."""
         self.course.check_right(perms)
         self.echoes = bool(perms & WRITE)
 
     def check(self, writes: Sequence[Write]) -> None:
         """
-        Whether the writes can be made at all; nothing has changed when it raises.
+        Validate the writes without changing anything.
 
         Raises:
-            UsageError: A name, key, position or value is out of its bounds.
-            NotFound: One names a Worknode that does not exist here.
-            Precondition: A move of the root, or of a Worknode under itself.
+            UsageError: A name, key, position or value is out of range.
+            NotFound: A write names a Worknode that does not exist here.
+            Precondition: A write moves the root, or moves a Worknode under itself.
             BackPressure: The tree would be deeper than `TREE_DEPTH_MAX`.
         """
         for write in writes:
@@ -134,10 +134,10 @@ class Planner:
 
     def draft(self, writes: Sequence[Write]) -> tuple[list[Op], int]:
         """
-        What checked writes amount to now, without citations, and how many bytes those will take.
+        Return validated writes as operations without citations, and the citations' size.
 
-        A dot is killed once at most, so the citations of all the writes are bounded by the dots
-        that are live now and one per write.
+        A dot is removed at most once, so the citations are bounded by the currently live dots plus
+        one per write.
         """
         cited: set[Dot] = set()
 
@@ -150,7 +150,7 @@ class Planner:
         return found, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
     def birth(self, node: WorknodeId) -> Birth | None:
-        """Where *node* was born, or will be by this submit."""
+        """Return the origin of *node*, which this request may be creating."""
         return self.fresh.get(node) or self.store.births.get(node)
 
     def _check_create(self, write: Create) -> None:
@@ -199,7 +199,7 @@ class Planner:
             )
 
     def identify(self, write: Create) -> tuple[WorknodeId, Birth]:
-        """The id and birth that a create has."""
+        """Return the id and origin of the Worknode that a write creates."""
         if write.shared_key is not None:
             birth = Birth(write.parent, CLASS_SHARED, write.shared_key)
         else:
@@ -208,11 +208,7 @@ class Planner:
         return worknode_id(birth.parent, birth.key_class, birth.key), birth
 
     def operation(self, write: Write, cite: Citer, hlc: int = 0) -> Op | None:
-        """
-        The operation of a checked write in an entry stamped *hlc*.
-
-        None when it would change nothing.
-        """
+        """Return a validated write's operation in an entry stamped *hlc*; None for a no-op."""
         match write:
             case Create():
                 return self._create(write)
@@ -252,7 +248,7 @@ class Planner:
                 return Op(ops.OP_APPEND, 0, node, (), ops.Append(ns, name, value))
 
     def operations(self, write: Write, group: Group) -> Iterator[Op]:
-        """What a checked write adds to *group*; each is put there before the next is asked for."""
+        """Yield a validated write's operations. Add each to *group* before taking the next."""
         op = self.operation(write, group.cite, group.facts.hlc)
         if op is not None:
             yield op
@@ -279,10 +275,10 @@ class Planner:
         cell = self.store.cell(node, key)
         if not isinstance(cell, DotCell):
             return []
-        # The oldest first; of more than an op may kill, the rest stays for a later one.
+        # Oldest first. Dots beyond one operation's limit are left for a later operation.
         return [(at, value) for at, (_, value) in sorted(cell.dots.items())][:KILLS_MAX]
 
     def _live_of(self, node: WorknodeId, key: CellKey, value: Value) -> list[Dot]:
-        # Compared as bytes: in Python True == 1.
+        # Compare encodings, because True == 1 in Python.
         wanted = encode(value)
         return [at for at, held in self._live(node, key) if encode(held) == wanted]

@@ -1,8 +1,8 @@
 """
-Under which grant a local write counts, and the grants of this node's own sessions.
+Selection of the grant for a local write, and the grants of this node's sessions.
 
-A named session acts under a grant of its own, made when it first writes under some grant of the
-node: the same rights, but for passing them on. Where none can be made the node's grant serves.
+A named session gets its own grant when it first writes under one of the node's grants, with the
+same permissions except delegation. If none can be issued, it uses the node's grant.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import may_issue, revoked_by, session_grant, session_of
 from mesh.worknode.store import Births
 
-#: Errors for a log that has ended (docs/internals/formats/log.md, rule 3): no peer takes it.
+#: Errors for a log that has ended (docs/internals/formats/log.md, rule 3): peers accept no more.
 ENDED: Final = "this node's own log has ended: too many of its entries are invalid"
 FULL: Final = "this node has reached its limit of grants and pins"
-#: The way back for whoever was put out.
+#: How a revoked node can rejoin.
 REVOKED_HINT: Final = (
     "later writes are invalid; if this is a mistake, get a ticket from `mesh invite`, then run: "
     "mesh down, mesh doctor --repair --ticket TICKET, mesh up"
 )
-#: Named sessions of one node; each costs one authority entry. A guess: an agent machine runs tens.
+#: Named sessions per node; each costs one authority entry. An estimate: a machine runs tens.
 SESSIONS_MAX: Final = 1_024
-#: Grants to this node of which one is shown whose chain is not too long. A guess.
+#: Grants to this node that are tried in search of a chain short enough to present. An estimate.
 MEMBERSHIPS_MAX: Final = 16
 
 
 def _is_confined(act: Act) -> bool:
-    """Whether a session grant is for less than its node may reach."""
+    """Whether a session grant has a narrower scope than its node's."""
     return (
         act.under is not None
         and act.passes is not None
@@ -55,16 +55,16 @@ def _is_confined(act: Act) -> bool:
 
 @define
 class Standing:
-    """What this node may do, looked at anew for every write."""
+    """This node's permissions, evaluated again for every write."""
 
     held: Held
     author: NodeKey
-    #: Of the first so many grants to this node those by the key of its own ticket, and those that
-    #: it has made for its sessions.
+    #: How many grants to this node have been indexed; among them, those issued by its ticket's key
+    #: and those that it issued to its sessions.
     _seen: int = 0
     _joined: list[Act] = field(factory=list)
     _sessions: dict[bytes, list[Act]] = field(factory=dict)
-    #: The grant to be shown, and the grants of which it was the best.
+    #: The cached grant to present, and the candidates from which it was chosen.
     _shown: bytes = b""
     _shown_of: tuple[tuple[bytes, Authority], ...] = ()
     _ticket: bytes = field(init=False)
@@ -74,27 +74,27 @@ class Standing:
         self._ticket = SeedSigner(seed).public if seed else b""
 
     def tip(self, lane: int) -> tuple[int, bytes]:
-        """The last (seq, id) of an own lane."""
+        """Return the last (seq, id) of one of this node's lanes."""
         held = self.held.ledger.lane(self.author, lane)
         return held.tip if held is not None else (0, self.held.ledger.mesh_id)
 
     def has_forked(self, lane: int) -> bool:
-        """Whether an own lane has forked, so that nothing more of it can count."""
+        """Whether one of this node's lanes has forked, which invalidates further entries."""
         held = self.held.ledger.lane(self.author, lane)
         return held is not None and held.fork_seq is not None
 
     def why_ended(self, lane: int) -> str:
-        """Why no peer takes more of an own lane, empty while they do. Cost: O(1)."""
+        """Return why peers accept no more of this node's lane; empty if they do. Cost: O(1)."""
         if lane == LANE_DATA:
             return ENDED if self.held.ledger.end(self.author, lane) is not None else ""
         return FULL if self.tip(lane)[0] >= self.held.ledger.authority_seq_max else ""
 
     def stamp_ms(self, now: Now) -> int:
-        """The milliseconds of the stamp that an entry would have now."""
+        """Return the millisecond part of the timestamp that a new entry would get."""
         return milliseconds(max(self.held.clock.last + 1, now.wall_ms << COUNTER_BITS))
 
     def candidates(self, session: bytes, now: Now) -> list[Authority]:
-        """Grants that are in time: the session's own first, then those of the node."""
+        """Return the currently valid grants: the session's own first, then the node's."""
         return list(self._in_time(session, now))
 
     def _in_time(self, session: bytes, now: Now) -> Iterator[Authority]:
@@ -103,26 +103,26 @@ class Standing:
         stamp_ms = self.stamp_ms(now)
         acts = self._of_session(session) if session else ()
         if any(self._is_revoked(act) for act in acts):
-            return  # By the node's own grant it would go on as if nothing had been said.
+            return  # Falling back to the node's grant would defeat the revocation.
         narrow = [act for act in acts if _is_confined(act)]
         own = self._counted(narrow or acts)
-        # Whoever is for one part of the mesh may not go on by the rights of the node.
+        # A session confined to a subtree must not fall back to the node's permissions.
         others = () if narrow else chain(() if root is None else (root,), self._of_node())
         for each in chain(own, others):
             if each.nbf_ms <= stamp_ms < each.exp_ms:
                 yield each
 
     def is_free(self, session: bytes) -> bool:
-        """Whether a session has a grant for all that its node may."""
+        """Whether a session has a grant with the node's full scope."""
         return any(not _is_confined(act) for act in self._of_session(session))
 
     def _of_node(self) -> Iterator[Authority]:
         """
-        The grants to the node itself.
+        Yield the grants to the node itself, lazily, because any member can issue more.
 
-        Anybody may sign some, and a write must not go through them all. Its own come first, which
-        no other one may put in another's hands: that of its ticket, then those held first. Whoever
-        brings a newcomer its first entries may bring others before its own.
+        Its ticket's grant comes first, then the others in arrival order. This keeps the node from
+        depending on a grant that another member controls, even if the peer that sends it its first
+        entries delivers that grant earlier.
         """
         self._look_through()
         granted = self.held.ledger.grants_held(self.author)
@@ -132,40 +132,40 @@ class Standing:
         )
 
     def _of_session(self, session: bytes) -> Sequence[Act]:
-        """The grants that this node has made for one of its sessions."""
+        """Return the grants that this node has issued to one of its sessions."""
         self._look_through()
         return self._sessions.get(session, ())
 
     def _counted(self, granted: Iterable[Act]) -> Iterator[Authority]:
-        """What the grants that count, and were not taken back, pass on, in their order."""
+        """Yield the authorities of the valid, unrevoked grants, in order."""
         cuts_of = self.held.ledger.cuts_of
         return (
             a.passes for a in granted if a.counts and a.passes is not None and not cuts_of(a.id)
         )
 
     def _is_revoked(self, act: Act) -> bool:
-        """Whether this very grant was taken back, and not one that it rests on."""
+        """Whether this grant itself was revoked, as opposed to an ancestor."""
         cuts = self.held.ledger.cuts_of(act.id)
         return any(cut.cut is not None and cut.cut.target == act.id for cut in cuts)
 
     def _look_through(self) -> None:
-        """Sort what has been granted to this node since the last look."""
+        """Index the grants to this node that have arrived since the last call."""
         granted = self.held.ledger.grants_held(self.author)
         for act in granted[self._seen :]:
             by = act.header.author
             if by == self._ticket:
                 self._joined.append(act)
-            # Nobody else's session grant passes anything on.
+            # Only session grants that this node issued confer any authority.
             if by == self.author and act.grant is not None and act.grant.akind == SESSION:
                 self._sessions.setdefault(session_of(act.grant), []).append(act)
         self._seen = len(granted)
 
     def membership(self) -> bytes:
         """
-        The grant to show to whoever does not know this node, empty if there is none.
+        Return the grant to present to peers that do not know this node; empty if none.
 
-        Anybody may sign one to this key, with an end or for little: the one that lets it in for
-        the longest is shown, and of equals its own. Cost: O(1) until others count.
+        Any member can issue a short-lived or narrow grant to this key, so the one that lasts
+        longest is chosen; a tie goes to the node's own. Cost: O(1) until the valid grants change.
         """
         counting = self.held.ledger.grants_to(self.author)
         if counting is not self._shown_of:
@@ -176,7 +176,7 @@ class Standing:
         return self._shown
 
     def memberships(self) -> list[bytes]:
-        """Of its own and the first others those that let it in, for the longest first."""
+        """Return its own and the first other grants that admit this node, longest-lived first."""
         found = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
         first = sorted(islice(found, MEMBERSHIPS_MAX), key=lambda each: -each.exp_ms)
         return [each.leaf for each in first]
@@ -185,10 +185,10 @@ class Standing:
         self, draft: Sequence[Op], session: bytes, now: Now, *, births: Births, ahead: int = 0
     ) -> Authority:
         """
-        The grant of this node under which all of *draft* counts, also *ahead* entries later.
+        Return a grant of this node that covers all of *draft*, even *ahead* entries later.
 
         Raises:
-            Denied: There is none; the message is the reason of the last one tried.
+            Denied: There is none. The message gives the reason for the last grant tried.
         """
         reason = "this node has no valid grant"
         for authority in self._in_time(session, now):
@@ -204,12 +204,12 @@ class Standing:
         )
 
     def why_revoked(self) -> str:
-        """Who put this node out, empty if nobody has."""
+        """Describe this node's revocation; empty if it is not revoked."""
         cut = self.revocation()
         return "" if cut is None else revoked_by(self.held.ledger, cut)
 
     def revocation(self, session: bytes = b"") -> Act | None:
-        """The first revocation by which this node, or one of its sessions, may write no more."""
+        """Return the first revocation that stops this node, or one of its sessions, writing."""
         ledger = self.held.ledger
         if ledger.retires(self.author):
             return ledger.rotation
@@ -228,7 +228,7 @@ class Standing:
         births: Births,
         ahead: int,
     ) -> str:
-        # Of a bound on the seq what may come first is not known; all else is the same at each.
+        # Only a seq caveat depends on how many entries are sealed first, which is not known yet.
         seq = self.tip(LANE_DATA)[0] + 1 + ahead
         for op in draft:
             found = judge(
@@ -245,10 +245,10 @@ class Standing:
 
     def wanted_grant(self, under: Authority, session: bytes, name: str, now: Now) -> Grant | None:
         """
-        The session grant to be issued before a session may act by *under*; None if none is.
+        Return the grant to issue before a session can act under *under*, or None.
 
         Raises:
-            BackPressure: `SESSIONS_MAX` are in use.
+            BackPressure: `SESSIONS_MAX` sessions are in use.
         """
         if not session or under.akind == SESSION or not may_issue(under, 0):
             return None
@@ -263,7 +263,7 @@ class Standing:
         return grant
 
     def may_pass_on(self, under: Authority, grant: Grant, now: Now) -> bool:
-        """Whether the next authority entry may carry this grant, by every link's caveats."""
+        """Whether the caveats of the whole chain allow this grant in the next authority entry."""
         seq, prev = self.tip(LANE_AUTHORITY)
         hlc = self.stamp_ms(now) << COUNTER_BITS
         header = Header(

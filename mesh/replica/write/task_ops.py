@@ -1,8 +1,8 @@
 """
-A local session's acts on the course of a task: whether they can be, and what they are in the log.
+Validation and encoding of a local session's task operations: claim, release and finish.
 
-What an act comes to depends on who holds the task just now, so it is looked at here, where writes
-follow one another, and not at the door.
+The outcome depends on who currently holds the task, so it is checked here, where writes are
+serialized, rather than in a handler.
 """
 
 from __future__ import annotations
@@ -22,41 +22,41 @@ from mesh.core.writes import ClaimTask, CourseWrite, FinishTask, ReleaseTask, Se
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import COMPLETED, LOST, Course, Step
 
-#: Gives local dots as they will stand on the wire, ascending.
+#: Converts local dots to wire dots, ascending.
 Citer = Callable[[Sequence[Dot]], tuple[WireDot, ...]]
 
-#: What a claim is told after which its work may still be delivered.
+#: The reasons for a claim's end after which its work may still be delivered.
 _LATE: Final = frozenset({LOST, "taken over", "released", "freed", COMPLETED})
 
 
 @define
 class CoursePlanner:
-    """The acts of one submit of *session*, which is `H16(session, name)` or empty."""
+    """Plans the task operations of one request. *session* is `H16(session, name)` or empty."""
 
     store: Store
     author: NodeKey
     session: bytes
-    #: Attempts that this submit claims: its later writes may finish them.
+    #: Attempts that this request claims, which its later writes may finish.
     claimed: dict[WorknodeId, int] = field(factory=dict)
-    #: Claims and results that its words take back.
+    #: Claims and results that its status writes undo.
     undone: set[Dot] = field(factory=set)
-    #: Whether one of them is on a task that was claimed: what that shows is its course, which knows
-    #: nothing of LOCAL writes that wait.
+    #: Whether a status write targets a task that has been claimed. Such a task's status comes from
+    #: its claim history, which ignores pending LOCAL writes.
     is_on_claimed: bool = False
-    #: Whether it takes a task from another node, for which it needs APPROVE.
+    #: Whether it takes a task from another node, which needs APPROVE.
     overrides: bool = False
 
     def undoes(self, n: int) -> bool:
-        """Whether a word takes back something of entry *n*."""
+        """Whether a status write undoes an operation of entry *n*."""
         return any(dot_entry(at) == n for at in self.undone)
 
     def check(self, write: CourseWrite) -> None:
         """
-        Whether it can be done; nothing has changed when it raises.
+        Validate a task operation without changing anything.
 
         Raises:
-            Conflict: Somebody else holds the task, or nobody does.
-            Precondition: It has ended.
+            Conflict: Another agent holds the task, or nobody does.
+            Precondition: The task has ended.
             UsageError: The lease is out of range.
         """
         course = self.store.course(write.node)
@@ -80,7 +80,7 @@ class CoursePlanner:
                     raise Conflict("this session has not claimed the task")
 
     def check_right(self, perms: int) -> None:
-        """Raises Denied if a task is taken from another node without the permission for it."""
+        """Raise Denied if a task is taken from another node without the permission to do so."""
         if self.overrides and not perms & APPROVE:
             raise Denied(
                 "taking a task from its holder needs APPROVE, which this node does not have there",
@@ -88,12 +88,12 @@ class CoursePlanner:
             )
 
     def is_own(self, claim: Step) -> bool:
-        """Whether this session has made *claim*."""
+        """Whether this session made *claim*."""
         author = self.store.order(dot_entry(claim.at))[0]
         return author == self.author and claim.session == self.session
 
     def _attempt(self, course: Course, node: WorknodeId, *, ok: bool) -> int | None:
-        """Under which claim of this session its work is delivered: the held one, else the last."""
+        """Return the attempt to deliver under: the session's current claim, else its last."""
         if course.holder is not None and self.is_own(course.holder):
             return course.holder.attempt
         if node in self.claimed:
@@ -111,7 +111,7 @@ class CoursePlanner:
         return max((attempt for attempt in late if attempt not in done), default=None)
 
     def operation(self, write: CourseWrite, cite: Citer) -> Op | None:
-        """The operation of a checked act; None when it would change nothing."""
+        """Return the operation for a validated write, or None for a no-op."""
         course, node = self.store.course(write.node), write.node
         holder = course.holder
         match write:
@@ -122,7 +122,7 @@ class CoursePlanner:
                     ops.OP_CLAIM, 0, node, (), ops.Claim(write.attempt or course.top + 1, lease_ms)
                 )
             case ReleaseTask():
-                if holder is None:  # A LOCAL status that was sealed just now has ended it.
+                if holder is None:  # A LOCAL status write that was just sealed has ended the claim.
                     return None
                 return Op(ops.OP_RELEASE, 0, node, (), ops.Release(cite([holder.at])))
             case FinishTask(ok=ok, account=account):
@@ -132,15 +132,15 @@ class CoursePlanner:
                 return Op(ops.OP_RESULT, 0, node, (), ops.Result(attempt, ok, account))
 
     def echo(self, node: WorknodeId, index: int) -> Op:
-        """The status that operation *index* of the entry has led to, for older nodes."""
+        """Return the status write that results from operation *index*, for older nodes."""
         status = self.store.course(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))
 
     def word(self, write: SetRegister, cite: Citer, age: int) -> Op:
         """
-        A status set by hand, which names what it takes back: the result that stands, or the claim.
+        Return a manual status write, citing the current result or claim that it undoes.
 
-        Who holds the task and says that it is completed delivers its work by that.
+        A holder that sets the status to completed thereby delivers its work.
         """
         course, value = self.store.course(write.node), write.value
         target = course.result or course.holder

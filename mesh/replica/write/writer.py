@@ -1,8 +1,8 @@
 """
-The pen of this node: its own data lane, its own authority lane, and the LOCAL rows.
+The writer: appends to this node's data and authority lanes, and stores LOCAL rows.
 
-Only this module makes entries. It plans a submit, finds the grant under which it counts, folds it
-into the open group and seals the group: fresh stamp, header, signature, one `Persist`.
+It plans a request, finds a grant that covers it, and applies it to the open group. Sealing the
+group adds a fresh timestamp, a header and a signature, and yields one `Persist`.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ from mesh.replica.write.plan import Planner, check_text, size_of
 from mesh.replica.write.session_grants import Standing
 from mesh.worknode.store import PROGRESS
 
-#: Names and values of one submit: with tables and operations it stays below an entry's body.
+#: Names and values in one request. With tables and operations, they still fit an entry's body.
 SUBMIT_BYTES_MAX: Final = 128 * 1024
 
 
 @frozen
 class Submitted:
-    """What a durable submit came to; `entry` is empty if it made none (LOCAL, nothing changed)."""
+    """The result of a durable request. `entry` is empty for LOCAL writes and no-ops."""
 
     created: tuple[WorknodeId, ...]
     hlc: int
@@ -63,14 +63,14 @@ class Submitted:
 
 @define
 class Writer:
-    """Makes this node's entries. Its machines and the disk see them only through effects."""
+    """Creates this node's entries. Other components and the disk see them only as effects."""
 
     held: Held
     signer: Signer
     mesh_id: bytes
     pending: PendingRows = field(factory=PendingRows)
     group: Group | None = None
-    #: Why this node may not write, empty while it may (a restored home, see `check_heads`).
+    #: Why this node must not write; empty if it may (a restored home, see `check_heads`).
     blocked: str = ""
     fresh: list[Entry] = field(factory=list)
     standing: Standing = field(init=False)
@@ -86,10 +86,10 @@ class Writer:
 
     def submit(self, request: Submit, now: Now) -> list[Effect]:
         """
-        Take one session's writes: folded at once, answered when they are durable.
+        Apply one session's writes immediately, and reply once they are durable.
 
         Raises:
-            LocalError: Nothing was changed; the class and hint say why.
+            LocalError: The request was rejected, and nothing was changed.
         """
         self.may_write(LANE_DATA)
         if len(request.writes) > GROUP_OPS_MAX:
@@ -113,7 +113,7 @@ class Writer:
             draft, session, now, births=births, ahead=self._ahead(request)
         )
         planner.allow(authority.perms)
-        # Everything that may refuse stands above this line: from here on something changes.
+        # All checks are above this line. From here on, state changes.
         authority, effects = self.open_session(authority, request.session, now)
         may_wait = (
             request.level in {LOCAL, SOFT}
@@ -125,7 +125,7 @@ class Writer:
             return effects + self._put_rows(request, now, is_soft=is_soft)
         effects += self._seal_overlaid(request, now)
         if self.group is not None and planner.course.undoes(self.group.facts.n):
-            effects += self.seal()  # In one entry it would look like an echo.
+            effects += self.seal()  # In the same entry it would look like an echo.
         if not draft:
             return effects + self._answer(request.request, created)
         effects += self.open(authority, session, len(draft), size, now)
@@ -139,7 +139,7 @@ class Writer:
         return effects
 
     def bar(self, lane: int = LANE_DATA) -> str:
-        """Why nothing may be added to an own lane, empty while it may. Not for a fork."""
+        """Return why this node's lane is not writable, other than a fork; empty if it is."""
         return self.blocked or self.standing.why_ended(lane)
 
     def may_write(self, lane: int) -> None:
@@ -152,8 +152,8 @@ class Writer:
             )
 
     def _ends_soon(self, authority: Authority, wait_ms: int, now: Now) -> bool:
-        """Whether a row that is written now might be sealed after the end of its grant."""
-        # Twice the time, since a tick may be late.
+        """Whether a row written now might be sealed after its grant expires."""
+        # Allow twice the delay, because a tick may be late.
         return authority.exp_ms - self.standing.stamp_ms(now) <= 2 * wait_ms
 
     def _answer(self, request: int, created: tuple[WorknodeId, ...]) -> list[Effect]:
@@ -165,7 +165,7 @@ class Writer:
     def open(
         self, authority: Authority, session: bytes, writes: int, size: int, now: Now
     ) -> list[Effect]:
-        """Have a group open that takes so many operations more of this leaf and session."""
+        """Ensure that a group with room for these operations is open for the grant and session."""
         effects: list[Effect] = []
         if self.group is not None and not self.group.fits(authority, session, writes, size):
             effects = self.seal()
@@ -183,7 +183,7 @@ class Writer:
         return effects
 
     def put(self, group: Group, op: Op) -> None:
-        """Fold an operation into the open group; whoever calls has seen that it counts."""
+        """Apply an operation to the open group. The caller must have authorized it."""
         index = len(group.ops)
         if isinstance(op.payload, ops.Create):
             self.held.fold.learn_birth(op.node, op.payload)
@@ -198,7 +198,7 @@ class Writer:
     # -- sealing --------------------------------------------------------------------------------
 
     def seal(self) -> list[Effect]:
-        """Sign the open group: one entry, durable before its answers. Nothing if none is open."""
+        """Sign the open group, if any, as one entry that is persisted before its replies."""
         group, self.group = self.group, None
         if group is None:
             return []
@@ -221,7 +221,7 @@ class Writer:
         self.held.table.name(facts.n, entry)
         self._rename_moves(group, entry)
         self.held.note_uncommitted(facts.n, entry, touched)
-        # It may have been hashed, or tied with another, while it had no id.
+        # It may have been hashed, or used in a tie-break, before it had an id.
         self.held.store.dirty.update(touched)
         self.fresh.append(entry)
         records: list[Record] = [PutEntry(facts.n, entry, touched, own=True)]
@@ -232,7 +232,8 @@ class Writer:
         if verdict is Verdict.COUNTS:
             self.held.fold.drafts.extend(group.events.drafts())
         else:
-            # It was folded as it came, but no peer will, nor this node after a restart.
+            # It has been applied here, but peers will not apply it, nor will this node after a
+            # restart.
             self.held.table.verdicts[facts.n] = verdict
             self.held.fold.fold_again({*touched, *self.held.cover(facts.n)})
             fields = (("entry", entry.id.hex()), ("reason", str(reason)))
@@ -269,20 +270,20 @@ class Writer:
         return effects
 
     def _seal_overlaid(self, request: Submit, now: Now) -> list[Effect]:
-        """An operation on a Worknode with waiting rows first seals these, in the same commit."""
+        """Seal the pending rows of the request's Worknodes first, in the same commit."""
         named = self._overlays(request)
         if not named:
             return []
-        # Rows that were found at the start are sealed before any that was written since.
+        # Rows found at start-up are sealed before any newer ones.
         return self.seal_pending(now, whole=True, only=None if self.pending.has_found() else named)
 
     def _overlays(self, request: Submit) -> set[WorknodeId]:
-        """Return the Worknodes that the request names and for which rows wait."""
+        """Return the Worknodes in the request that have pending rows."""
         named = (w.parent if isinstance(w, Create) else w.node for w in request.writes)
         return set(filter(self.pending.touches, named))
 
     def _ahead(self, request: Submit) -> int:
-        """How many entries may be sealed before that of this submit, at most."""
+        """Return the most entries that can be sealed before this request's entry."""
         rows = len(self.pending) if self._overlays(request) else 0
         return rows + (self.group is not None)
 
@@ -290,17 +291,18 @@ class Writer:
         self, now: Now, *, whole: bool = False, only: Collection[WorknodeId] | None = None
     ) -> list[Effect]:
         """
-        Turn all rows, or those of the Worknodes *only*, into entries with their own stamps.
+        Seal all rows, or those of the Worknodes *only*, keeping their timestamps.
 
-        Those that were found at the start are left until a peer has spoken, unless *whole*; then
-        they get entries of their own, of which it is remembered that nobody had spoken.
+        Rows found at start-up wait for a peer's report unless *whole* is set. They then get
+        separate entries, which are recorded as sealed early.
         """
         if self.bar():
             self.pending.due_ms = self.pending.soft_due_ms = None
             return []
         effects: list[Effect] = []
         if self.group is not None and self.group.facts.hlc < self.pending.last_hlc():
-            # The group was opened before a row was written, and an operation has no age below 0.
+            # The group was opened before a row was written, and an operation's age cannot be
+            # negative.
             effects += self.seal()
         until = self.pending.found_until
         drained = self.pending.drain(whole=whole, only=only)
@@ -317,7 +319,7 @@ class Writer:
             try:
                 authority = self.standing.covering([row.operation(0)], session, now, births=births)
             except Denied as error:
-                # It was acknowledged, so it goes into the log and the history all the same.
+                # The write was acknowledged, so it must still reach the log and the history.
                 known = self.standing.candidates(session, now) or self._any_authority()
                 fields = (("field", row.write.name), ("reason", error.message))
                 effects.append(Log("warning", "write.will_not_count", fields))
@@ -340,10 +342,10 @@ class Writer:
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
         """
-        Issue a grant: effects and its id.
+        Issue a grant. Return the effects and its id.
 
         Raises:
-            Denied: No grant of this node may delegate this much.
+            Denied: No grant of this node can delegate these permissions.
         """
         self.may_write(LANE_AUTHORITY)
         for authority in self.standing.candidates(b"", now):
@@ -381,8 +383,8 @@ class Writer:
         return effects, entry.id
 
     def open_session(self, under: Authority, name: str, now: Now) -> tuple[Authority, list[Effect]]:
-        """Let a named session act by *under*: the authority it uses, and what making it took."""
-        known = is_found(name)  # There may be any number of these.
+        """Return a named session's authority under *under*, and the effects of issuing it."""
+        known = is_found(name)  # Detected sessions are unbounded in number.
         grant = None if known else self.standing.wanted_grant(under, session_id(name), name, now)
         if grant is None:
             return under, []
@@ -390,7 +392,7 @@ class Writer:
         return self.held.ledger.authority(grant_id, self.author) or under, effects
 
     def pin(self, rows: Sequence[PinRow], leaf: bytes, now: Now) -> list[Effect]:
-        """State which branch of these logs this node has seen."""
+        """Record which branch of these logs this node has seen."""
         ordered = sorted(rows, key=lambda row: row.author)
         effects: list[Effect] = []
         for at in range(0, len(ordered), PIN_ROWS_MAX):
@@ -402,6 +404,6 @@ class Writer:
 
 
 def _named(item: tree.Move[WorknodeId], entry_id: bytes) -> tree.Move[WorknodeId]:
-    """A move under its final key, once its entry has an id."""
+    """Return a move with its final order key, once its entry has an id."""
     hlc, author, seq, _, index = item.key
     return tree.Move((hlc, author, seq, entry_id, index), item.child, item.parent, item.meta)
