@@ -1,4 +1,29 @@
-"""Who may do what: keys, signed entries, capability chains and the verdicts drawn from them."""
+"""
+Authorization without a server: keys, signed log entries, grant chains and validation.
+
+Every write is an *entry* in its author's hash-chained log (`entry`). An author has two logs, called
+*lanes* (`lane`): the authority lane holds grants, pins and revocations, and the data lane holds
+operations on Worknodes (`ops`, `data_body`).
+
+An entry cites a *grant*, its *leaf*. The grant cites its own parent, and so on up to a root key
+named in the mesh's first entry, the *genesis*. Each link of this chain can only narrow what its
+parent allows (`authority`), so any node can check an entry offline.
+
+The `ledger` decides which entries are valid (in the code, which *count*). The result depends only
+on the set of entries stored, never on their arrival order, so replicas agree. An entry that was
+valid can become invalid later:
+
+- A *cut* (`cuts`) revokes a grant and names the last valid entry of each affected lane.
+- A *fork* (`forks`), two entries at one position of a lane, invalidates both branches until a *pin*
+  selects one.
+- A *rotation* (`rotation`) replaces the root keys with the recovery key.
+
+An entry's *rank* is the length of its grant chain. Cuts and pins affect only entries of a higher
+rank, so validation has no circular dependencies.
+
+The package does no I/O and reads no clock. docs/internals/formats/log.md specifies the format and
+the rules.
+"""
 
 from capability.bodies import (
     Genesis,

@@ -1,13 +1,13 @@
 """
-What a chain of grants allows: attenuation, and the caveats that judge an op.
+Effective authority of a grant chain: attenuation and caveats.
 
-Everything here is a function of the bytes of a grant and of its parents: V(bytes) without the
-signature, which was verified when the entry was admitted. Ids are hashes of these bytes, so a
-result may be kept for ever under the grant's id. Whether the grant *counts* is the ledger's.
+Everything here is a pure function of the bytes of a grant and its parents. Signatures were verified
+when the entries were admitted. Ids are hashes of these bytes, so a result can be cached permanently
+under the grant's id. The ledger decides whether the grant is currently valid.
 
-Source: docs/internals/formats/log.md §Authority bodies;
-    Miller, Yee, Shapiro: Capability Myths Demolished, 2003 (attenuation);
-    Birgisson et al.: Macaroons, NDSS 2014 (caveats as a conjunction).
+Source: docs/internals/formats/log.md §Authority bodies; Miller, Yee, Shapiro: Capability Myths
+    Demolished, 2003 (attenuation); Birgisson et al.: Macaroons, NDSS 2014 (caveats as a
+    conjunction).
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from crdt.hlc import milliseconds
 
 __all__ = ["Authority", "covers", "derive", "root_authority", "widens"]
 
-#: They bind what is issued directly under their link, and nothing further down.
+#: Caveats that restrict only the grants issued directly under their link.
 _NOT_INHERITED: Final = frozenset({CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE})
 _NUMBERS: Final = _NOT_INHERITED | {CAVEAT_SEQ, CAVEAT_DEPTH}
 
@@ -46,11 +46,11 @@ _NUMBERS: Final = _NOT_INHERITED | {CAVEAT_SEQ, CAVEAT_DEPTH}
 @frozen(eq=False)
 class Authority:
     """
-    The right of *audience* to act by the grant *leaf*, or of every root key if *leaf* is empty.
+    What *audience* may do under the grant *leaf*, or any root key if *leaf* is empty.
 
-    `caveats` are those of every link that judge an op; all of them must hold. `denied` names one
-    that nobody here can read: unknown, reserved or malformed, it denies everything under its
-    link. `chain` are the grants from the root to the leaf.
+    `caveats` collects the per-operation caveats of every link; all of them must hold. `denied`
+    names an unknown, reserved or malformed caveat, which denies everything under its link. `chain`
+    lists the grants from the root to the leaf.
     """
 
     leaf: bytes
@@ -69,17 +69,17 @@ class Authority:
 
     @property
     def rank(self) -> int:
-        """The rank of the entries made by it: 0 for a root key."""
+        """The rank of entries written under this authority; 0 for a root key."""
         return len(self.chain)
 
     def denies(self, *, op_code: int, field: str | None, session: bytes, seq: int) -> Reason | None:
         """
-        The caveat that forbids an op, None if there is none. Cost: O(caveats of the chain).
+        Return the caveat that forbids an op, or None. Cost: O(caveats of the chain).
 
         Args:
             op_code: The op's code.
-            field: The name of the field or event that it writes, None if it writes none.
-            session: The session of its entry, empty for the default one.
+            field: The name of the field or event that it writes, if any.
+            session: The session of its entry; empty for the default session.
             seq: The seq of its entry in the data lane.
         """
         if self.denied is not None:
@@ -97,14 +97,14 @@ class Authority:
         return None
 
     def bars_acts(self) -> Reason | None:
-        """The caveat that forbids authority entries: they cannot name their session."""
+        """Return the caveat, if any, that forbids authority entries, which have no session."""
         if self.denied is None and any(key == CAVEAT_SESSION for key, _ in self.caveats):
             return Reason.CAVEAT_SESSION
         return self.denied
 
 
 def _is_readable(key: int, value: Value) -> bool:
-    """Whether a caveat is known and its value has its form."""
+    """Whether a caveat is known and its value is well-formed."""
     if key in _NUMBERS:
         return type(value) is int and value >= 0
     if key == CAVEAT_SESSION:
@@ -124,7 +124,7 @@ def _holds(key: int, value: Value, asked: Value) -> bool:
 
 
 def root_authority(mesh_id: bytes, *, depth_max: int = CHAIN_DEPTH_MAX) -> Authority:
-    """What every root key may do: everything, at the root Worknode, for ever."""
+    """Return the authority of a root key: all permissions on the whole tree, permanently."""
     return Authority(
         leaf=b"",
         audience=NodeKey(b""),
@@ -145,7 +145,7 @@ def root_authority(mesh_id: bytes, *, depth_max: int = CHAIN_DEPTH_MAX) -> Autho
 def derive(
     parent: Authority, grant: Grant, *, header: Header, grant_id: bytes
 ) -> Authority | Reason:
-    """The authority that a grant passes on, or why it passes on none. Cost: O(its bytes)."""
+    """Return the authority that a grant confers, or why it confers none. Cost: O(bytes)."""
     if (reason := widens(parent, grant, header)) is not None:
         return reason
     unreadable = [key for key, value in grant.caveats if not _is_readable(key, value)]
@@ -170,9 +170,10 @@ def derive(
 
 def widens(parent: Authority, child: Grant, header: Header) -> Reason | None:
     """
-    Why *child*, issued by the entry of *header* under *parent*, is no attenuation; None if it is.
+    Return why *child* is not an attenuation of *parent*, or None if it is one.
 
-    That the issuer is the parent's audience is the caller's to check.
+    *header* belongs to the entry that issued *child*. The caller must check that the issuer is the
+    parent's audience.
     """
     if not parent.perms & DELEGATE:
         return Reason.NO_DELEGATE
@@ -209,7 +210,7 @@ def _wider(parent: Authority, child: Grant) -> Reason | None:
 
 
 def _breaks_issuing(parent: Authority, child: Grant, header: Header) -> Reason | None:
-    """The caveats of the parent link that bind what is issued directly under it."""
+    """Check the parent's caveats on directly issued grants; return the violated one."""
     for key, value in parent.grant.caveats if parent.grant is not None else ():
         if key not in _NOT_INHERITED:
             continue
@@ -235,10 +236,10 @@ def _breaks_session(child: Grant, header: Header) -> Reason | None:
 
 def covers(over: Authority, target: Authority) -> bool:
     """
-    Whether each scope of *target* lies at or under a scope of *over*.
+    Whether every scope of *target* is at or below a scope of *over*.
 
-    The birth path of every scope is in the steps of its chain, so no Worknode needs to be known.
-    Cost: O(steps of target's chain).
+    The chain's steps contain each scope's origin path, so no Worknode has to be known. Cost:
+    O(steps in the chain of *target*).
     """
     roofs = frozenset(over.scopes)
     return all(_is_under(roofs, target, index) for index in range(len(target.scopes)))

@@ -1,9 +1,9 @@
 """
-Bodies of the authority entries that are issued: genesis, grant and pin.
+Bodies of the genesis, grant and pin entries.
 
-Each `decode_x` takes the body's bytes and raises FormError only; each `encode` refuses, with the
-same error, what no decoder would read back. Rows and pairs are strictly ascending, so that one
-meaning has one encoding. The other authority bodies are in `capability.reserved`.
+Each `decode_x` takes the body's bytes and raises only FormError. Each `encode` raises the same
+error for a value that could not be decoded again. Rows and pairs are strictly ascending, so every
+value has exactly one encoding. The other authority bodies are in `capability.reserved`.
 
 Source: docs/internals/formats/log.md §Authority bodies.
 """
@@ -57,7 +57,7 @@ MEMBER: Final = 0
 JOIN: Final = 1
 SESSION: Final = 2
 
-#: Caveats. A key that is not among these denies: what a link means must be known to all.
+#: Caveat keys. An unknown key denies everything, because all nodes must agree on a grant's meaning.
 CAVEAT_GLOBS: Final = 1
 CAVEAT_PHASES: Final = 2
 CAVEAT_COMPLEXITY: Final = 3
@@ -70,12 +70,12 @@ CAVEAT_CHILD_PERMS: Final = 9
 CAVEAT_GRANTS: Final = 10
 CAVEAT_ISSUE_BEFORE: Final = 11
 
-#: Keys of a genesis' limits; one that is absent has the value of `capability.limits`.
+#: Keys of the limits in a genesis. Absent ones default to the values in `capability.limits`.
 LIMIT_AUTHORITY_SEQ: Final = 1
 LIMIT_VOID_SUFFIX: Final = 2
 LIMIT_CHAIN_DEPTH: Final = 3
 
-#: A seq with the id of the entry that stands there.
+#: A seq and the id of the entry at that position.
 Tip: TypeAlias = tuple[int, bytes]
 
 
@@ -84,8 +84,8 @@ class Genesis:
     """
     The first entry of a mesh; its id is the mesh id.
 
-    `m` of the `roots` sign together what has rank 0. `next_roots` and `recovery` commit to keys
-    that are kept offline, and are zero where there are none.
+    An entry of rank 0 needs the signatures of `m` of the `roots`. `next_roots` and `recovery` are
+    commitments to keys that are kept offline, or zero if there are none.
     """
 
     name: str
@@ -99,7 +99,7 @@ class Genesis:
     limits: tuple[tuple[int, int], ...]
 
     def encode(self) -> bytes:
-        """The canonical body. Raises FormError if a field is out of its bounds."""
+        """Return the canonical body. Raises FormError if a field is out of range."""
         value = (
             GENESIS_FORMAT,
             self.name,
@@ -116,13 +116,13 @@ class Genesis:
         return close_body(value, "genesis")
 
     def is_root(self, key: NodeKey) -> bool:
-        """Whether a key is one of the roots, or the one to which `recovery` commits."""
+        """Whether *key* is a root key or the recovery key."""
         if key in self.roots:
             return True
         return self.recovery != ZERO_ID and digest(DOMAIN_RECOVERY, key) == self.recovery
 
     def limit(self, key: int, default: int) -> int:
-        """What this mesh has set for a limit, else *default*."""
+        """Return the mesh's value for a limit, or *default* if it sets none."""
         return next((value for known, value in self.limits if known == key), default)
 
 
@@ -151,12 +151,12 @@ def _genesis(value: tuple[Value, ...]) -> Genesis:
 
 
 def decode_genesis(body: bytes) -> Genesis:
-    """Read the body of kind 0."""
+    """Decode a body of kind 0."""
     return _genesis(open_body(body, 10, "genesis"))
 
 
 def read_roots(value: Value, m: Value, what: str) -> tuple[NodeKey, ...]:
-    """Root keys, strictly ascending, of which *m* must sign."""
+    """Decode strictly ascending root keys, of which *m* must sign."""
     keys = array(value, f"{what} roots", least=1, most=ROOTS_MAX)
     roots = tuple(NodeKey(fixed(key, PUBLIC_BYTES, f"{what} root")) for key in keys)
     ascending(roots, f"{what} roots")
@@ -167,11 +167,11 @@ def read_roots(value: Value, m: Value, what: str) -> tuple[NodeKey, ...]:
 @frozen
 class Scope:
     """
-    One subtree that a grant covers: the Worknode *id* and whatever is born under it.
+    One subtree that a grant covers: the Worknode *id* and everything created under it.
 
-    *steps* are the birth keys (class, key) that lead from the parent link's scope number
-    *parent_scope* to *id*, so that attenuation needs no data lane. A root's one scope, number 0,
-    is the root Worknode.
+    *steps* are the origin keys (class, key) that lead from the parent link's scope number
+    *parent_scope* to *id*, so attenuation can be checked without any data lane. A root key has one
+    scope, number 0, which is the root Worknode.
     """
 
     parent_scope: int
@@ -209,10 +209,10 @@ def _scope(value: Value) -> Scope:
 @frozen
 class Grant:
     """
-    A link: what the entry's author passes on to *audience*, at most what it has itself.
+    One link of a chain: the part of its own authority that an author gives to *audience*.
 
-    The scopes are strictly ascending by id. The parent link is the entry's own leaf.
-    *caveats* narrow; each must hold for an op, and an unknown one denies.
+    Scopes are strictly ascending by id. The parent link is the entry's own leaf. *caveats* narrow
+    the grant: each must hold for an op, and an unknown one denies it.
     """
 
     audience: NodeKey
@@ -226,7 +226,7 @@ class Grant:
     label: str
 
     def encode(self) -> bytes:
-        """The canonical body. Raises FormError if a field is out of its bounds."""
+        """Return the canonical body. Raises FormError if a field is out of range."""
         value = (
             self.audience,
             self.akind,
@@ -242,7 +242,7 @@ class Grant:
         return close_body(value, "grant")
 
     def caveat(self, key: int) -> Value:
-        """The value of one caveat, None if the link does not carry it."""
+        """Return the value of a caveat, or None if this link does not have it."""
         return next((value for known, value in self.caveats if known == key), None)
 
 
@@ -271,16 +271,16 @@ def _grant(value: tuple[Value, ...]) -> Grant:
 
 
 def decode_grant(body: bytes) -> Grant:
-    """Read the body of kind 1. Unknown caveat keys and permission bits are kept, not refused."""
+    """Decode a body of kind 1, preserving unknown caveat keys and permission bits."""
     return _grant(open_body(body, 9, "grant"))
 
 
 @frozen
 class PinRow:
     """
-    What an authority has seen of one author: the tip of each lane, None for no statement.
+    The tips of one author's two lanes, as seen by the issuer.
 
-    In a revocation or seal None means a cut at 0.
+    None makes no statement in a pin, and means a cutoff at 0 in a revocation or seal.
     """
 
     author: NodeKey
@@ -293,7 +293,7 @@ class PinRow:
 
 
 def read_rows(value: Value, what: str) -> tuple[PinRow, ...]:
-    """The rows of a pin or a cut, strictly ascending by author."""
+    """Decode the rows of a pin or cut, which are strictly ascending by author."""
     rows = tuple(_row(row, what) for row in array(value, f"{what} rows", most=PIN_ROWS_MAX))
     ascending((row.author for row in rows), f"{what} rows")
     return rows
@@ -315,13 +315,13 @@ def _tip(value: Value, what: str) -> Tip | None:
 
 @frozen
 class Pin:
-    """What the issuer has seen of its rows' authors; it settles forks at or before those tips."""
+    """The tips that the issuer has seen. A pin resolves forks at or before those tips."""
 
     rows: tuple[PinRow, ...]
     flags: int
 
     def encode(self) -> bytes:
-        """The canonical body. Raises FormError if a row is out of order or bounds."""
+        """Return the canonical body. Raises FormError if a row is out of order or range."""
         value = (tuple(row.value() for row in self.rows), self.flags)
         _pin(value)
         return close_body(value, "pin")
@@ -332,5 +332,5 @@ def _pin(value: tuple[Value, ...]) -> Pin:
 
 
 def decode_pin(body: bytes) -> Pin:
-    """Read the body of kind 3."""
+    """Decode a body of kind 3."""
     return _pin(open_body(body, 2, "pin"))

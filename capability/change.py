@@ -1,4 +1,4 @@
-"""What an entry or proof that came in has changed of what others count for."""
+"""The effect of a new entry or fork proof on the validity of other entries."""
 
 from __future__ import annotations
 
@@ -12,14 +12,16 @@ __all__ = ["NOTHING", "Change"]
 @frozen
 class Change:
     """
-    What has to be judged anew after an entry or proof came in; all sorted.
+    The entries to revalidate after an entry or proof was added. All fields are sorted.
 
-    The entry itself and its lane's row of the frontier are not named: they are new in any case.
-    `leaves` are grants: whatever cites one of them. `lanes` are forked: their entries at and after
-    `fork_seq`, and their rows of the frontier. `ended` are data lanes that end elsewhere now: their
-    entries after the first seq in the same place of `between`, up to the second. `introduced` are
-    authors who may be placed from now on and `dropped` those who may not any more, `forked` the
-    lanes of which a fork, or an earlier one, is proved only now.
+    The new entry and its lane's frontier row always change and are not listed.
+
+    - `leaves`: grants; revalidate every entry that cites one.
+    - `lanes`: forked lanes; revalidate their frontier rows and their entries from `fork_seq` on.
+    - `ended`: data lanes whose end moved. The matching pair in `between` gives the affected seqs,
+      excluding the first and including the second.
+    - `introduced`, `dropped`: authors whose entries are now accepted, or no longer accepted.
+    - `forked`: lanes for which a fork, or an earlier one, has just been proved.
     """
 
     leaves: tuple[bytes, ...] = ()

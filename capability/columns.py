@@ -1,10 +1,10 @@
 """
-Plain register writes, read by columns: what the bodies of a busy mesh are made of.
+Column-wise validation of plain register writes, the most common operations.
 
-`parse_op` looks at one operation with the care that hostile bytes ask for, and that costs 5 µs.
-Registers with scalar values that cite nothing can be proved well-formed by columns: the set of a
-column's types, its least and its greatest number. What is not of this form is left to `parse_op`;
-both accept the same operations, which a test shows.
+`parse_op` validates one untrusted operation in 5 µs. Register writes with scalar values and no
+citations can be validated faster by column, from each column's set of types and its minimum and
+maximum. All other operations go through `parse_op`. A test checks that both accept the same
+operations.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})
 @frozen
 class Registers:
     """
-    The op indexes[i] writes values[i] to field (spaces[i], names[i]) of nodes[i]: table indexes.
+    Register writes as columns of table indexes and values.
 
-    *are_all* tells whether the body has no other ops.
+    Op indexes[i] writes values[i] to field (spaces[i], names[i]) of nodes[i]. *are_all* is true if
+    the body has no other ops.
     """
 
     are_all: bool
@@ -49,17 +50,18 @@ def _within(column: tuple[Value, ...], most: int) -> bool:
 
 def registers(ops: tuple[Value, ...], *, nodes: int, names: int) -> Registers | None:
     """
-    The columns of the plain register writes among *ops*, if these are well-formed.
+    Validate the plain register writes among *ops* and return them as columns.
 
     Args:
-        ops: The rows of a body, of which nothing is known.
+        ops: The unvalidated rows of a body.
         nodes: Length of the body's table of Worknodes.
         names: Length of its table of names.
 
     Returns:
-        None if there are none, or one of them is malformed. If not None and `are_all`, every item
-        of every row is of the format's types and ranges, and nests no deeper than a row. Cost:
-        0.3 µs per op.
+        None if there are no such writes or one is malformed. If `are_all` is set, every item of
+        every row has a valid type and range, and no row contains a nested value.
+
+    Cost: 0.3 µs per op.
     """
     if set(map(type, ops)) != {tuple}:
         return None
@@ -76,7 +78,7 @@ def registers(ops: tuple[Value, ...], *, nodes: int, names: int) -> Registers | 
     are_all = len(indexes) == len(rows)
     picked = rows if are_all else [rows[i] for i in indexes]
     codes, ages, at, cites, spaces, named, values = zip(*picked, strict=True)
-    # Equal is not the same: 3.0 == 3.
+    # Check types as well as values, because 3.0 == 3.
     good = (
         set(map(type, codes)) == _ONLY_INT
         and set(map(type, cites)) == {tuple}

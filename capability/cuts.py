@@ -1,14 +1,14 @@
 """
-Cuts: how far what is made under a grant counts once the grant was revoked or sealed.
+Cuts: the cutoffs that apply after a grant was revoked or sealed.
 
-A cut names a grant, and of each author the last entries that count of what is made by that grant
-or by one below it; an author whom it does not name is cut at 0. It binds if it counts, ranks before
-what the grant lets its audience make, and is by one of those who issued the grant's chain or by a
-holder of REVOKE over its scopes. So nobody cuts an equal, and no two cuts rest on each other. Of
-several that bind, each must be satisfied.
+A cut names a grant and, for each author, the last valid entries written under that grant or its
+descendants. An author that is not named is cut off at 0. A cut is binding if it is valid, has a
+lower rank than the entries that the grant allows, and its author issued a link of the grant's chain
+or holds REVOKE over its scopes. Equals therefore cannot cut each other, and no two cuts depend on
+each other. If several cuts are binding, an entry must satisfy all of them.
 
-The grant itself goes on counting: who was let in stays known, and what he wrote before the cut can
-be fetched and judged.
+The grant itself stays valid, so a revoked member stays known and its earlier entries can still be
+fetched and validated.
 
 Source: docs/internals/formats/log.md, rule 11.
 """
@@ -29,35 +29,35 @@ __all__ = ["Cuts", "may_cut"]
 
 
 def may_cut(by: Authority, target: Authority) -> bool:
-    """Whether a cut made by *by* binds what is made under *target*. Cost: O(steps of scopes)."""
-    # The key in a ticket lets one in; whoever carries it shall not put others out.
+    """Whether a cut by *by* binds entries written under *target*. Cost: O(scope steps)."""
+    # A ticket's key only admits a member; its bearer must not be able to revoke others.
     return by.akind != JOIN and is_above(by, target)
 
 
 @define(eq=False)
 class Cuts:
-    """The held cuts of one ledger, by the grants that they name."""
+    """A ledger's cuts, indexed by target grant."""
 
     links: Links
-    #: Grants of which another cut binds than when this was last taken.
+    #: Grants whose binding cuts changed since the last call of `taken`.
     moved: set[bytes] = field(factory=set)
     _said: dict[bytes, list[Act]] = field(factory=dict)
     _binding: dict[bytes, dict[bytes, Act]] = field(factory=dict)
-    #: By leaf: the cuts that bind a link of its chain.
+    #: By leaf: the binding cuts on any link of its chain.
     _above: dict[bytes, tuple[Act, ...]] = field(factory=dict)
-    #: By leaf: the last seq of its audience's data lane that none of these is before.
+    #: By leaf: the last seq of the audience's data lane that all these cuts allow.
     _last: dict[bytes, int] = field(factory=dict)
 
     def __bool__(self) -> bool:
         return bool(self._said)
 
     def add(self, act: Act) -> None:
-        """Index a cut, whoever signed it."""
+        """Index a cut, valid or not."""
         if act.cut is not None:
             self._said.setdefault(act.cut.target, []).append(act)
 
     def look(self, act: Act) -> bool:
-        """Something else is known of a cut, or of a grant: whether another cut binds now."""
+        """Handle a changed cut or grant; return whether the binding cuts changed."""
         if act.cut is not None:
             return self._settle(act.cut.target, act)
         said = self._said.get(act.id, ()) if act.grant is not None else ()
@@ -82,12 +82,12 @@ class Cuts:
         return True
 
     def taken(self) -> set[bytes]:
-        """The grants of which another cut binds since the last call."""
+        """Return and reset `moved`."""
         moved, self.moved = self.moved, set()
         return moved
 
     def of(self, under: Authority) -> tuple[Act, ...]:
-        """The cuts that bind what is made under *under*. Cost: O(its chain) once."""
+        """Return the cuts binding entries under *under*. Cost: O(chain), then cached."""
         if not self._binding:
             return ()
         found = self._above.get(under.leaf)
@@ -97,14 +97,14 @@ class Cuts:
         return found
 
     def members(self) -> Iterator[NodeKey]:
-        """To whom a member grant is that counts and was not cut. Cost: O(grants)."""
+        """Yield the audiences of valid member grants that have no cut. Cost: O(grants)."""
         for author in self.links.audiences():
             held = self.links.held_by(author)
             if any(a.counts and under.akind == MEMBER and not self.of(under) for a, under in held):
                 yield author
 
     def is_beyond(self, under: Authority, seq: int) -> bool:
-        """Whether a cut stands before this seq of the data lane, whatever branch it names."""
+        """Whether this seq of the data lane is past a cutoff, on any branch."""
         if not (cuts := self.of(under)):
             return False
         last = self._last.get(under.leaf)
@@ -114,5 +114,5 @@ class Cuts:
         return seq > last
 
     def binds(self, act: Act) -> bool:
-        """Whether this very act cuts something now."""
+        """Whether this entry is currently a binding cut."""
         return act.cut is not None and act.id in self._binding.get(act.cut.target, {})

@@ -1,8 +1,8 @@
 """
-The body of a data entry: tables of references, Worknodes and names, and the ops that index them.
+The body of a data entry: tables of references, Worknodes and names, and the ops.
 
-`decode_data` checks the tables. Each op is looked at by itself (`parse_op`): one that is
-malformed or of a later version is held without effect and strands no other.
+`decode_data` validates the tables. `parse_op` validates each op separately, so a malformed op, or
+one from a later version, is stored without effect and does not invalidate the others.
 
 Source: docs/internals/formats/log.md §Data body, §Operations.
 """
@@ -72,11 +72,11 @@ _Id = TypeVar("_Id", bound=bytes)
 @frozen
 class Data:
     """
-    The tables of a data body and its *ops* as they came.
+    The tables of a data body and its unparsed *ops*.
 
-    The first *nheads* of *refs* are heads that the author has seen: evidence, no citation.
-    *session* is empty for the author's default session; *frontier* is empty or the author's
-    frontier root at sealing.
+    The first *nheads* of *refs* are log heads that the author has seen; they are evidence, not
+    citations. *session* is empty for the author's default session. *frontier* is empty or the
+    author's frontier root when it signed the entry.
     """
 
     session: bytes
@@ -86,13 +86,13 @@ class Data:
     nodes: tuple[WorknodeId, ...]
     names: tuple[str, ...]
     ops: tuple[Value, ...]
-    #: Those of the ops that are plain register writes, by columns.
+    #: The plain register writes among the ops, as columns.
     registers: Registers | None = field(default=None, eq=False, repr=False)
-    #: What `parse_op` says of each op, where one body is read by many; see `parsed`.
+    #: Cached results of `parse_op`, for a body with many readers; see `parsed`.
     parsed: tuple[Op | None, ...] | None = field(default=None, eq=False, repr=False)
 
     def others(self) -> list[int]:
-        """The indexes of all ops but `registers`."""
+        """Return the indexes of the ops that are not in `registers`."""
         if self.registers is None:
             return list(range(len(self.ops)))
         plain = frozenset(self.registers.indexes)
@@ -101,15 +101,15 @@ class Data:
 
 def decode_data(body: bytes) -> Data:
     """
-    Read the body of kind 16, all but its ops. Cost: that of decoding msgpack.
+    Decode a body of kind 16 without parsing its ops. Cost: one msgpack decode.
 
     Raises:
-        FormError: Not canonical, or a table is out of form or bounds; the entry has no effect.
+        FormError: The body is not canonical or a table is invalid. The entry has no effect.
     """
     try:
         value = unpack(body, size_max=BODY_BYTES_MAX, depth_max=DEPTH_MAX)
         columns = _columns(value)
-        # Before anything is said of a part: hostile nesting is not to be printed.
+        # Check the depth first, so that no error message prints a deeply nested value.
         proved = columns is not None and columns.are_all
         rest = cast("tuple[Value, ...]", value)[:_OPS_AT] if proved else value
         check(rest, body, depth_max=DEPTH_MAX)
@@ -128,7 +128,7 @@ def _columns(value: Value) -> Registers | None:
 
 
 def encode_data(data: Data) -> bytes:
-    """The canonical body. Raises FormError if a table or the whole is out of its bounds."""
+    """Return the canonical body. Raises FormError if it or a table exceeds a limit."""
     value = (
         data.session,
         data.refs,
@@ -162,14 +162,14 @@ def _data(value: tuple[Value, ...], columns: Registers | None = None) -> Data:
 
 
 def _ids(value: Value, size: int, most: int, what: str) -> tuple[_Id, ...]:
-    # By sets of types and sizes, not item by item: this runs for every entry of a full replay.
+    # Check sets of types and sizes instead of each item: a replay runs this for every entry.
     table = array(value, what, most=most)
     if not table:
         return ()
     if set(map(type, table)) != {bytes} or set(map(len, cast("tuple[bytes]", table))) != {size}:
         raise FormError(f"{what}: expected items of {size} bytes each")
     if len(set(table)) != len(table):
-        raise FormError(f"{what}: an item stands twice")
+        raise FormError(f"{what}: duplicate item")
     return cast("tuple[_Id, ...]", table)
 
 
@@ -177,17 +177,17 @@ def _names(value: Value) -> tuple[str, ...]:
     table = array(value, "data names", most=NAMES_MAX)
     names = tuple(text(name, "data name", most=NAME_BYTES_MAX) for name in table)
     if len(set(names)) != len(names):
-        raise FormError("data names: an item stands twice")
+        raise FormError("data names: duplicate item")
     return names
 
 
 def parse_op(data: Data, index: int) -> Op | None:
     """
-    The op number *index* of *data*, or None if it is malformed or of a later version.
+    Return op number *index* of *data*, or None if it is malformed or from a later version.
 
-    Checks everything that needs no other entry: codes, tables, bounds, values, dots that name
-    this entry, and that a create's node is the hash of its birth. Whether `age` and own entries
-    named by negative dots lie before the entry is the caller's, who has the header.
+    Checks everything that needs no other entry: codes, tables, limits, values, dots within this
+    entry, and that a created Worknode's id is the hash of its origin. The caller, which has the
+    header, must check that `age` and negative dots refer to the past.
     """
     if data.parsed is not None:
         return data.parsed[index]
@@ -213,7 +213,7 @@ def parse_op(data: Data, index: int) -> Op | None:
 
 
 def parsed(data: Data) -> Data:
-    """The same body with all its ops parsed: three times the memory, for whoever reads it often."""
+    """Return the body with all ops parsed, which triples its memory but speeds up rereading."""
     return evolve(data, parsed=tuple(parse_op(data, index) for index in range(len(data.ops))))
 
 
@@ -226,10 +226,10 @@ def _dots(value: Value, data: Data, index: int, most: int) -> tuple[WireDot, ...
             raise FormError("dot: expected [r, index]")
         r, op = dot
         if type(r) is not int or not -INT_MAX <= r <= refs:
-            raise FormError(f"dot: {r!r:.80} names no reference")
-        # An op of this very entry can only name an earlier one.
+            raise FormError(f"dot: {r!r:.80} is not a valid reference")
+        # A dot within the same entry can only refer to an earlier op.
         if type(op) is not int or not 0 <= op < (index if r == 0 else OPS_MAX):
-            raise FormError(f"dot: index {op!r:.80} names no op")
+            raise FormError(f"dot: index {op!r:.80} is not a valid op")
         if before is not None and not before < (r, op):
             raise FormError("dots: not strictly ascending")
         before = (r, op)
@@ -258,7 +258,7 @@ def _create(rest: tuple[Value, ...], data: Data, node: WorknodeId) -> Create:
     if create.key_class == CLASS_OWN and len(create.key) != PUBLIC_BYTES + NONCE_BYTES:
         raise FormError("create: a key of class own is author ‖ nonce")
     if worknode_id(create.parent, create.key_class, create.key) != node:
-        raise FormError("create: the node is not the hash of its birth")
+        raise FormError("create: the id is not the hash of the origin")
     return create
 
 
@@ -326,7 +326,7 @@ def _payload(
             return _of_cell(code, rest, data, index)
 
 
-#: Code → number of fields after the cites. A code that is not here is of a later version.
+#: Op code → number of fields after the citations. Other codes belong to later versions.
 _FIELDS: Final = {
     ops.OP_CREATE: 7,
     ops.OP_MOVE: 2,
@@ -353,9 +353,9 @@ def build_data(
     frontier: bytes = b"",
 ) -> Data:
     """
-    The body that says the ops *listed*, in their order: the inverse of `parse_op`.
+    Build the body that contains the ops *listed*, in order: the inverse of `parse_op`.
 
-    The tables of nodes and names are sorted. Dots must already index *refs*, ascending.
+    The tables of nodes and names are sorted. Dots must already index *refs*, in ascending order.
     """
     listed = tuple(listed)
     nodes = tuple(sorted({op.node for op in listed}))

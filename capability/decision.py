@@ -1,9 +1,9 @@
 """
-Decisions: what a majority of named voters lets one field hold, so that all can check it off line.
+Decisions: field values signed by a majority of voters, which any node can verify offline.
 
-Who changes such a field says which decision it has seen there, and of all who have seen the same
-one is let through. The signed value stands beside the plain one, which versions that know no
-decisions go on to show.
+A writer states which decision it last saw for the field. Of all writers that saw the same one, the
+voters accept only one. The signed value is stored next to the plain value, which versions without
+decisions continue to show.
 
 Source: docs/internals/formats/log.md §Decided fields.
 """
@@ -29,17 +29,17 @@ from capability.values import check_value
 from crdt.classes import frozen
 from crdt.codec import encode
 
-#: Namespaces are named by one byte in what is signed.
+#: The signed statement encodes the namespace in one byte.
 NS_MAX: Final = 255
-#: A value that is decided: every voter remembers it. Versions, names, amounts; no texts.
+#: Every voter stores each decided value, so it must be small: a version, name or amount.
 VALUE_BYTES_MAX: Final = 256
-#: Decisions that were checked and are remembered. A guess: those of the fields that are looked at.
+#: Size of the cache of verified decisions; an estimate of the number of fields in use.
 _CHECKED_MAX: Final = 4_096
 
 
 @frozen
 class Decision:
-    """*value* stands in a register of a Worknode from decision *index* on."""
+    """The *value* of a Worknode's register from decision *index* on."""
 
     ns: int
     name: str
@@ -48,12 +48,12 @@ class Decision:
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """As the Worknode's own set of them holds it."""
+        """Return the bytes stored in the Worknode's set of decisions."""
         return close_body((self.ns, self.name, self.value, self.index, self.signatures), "decision")
 
     @classmethod
     def decode(cls, data: bytes) -> Decision:
-        """Read what `encode` wrote. Raises FormError."""
+        """Decode the output of `encode`. Raises FormError."""
         ns, name, value, index, pairs = open_body(data, 5, "decision")
         check_value(value)
         return cls(
@@ -66,21 +66,21 @@ class Decision:
 
 
 def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
-    """What the voters of this *lot* call one field of one Worknode."""
+    """Return the id under which the voters of *lot* know one field of one Worknode."""
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 
 
 def statement(register: bytes, index: int, value: bytes) -> bytes:
-    """What each voter signs: decision *index* put this encoded *value* into the *register*."""
+    """Return the bytes that voters sign: decision *index* sets *register* to *value*."""
     return DOMAIN_DECISION + register + index.to_bytes(8, "big") + value
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
 def checked(voters: bytes, node: WorknodeId, data: bytes) -> Decision | None:
     """
-    The decision that *data* is, if a majority of *voters* has signed it for *node*. Never raises.
+    Decode *data* if a majority of *voters* signed it for *node*; else return None.
 
-    Cost: 55 µs for each signature, once.
+    Never raises. Cost: 55 µs per signature, then cached.
     """
     try:
         group, found = Voters.decode(voters), Decision.decode(data)

@@ -1,9 +1,9 @@
 """
-The twelve edge cases on which Ed25519 libraries disagree, and what the one used here must say.
+The twelve edge cases on which Ed25519 libraries disagree, with the required results.
 
-Each case is (what it tries, message, public key, signature, verdict), in the numbering of the
-source, 0 to 11. With libsodium's rules (no small-order A or R, S < L, no cofactor, canonical A)
-only case 3 is a signature; OpenSSL also accepts 0, 1, 2 and 11.
+Each case is (description, message, public key, signature, verdict), numbered 0 to 11 as in the
+source. Under libsodium's rules (no small-order A or R, S < L, no cofactor, canonical A) only case 3
+is valid. OpenSSL also accepts 0, 1, 2 and 11.
 
 Source: Chalkias, Garillot, Nikolaenko, "Taming the many EdDSAs", 2020, table 6c,
     https://eprint.iacr.org/2020/1244; the bytes: cases.json of

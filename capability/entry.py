@@ -1,11 +1,12 @@
 """
-The entry: one signed link of one author's hash chain, and how its bytes are made and read.
+Entries: the signed links of an author's hash chain, and their encoding.
 
-    entry   [header bin, sig b64, body bin]
-    header  [v, author, lane, seq, prev, hlc, kind, leaf, body_len, body_hash]
+    entry  [header bin, sig b64, body bin]
+    header [v, author, lane, seq, prev, hlc, kind, leaf, body_len, body_hash]
 
-Only the header is signed, so a fork is proved by two headers. The id is the hash of the header
-without the signature: a signer can make many signatures over one header, and these are not forks.
+Only the header is signed, so two headers suffice to prove a fork. The id is the hash of the header
+without the signature, because a signer can produce many signatures for one header and those are not
+forks.
 
 Source: docs/internals/formats/log.md §Entry.
 """
@@ -52,7 +53,7 @@ KIND_FIRST_DATA: Final = 16
 
 @frozen
 class Header:
-    """What an author signs. `leaf` is empty for a root key, else the id of the grant it acts by."""
+    """The signed part of an entry. `leaf` is the cited grant's id, or empty for a root key."""
 
     author: NodeKey
     lane: int
@@ -65,7 +66,7 @@ class Header:
     body_hash: bytes
 
     def encode(self) -> bytes:
-        """The canonical bytes that are hashed and signed."""
+        """Return the canonical bytes that are hashed and signed."""
         return encode(
             (
                 FORMAT_VERSION,
@@ -98,7 +99,7 @@ class SignedHeader:
 
 @frozen
 class Entry:
-    """A whole entry. It keeps the bytes that were signed, so they are never made anew."""
+    """A complete entry. It keeps the signed bytes, so they are never re-encoded."""
 
     id: bytes
     header: Header
@@ -117,10 +118,10 @@ class Entry:
 
 def decode_header(data: bytes) -> Header:
     """
-    Read a header and check everything about it that needs nothing else.
+    Decode a header and run every check that needs no other data.
 
     Raises:
-        FormError: Not canonical, a field of the wrong type or size, a kind in the wrong lane.
+        FormError: It is not canonical, a field is invalid, or its kind is in the wrong lane.
     """
     try:
         value = decode(data, size_max=HEADER_BYTES_MAX, depth_max=1)
@@ -156,7 +157,7 @@ def _split(data: bytes) -> tuple[bytes, bytes, bytes]:
         value = unpack(data, size_max=ENTRY_BYTES_MAX, depth_max=1)
     except CodecError as error:
         raise FormError(f"entry: {error}") from error
-    # In place of the codec's `check`, which would look at everything once more.
+    # This replaces the codec's `check`, which would traverse the value again.
     if not isinstance(value, tuple) or set(map(type, value)) != {bytes}:
         raise FormError("entry: expected an array of binaries")
     header, signature, body = record(value, 3, "entry")
@@ -169,10 +170,12 @@ def _split(data: bytes) -> tuple[bytes, bytes, bytes]:
 
 def decode_entry(data: bytes) -> Entry:
     """
-    Read an entry: form, sizes, body hash. The signature is `verify_entry`'s, since it costs most.
+    Decode an entry and check its format, sizes and body hash.
+
+    The signature is the most expensive check and is left to `verify_entry`.
 
     Raises:
-        FormError: The bytes are not an entry; the sender's link deserves to be closed.
+        FormError: The bytes are not an entry. The caller should disconnect the sender.
     """
     header_bytes, signature, body = _split(data)
     header = decode_header(header_bytes)
@@ -182,7 +185,7 @@ def decode_entry(data: bytes) -> Entry:
 
 
 def decode_signed_header(value: Value) -> SignedHeader:
-    """Read [header, sig] (already taken out of msgpack). Raises FormError; does not verify."""
+    """Decode an unpacked [header, sig] without verifying it. Raises FormError."""
     first, second = record(value, 2, "signed header")
     header_bytes = binary(first, "signed header: header", most=HEADER_BYTES_MAX)
     signature = fixed(second, SIGNATURE_BYTES, "signed header: signature")
@@ -191,19 +194,19 @@ def decode_signed_header(value: Value) -> SignedHeader:
 
 
 def signing_mesh(header: Header, mesh_id: bytes) -> bytes:
-    """The mesh id under a signature; a genesis cannot name the hash of itself."""
+    """Return the mesh id that the signature covers; a genesis cannot cover its own hash."""
     return ZERO_ID if header.kind == KIND_GENESIS else mesh_id
 
 
 def verify_entry(entry: Entry | SignedHeader, mesh_id: bytes, *, by: Verify = verify) -> None:
     """
-    Raise SignatureRefused unless the author signed this header in this mesh. Cost: 55 µs.
+    Raise SignatureRefused unless the author signed this header for this mesh.
 
-    A genesis is accepted in the one mesh that its id names. Its signature covers no mesh id, so
-    without this test a key that founded two meshes could be shown to have forked in each.
+    A genesis is accepted only in the mesh with its id. Its signature covers no mesh id, so without
+    this check a key that founded two meshes would appear to have forked in both. Cost: 55 µs.
     """
     if entry.header.kind == KIND_GENESIS and entry.id != mesh_id:
-        raise SignatureRefused(f"genesis {entry.id.hex()[:8]} is of another mesh")
+        raise SignatureRefused(f"genesis {entry.id.hex()[:8]} belongs to another mesh")
     signed = DOMAIN_ENTRY + signing_mesh(entry.header, mesh_id) + entry.header_bytes
     if not by(entry.header.author, signed, entry.signature):
         raise SignatureRefused(
@@ -224,7 +227,7 @@ def make_entry(
     leaf: bytes,
     body: bytes,
 ) -> Entry:
-    """Sign a new entry. The caller owns the chain: *seq*, *prev* and a fresh *hlc* are its duty."""
+    """Sign a new entry. The caller must supply the right *seq* and *prev* and a fresh *hlc*."""
     header = Header(signer.public, lane, seq, prev, hlc, kind, leaf, len(body), body_hash(body))
     header_bytes = header.encode()
     decode_header(header_bytes)

@@ -1,8 +1,8 @@
-"""Errors of capabilities: one root, split by what a caller can do about them."""
+"""Exceptions of the capability package."""
 
 
 class CapabilityError(Exception):
-    """Root of everything this package raises."""
+    """Base class of this package's exceptions."""
 
 
 class FormError(CapabilityError):
@@ -10,8 +10,8 @@ class FormError(CapabilityError):
 
 
 class SignatureRefused(CapabilityError):
-    """A signature does not verify under the key that the bytes name."""
+    """A signature is not valid for the key that it claims."""
 
 
 class TicketError(CapabilityError):
-    """A ticket is mistyped, cut short, of another version, or does not lead to its mesh."""
+    """A ticket is mistyped, truncated, of another version, or has an invalid grant chain."""

@@ -1,20 +1,21 @@
 """
-Pins, and the branch of a forked lane that they select.
+Fork resolution: how pins select one branch of a forked lane.
 
-A pin is effective on an entry if it counts, ranks before it, and is by an issuer or ancestor of
-the entry's chain or by a holder of REVOKE over its scopes. Of a forked lane one branch stands, for
-all of its author's grants alike: of the pins that are effective on any of them and name a held tip
-at or beyond the fork, in the order (level, rank, id), the first selects the branch, each later one
-that extends the selected tip moves it, and the others are skipped. The *level* of a pin is the
-rank of what the shallowest such grant lets its author make. On that branch an entry counts up to
-the furthest tip that a pin names which is effective on the entry itself.
+A pin is *effective* on an entry if the pin is valid, has a lower rank, and its author issued a link
+of the entry's chain or holds REVOKE over its scopes.
 
-The rule is well founded: a pin of level r, and the grants that give it this level, are settled by
-what ranks before r, and no pin of a greater level can take back what those select. One branch for
-all is what makes the frontier's one row say everything: were the branch another one for each
-grant, two pins could make two branches count, of which a row covers one.
+One branch is selected for all of the author's grants. Take the pins that are effective on any of
+those grants and name a stored tip at or after the fork, and sort them by (level, rank, id). The
+first selects the branch. Each later pin that extends the selected tip advances it, and the others
+are skipped. A pin's *level* is the lowest rank of the entries on which it is effective. On the
+selected branch, an entry is valid up to the furthest tip named by a pin that is effective on that
+entry.
 
-A pin that names an entry which is not held has no effect yet.
+The rule is well founded: a pin of level r, and the grants that give it this level, depend only on
+ranks below r, and no pin of a higher level can undo their selection. Selecting one branch for all
+grants lets a single frontier row describe the lane. With a branch per grant, two pins could
+validate two branches, and the row would cover only one. A pin has no effect until the entry that it
+names is stored.
 
 Source: docs/internals/formats/log.md, rule 9.
 """
@@ -50,7 +51,7 @@ __all__ = [
 
 @frozen(eq=False)
 class Statement:
-    """What one held pin says of one lane."""
+    """The tip that one pin names for one lane."""
 
     pin: Act
     seq: int
@@ -58,12 +59,12 @@ class Statement:
 
 
 class Pins:
-    """Held pins by the lanes that they speak of."""
+    """Stored pins, indexed by the lanes that they name."""
 
     __slots__ = ("_rows", "_tips")
 
     def __init__(self) -> None:
-        # By the author of the pin, too: anybody may sign pins of any lane.
+        # Also indexed by the pin's author, because anyone can sign a pin for any lane.
         self._rows: dict[LaneKey, dict[bytes, list[Statement]]] = {}
         self._tips: dict[bytes, list[Act]] = {}
 
@@ -75,24 +76,24 @@ class Pins:
             self._tips.setdefault(tip, []).append(act)
 
     def naming(self, entry_id: bytes) -> Sequence[Act]:
-        """The held pins that name this entry as a tip, whether or not they count."""
+        """Return the pins, valid or not, that name this entry as a tip."""
         return self._tips.get(entry_id, ())
 
     def of(self, key: LaneKey) -> Iterable[Statement]:
-        """Every statement about one lane, whether or not its pin counts."""
+        """Return all statements about a lane, from valid and invalid pins."""
         return chain.from_iterable(self._rows.get(key, {}).values())
 
     def by(self, author: NodeKey, key: LaneKey) -> Sequence[Statement]:
-        """What one author's pins say of one lane. Cost: O(1)."""
+        """Return one author's statements about a lane. Cost: O(1)."""
         return self._rows.get(key, {}).get(author, ())
 
     def counted(self, key: LaneKey, fork_seq: int) -> list[Statement]:
-        """The statements by pins that count of tips at or after the fork; tips need not be held."""
+        """Return valid statements about tips at or after the fork, stored or not."""
         return [row for row in self.of(key) if row.seq >= fork_seq and row.pin.counts]
 
 
 def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
-    """The lanes of which a pin states a tip: (lane, seq, id)."""
+    """Return (lane, seq, id) for each tip that a pin names."""
     found = []
     for row in pin.rows if pin is not None else ():
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
@@ -102,12 +103,12 @@ def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
 
 
 def is_effective(pin: Act, target: Authority) -> bool:
-    """Whether a pin that counts binds the entries made by *target*."""
+    """Whether a valid pin is effective on entries written under *target*."""
     return pin.under is not None and is_above(pin.under, target)
 
 
 def is_above(by: Authority, target: Authority) -> bool:
-    """Whether acts made by *by* bind what *target* makes: it is of its chain, or has REVOKE."""
+    """Whether *by* can bind entries under *target*, as an ancestor or through REVOKE."""
     if by.rank >= target.rank:
         return False
     if target.chain[: by.rank] == by.chain:
@@ -116,10 +117,10 @@ def is_above(by: Authority, target: Authority) -> bool:
 
 
 def binds(pin: Act, links: Links, author: NodeKey) -> bool:
-    """Whether a pin, if it counts, is effective on what is made by one held grant to *author*."""
+    """Whether a pin, if valid, is effective on entries under some stored grant to *author*."""
     if pin.under is None:
         return False
-    # Anybody may sign grants to a key: these must not be gone through for each pin.
+    # Anyone can sign grants to a key, so avoid scanning them for each pin.
     if pin.under.leaf in links.above(author):
         return True
     return _has_revoke(pin) and any(is_effective(pin, each) for _, each in links.held_by(author))
@@ -127,11 +128,11 @@ def binds(pin: Act, links: Links, author: NodeKey) -> bool:
 
 def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
     """
-    Whether one of *pins* can select a branch for what is made by a held grant to *author*.
+    Whether any of *pins* can select a branch for entries under a grant to *author*.
 
-    Anybody may sign pins of anything: those that bind nobody must not cost a judgement of all.
+    Anyone can sign a pin, so ineffective pins must not trigger a full revalidation.
     """
-    # What a pin binds depends on the grant by which it was made alone.
+    # A pin's effect depends only on the grant under which it was issued.
     return any(
         binds(pin, links, author)
         for pin in {pin.header.leaf: pin for pin in pins if pin.counts}.values()
@@ -140,23 +141,23 @@ def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
 
 @define
 class Choice:
-    """What the pins make of a forked lane: the branch that stands, and the pins that were heard."""
+    """The resolution of a forked lane: the selected branch and the pins that support it."""
 
     path: Path | None = None
-    #: Each names a tip on the path.
+    #: Statements that name a tip on the path.
     heard: list[Statement] = field(factory=list)
-    #: How far up the path everything counts, whoever made it.
+    #: The seq up to which the path is valid under every grant.
     least: int = 0
     _reach: dict[bytes, int] = field(factory=dict)
-    #: The furthest tip that the pins made by each grant name, and those of them with REVOKE.
+    #: The furthest pinned tip by the pin's grant, and separately for grants with REVOKE.
     _furthest: dict[bytes, Statement] | None = None
     _wide: list[Statement] = field(factory=list)
 
     def reach(self, under: Authority) -> int:
         """
-        How far up the path what is made by *under* counts; 0: not at all. Cost: O(its chain).
+        Return the last valid seq on the path for entries under *under*, or 0 for none.
 
-        Once O(pins), and each time one step for each grant with REVOKE by which pins were made.
+        Cost: O(pins) on the first call, then O(chain + grants with REVOKE that issued pins).
         """
         found = self._reach.get(under.leaf)
         if found is None:
@@ -168,7 +169,7 @@ class Choice:
                         self._furthest[leaf] = row
                 wide = self._furthest.values()
                 self._wide = [row for row in wide if _has_revoke(row.pin)]
-            # Root keys have REVOKE: theirs are among the wide.
+            # Root keys have REVOKE, so their pins are in the wide group.
             above = (self._furthest.get(leaf) for leaf in under.chain[:-1])
             rows = [row for row in (*above, *self._wide) if row is not None]
             seqs = (row.seq for row in rows if is_effective(row.pin, under))
@@ -182,10 +183,11 @@ def _has_revoke(pin: Act) -> bool:
 
 def levels(grants: Sequence[Authority]) -> Callable[[Act], int | None]:
     """
-    Of a pin the least rank of what one of *grants* makes and it binds, None if it binds nothing.
+    Return a function that gives a pin's level among *grants*, or None if it binds none.
 
-    What a pin binds depends on the grant by which it was made, of which there may be thousands, and
-    so of *grants*. Cost: O(grants) once, and for each scope and rank of pins made with REVOKE.
+    A pin's effect depends on the grant under which it was issued, and both those grants and
+    *grants* may number thousands. Cost: O(grants) once, and again for each scope and rank of pins
+    issued with REVOKE.
     """
     above: dict[bytes, int] = {}
     for grant in grants:
@@ -215,15 +217,15 @@ def choose(
     covers: Callable[[Path], bool],
 ) -> Choice:
     """
-    The branch of a forked lane that stands.
+    Select the branch of a forked lane.
 
-    Cost: O(pins + grants + their branches), and O(grants) for each scope and rank of such pins as
-    are made with REVOKE.
+    Cost: O(pins + grants + their branches), plus O(grants) for each scope and rank of pins issued
+    with REVOKE.
 
     Args:
-        lane: The lane.
-        rows: What `Pins.counted` gives for it.
-        grants: Those to its author that count.
+        lane: The forked lane.
+        rows: The result of `Pins.counted` for it.
+        grants: The valid grants to its author.
         covers: Whether the tip of a path is within the lane's limit.
     """
     level_by, ranked = levels(grants), []
@@ -237,7 +239,7 @@ def choose(
     for *_, row in ranked:
         selected = choice.path
         if selected is not None and row.seq <= selected.seq:
-            # It moves nothing, but what it binds counts up to its tip all the same.
+            # It does not advance the tip, but still validates the entries that it binds.
             if lane.is_on(selected, row.seq, row.tip):
                 choice.heard.append(row)
             continue
@@ -251,7 +253,7 @@ def choose(
 
 
 def is_covered(act: Act, lane: Lane, said: Iterable[Statement]) -> bool:
-    """Whether an effective pin names this act, or an entry after it on its branch of *lane*."""
+    """Whether an effective pin names this entry or a later one on its branch of *lane*."""
     for statement in said:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:
             continue

@@ -1,8 +1,8 @@
 """
-Checks of form that every decoder of signed bytes is written with; each raises FormError only.
+Format checks shared by all decoders of signed data; each raises only FormError.
 
-A check returns what it was given, with its type narrowed, so that a decoder reads like the
-format's own line. `what` is the field's name in docs/internals/formats/log.md.
+A check returns its argument with a narrowed type, so a decoder reads like the format's
+specification. `what` is the field's name in docs/internals/formats/log.md.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _Key = TypeVar("_Key", bytes, int, str, tuple[bytes, int])
 
 
 def open_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
-    """The *count* fields of a body, or its items if that is None; nothing of them is known yet."""
+    """Unpack a body into *count* unvalidated fields, or any number if *count* is None."""
     try:
         value = decode(body, size_max=BODY_BYTES_MAX, depth_max=DEPTH_MAX)
     except CodecError as error:
@@ -45,7 +45,7 @@ def open_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
 
 
 def close_body(value: tuple[Value, ...], what: str) -> bytes:
-    """The bytes of a body whose fields have been checked. Raises FormError if they are too many."""
+    """Encode a body of validated fields. Raises FormError if it is too large."""
     try:
         body = encode(value)
     except CodecError as error:
@@ -56,49 +56,49 @@ def close_body(value: tuple[Value, ...], what: str) -> bytes:
 
 
 def record(value: Value, count: int, what: str) -> tuple[Value, ...]:
-    """An array of exactly *count* fields."""
+    """Require an array of exactly *count* fields."""
     if not isinstance(value, tuple) or len(value) != count:
         raise FormError(f"{what}: expected an array of {count} fields, got {value!r:.80}")
     return value
 
 
 def array(value: Value, what: str, *, most: int, least: int = 0) -> tuple[Value, ...]:
-    """An array of at least *least* and at most *most* items of one kind."""
+    """Require an array of *least* to *most* items."""
     if not isinstance(value, tuple) or not least <= len(value) <= most:
         raise FormError(f"{what}: expected an array of {least} to {most} items")
     return value
 
 
 def unsigned(value: Value, what: str, *, most: int = INT_MAX, least: int = 0) -> int:
-    """An integer of *least* to *most*; a bool is none."""
+    """Require an integer from *least* to *most*; bools are rejected."""
     if type(value) is not int or not least <= value <= most:
         raise FormError(f"{what}: expected an integer {least} to {most}, got {value!r:.80}")
     return value
 
 
 def fixed(value: Value, size: int, what: str) -> bytes:
-    """Exactly *size* bytes."""
+    """Require exactly *size* bytes."""
     if not isinstance(value, bytes) or len(value) != size:
         raise FormError(f"{what}: expected {size} bytes, got {value!r:.80}")
     return value
 
 
 def binary(value: Value, what: str, *, most: int) -> bytes:
-    """At most *most* bytes."""
+    """Require at most *most* bytes."""
     if not isinstance(value, bytes) or len(value) > most:
         raise FormError(f"{what}: expected at most {most} bytes, got {value!r:.80}")
     return value
 
 
 def text(value: Value, what: str, *, most: int) -> str:
-    """A string of at most *most* bytes of UTF-8."""
+    """Require a string of at most *most* bytes of UTF-8."""
     if not isinstance(value, str) or len(value) > most or len(value.encode()) > most:
         raise FormError(f"{what}: expected at most {most} bytes of text, got {value!r:.80}")
     return value
 
 
 def ascending(keys: Iterable[_Key], what: str) -> None:
-    """Refuse keys that are not strictly ascending: one set of rows has one encoding."""
+    """Require strictly ascending keys, so that a set of rows has only one encoding."""
     for before, after in pairwise(keys):
         if not before < after:
             raise FormError(f"{what}: rows are not strictly ascending")

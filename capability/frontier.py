@@ -1,9 +1,9 @@
 """
-The frontier: what is held of every lane, and its root, an ordered Merkle tree of two levels.
+The frontier: how much of each lane is stored, summarized by a two-level Merkle tree.
 
-Each lane number has a tree of its own: 256 buckets by the first byte of the author, in each the
-encoded rows ascending by author. Equal roots mean equal rows. A changed row makes its bucket
-dirty, and a root recomputes only dirty buckets: O(rows of the bucket) + 8 KiB of hashing.
+Each lane number has its own tree of 256 buckets, chosen by the author's first byte. A bucket holds
+encoded rows sorted by author. Equal roots imply equal rows. A changed row marks its bucket dirty,
+and computing the root rehashes only dirty buckets: O(rows in the bucket) + 8 KiB of hashing.
 
 Source: docs/internals/formats/state.md §Frontier root.
 """
@@ -25,16 +25,16 @@ __all__ = ["BUCKETS", "Frontier", "FrontierRow", "proof_digest", "row_of"]
 BUCKETS: Final = 256
 _EMPTY: Final = bytes(32)
 
-#: The wire form of a row; the lane number is given once for all rows.
+#: The wire form of a row; the lane number is sent once for all rows.
 RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
 
 
 @frozen
 class FrontierRow:
     """
-    What is required of a lane: up to *seq*, where the id is *head*; with its proof if it forked.
+    The required prefix of a lane: up to *seq*, with id *head*, and its fork proof if any.
 
-    A forked lane is covered up to the pinned tip, or else to the last entry before the fork.
+    A forked lane is covered up to the pinned tip, or else up to the last entry before the fork.
     """
 
     author: NodeKey
@@ -49,12 +49,12 @@ class FrontierRow:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is required; such a row is in no root."""
+        """Whether nothing is required. Empty rows are excluded from the root."""
         return not self.seq and not self.proof
 
 
 def proof_digest(proof: tuple[bytes, ...]) -> bytes:
-    """The 32 bytes that stand for a fork proof (its two ids, ascending), or b"" for none."""
+    """Return the 32-byte digest of a fork proof (two ascending ids), or b"" for no proof."""
     if not proof:
         return b""
     assert len(proof) == 2, "a proof has two halves"
@@ -63,7 +63,7 @@ def proof_digest(proof: tuple[bytes, ...]) -> bytes:
 
 
 def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
-    """The row of one lane, with seq 0 and no proof if nothing of it is required. Cost: O(1)."""
+    """Return a lane's row, which is empty if nothing of it is required. Cost: O(1)."""
     covered = ledger.covered(author, lane)
     if covered is None:
         return FrontierRow(author, lane, 0, ledger.mesh_id, b"")
@@ -115,9 +115,9 @@ class _Tree:
 
 class Frontier:
     """
-    All rows, their two roots, and which rows moved since when.
+    All rows, their two roots, and the version at which each row last changed.
 
-    `version` counts local changes; it means nothing to a peer.
+    `version` counts local changes and is meaningless to a peer.
     """
 
     __slots__ = ("_gone", "_moved", "_trees", "version")
@@ -125,16 +125,16 @@ class Frontier:
     def __init__(self) -> None:
         self.version = 0
         self._trees = {LANE_AUTHORITY: _Tree(), LANE_DATA: _Tree()}
-        # When each row last moved, ascending by that: a row that moves goes to the end.
+        # The version of each row's last change, in ascending order: a changed row moves to the end.
         self._moved: dict[LaneKey, int] = {}
-        # Rows that there were and are not any more: a peer that knew them must be told.
+        # Removed rows, which must be reported to peers that knew them.
         self._gone: dict[LaneKey, FrontierRow] = {}
 
     def __len__(self) -> int:
         return len(self._moved) - len(self._gone)
 
     def update(self, row: FrontierRow) -> bool:
-        """Put a row in place of the lane's former one; whether that changed anything. O(1)."""
+        """Replace a lane's row and return whether it changed. Cost: O(1)."""
         before = self.row(row.author, row.lane)
         if before == row or (before is None and row.is_empty):
             return False
@@ -159,21 +159,21 @@ class Frontier:
 
     def rows_since(self, version: int) -> list[FrontierRow]:
         """
-        The rows that moved after *version*, the last first; empty ones where there is none now.
+        Return the rows changed after *version*, newest first; removed rows are empty.
 
-        Cost: O(rows given).
+        Cost: O(rows returned).
         """
         found = []
         for (author, lane), moved in reversed(self._moved.items()):
             if moved <= version:
                 break
             row = self.row(author, lane) or self._gone.get((author, lane))
-            assert row is not None, "a row that moved is there, or was"
+            assert row is not None, "a changed row is present or removed"
             found.append(row)
         return found
 
     def bucket_hashes(self, lane: int) -> tuple[bytes, ...]:
-        """The 256 hashes under a root, to find where two frontiers differ."""
+        """Return the 256 hashes below a root, to locate where two frontiers differ."""
         return self._trees[lane].bucket_hashes()
 
     @property

@@ -1,7 +1,7 @@
 """
-Every hash that names something, each under a domain of its own.
+Identifiers: domain-separated hashes.
 
-An id of one use can never be taken for one of another, because the domain string is hashed first.
+Each kind of id hashes its own domain string first, so ids of different kinds cannot collide.
 """
 
 from __future__ import annotations
@@ -37,50 +37,50 @@ ID_BYTES: Final = 32
 WORKNODE_BYTES: Final = 16
 NONCE_BYTES: Final = 16
 ZERO_ID: Final = bytes(ID_BYTES)
-#: Where archived Worknodes are moved to; no hash can be it but by chance (2**-128).
+#: The parent of archived Worknodes. A hash equals it with probability 2**-128.
 TRASH: Final = WorknodeId(b"\xff" * WORKNODE_BYTES)
 
-#: Key classes of a Worknode: a key that names its author, and one that anybody may compute.
+#: Classes of Worknode keys: one that contains its author, and one that anyone can compute.
 CLASS_OWN: Final = 0
 CLASS_SHARED: Final = 1
 
 
 def digest(domain: bytes, data: bytes, size: int = ID_BYTES) -> bytes:
-    """BLAKE2b of *size* bytes over domain ‖ data."""
+    """Return the BLAKE2b hash of domain ‖ data, *size* bytes long."""
     return hashlib.blake2b(domain + data, digest_size=size).digest()
 
 
 def entry_id(header: bytes) -> bytes:
-    """The id of the entry whose encoded header this is; the signature is not part of it."""
+    """Return the id of the entry with this encoded header; it excludes the signature."""
     return digest(DOMAIN_ENTRY, header)
 
 
 def body_hash(body: bytes) -> bytes:
-    """What a header commits to of its body."""
+    """Return the hash of a body, as stored in its header."""
     return digest(DOMAIN_BODY, body)
 
 
 def worknode_id(parent: WorknodeId, key_class: int, key: bytes) -> WorknodeId:
-    """The 16-byte id that a Worknode born under *parent* with this key has, and no other."""
+    """Return the 16-byte id of the Worknode created under *parent* with this key."""
     return WorknodeId(digest(DOMAIN_WORKNODE, parent + bytes((key_class,)) + key, WORKNODE_BYTES))
 
 
 def root_worknode(mesh_id: bytes) -> WorknodeId:
-    """The Worknode that every other one of the mesh is born under; it needs no create."""
-    # A domain of its own: under that of births, one mesh id in 128 reads as parent ‖ class ‖ key,
-    # and its root could be created as a child.
+    """Return the id of the mesh's root Worknode, which exists without a create op."""
+    # The root needs its own domain. In that of other Worknodes, one mesh id in 128 would parse as
+    # parent ‖ class ‖ key, and its root could be created as a child.
     return WorknodeId(digest(DOMAIN_ROOT, mesh_id, WORKNODE_BYTES))
 
 
 def own_key(author: NodeKey, nonce: bytes) -> bytes:
-    """The key of class own that *author* alone may create with: author ‖ nonce."""
+    """Return a key that only *author* can create a Worknode with: author ‖ nonce."""
     if len(nonce) != NONCE_BYTES:
         raise ValueError(f"a nonce has {NONCE_BYTES} bytes, got {len(nonce)}")
     return author + nonce
 
 
 def names_author(key_class: int, key: bytes, author: NodeKey) -> bool:
-    """Whether a birth key is of class own and names *author*."""
+    """Whether an origin key is of class own and belongs to *author*."""
     return key_class == CLASS_OWN and len(key) == 32 + NONCE_BYTES and key.startswith(author)
 
 

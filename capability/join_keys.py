@@ -1,8 +1,8 @@
 """
-Join keys: the keys in tickets, whose one use the inviter pins at first sight.
+Join keys: the keys in tickets, whose use the inviter pins as soon as it sees it.
 
-Two bearers of a ticket fork the join key's lane. Until a pin covers a use, another one can void it,
-so whoever joined by it is *provisional*.
+If two bearers use one ticket, they fork the join key's lane. Until a pin covers one use, a second
+use can invalidate it, so the new member is *provisional*.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ __all__ = ["JoinKeys"]
 
 @frozen
 class JoinKeys:
-    """A look at what one ledger holds."""
+    """Queries about the join keys in one ledger."""
 
     links: Links
     pins: Pins
@@ -28,11 +28,11 @@ class JoinKeys:
 
     def pins_wanted(self, me: NodeKey) -> tuple[PinRow, ...]:
         """
-        What *me* ought to pin: the authority lanes of join keys that it invited, at their tips.
+        Return the rows that *me* should pin: the authority tips of the join keys it invited.
 
-        Of a forked lane that is the branch which arrived first here. A tip that *me* has named in
-        any pin is not wanted again, nor one beyond the uses that a pin of *me* has seen: a join key
-        that goes on writing must not make its inviter write. Cost: O(invited keys + own pins).
+        For a forked lane this is the branch that arrived first. Tips that *me* has already pinned
+        are omitted, as are tips beyond the ticket's number of uses: a join key that keeps writing
+        must not force its inviter to write. Cost: O(invited keys + own pins).
         """
         rows = []
         for audience, grants in self.links.invited_by(me):
@@ -47,18 +47,18 @@ class JoinKeys:
 
     def invited_under(self, me: NodeKey, key: NodeKey) -> bytes:
         """
-        The leaf under which *me* has invited a join key that `pins_wanted` names.
+        Return the leaf under which *me* invited a join key from `pins_wanted`.
 
-        Others may have signed grants to the same key: by those no pin of *me* counts.
+        Others may have issued grants to the same key, but a pin by *me* has no effect on those.
         """
         grants = self.links.invitations(me, key)
         return next(act.header.leaf for act in grants if act.counts)
 
     def provisional(self, author: NodeKey) -> bool:
         """
-        Whether *author* has joined by a ticket, and nobody has yet confirmed this use of it.
+        Whether *author* joined with a ticket whose use is not yet confirmed.
 
-        Until a pin covers the entry of the join key, another use of the ticket can void it.
+        Until a pin covers the join key's entry, another use of the ticket can invalidate it.
         """
         if author in self.links.roots:
             return False
@@ -73,7 +73,7 @@ class JoinKeys:
         return found
 
     def confirmation(self, grant_id: bytes) -> bytes | None:
-        """The id of a pin that states this very grant, which a join key issued, as a tip."""
+        """Return the id of a pin whose tip is this grant, which a join key issued."""
         act = self.links.acts.get(grant_id)
         if act is None or act.under is None or act.under.akind != JOIN:
             return None

@@ -1,8 +1,8 @@
 """
-What counts, given what is held: the steps of a verdict, and the caches of what they found.
+Entry validation: the steps that lead to a verdict, and their caches.
 
-The ledger keeps what is held and says when something of it has changed; it alone may change the
-lanes, links and pins that it shares with this.
+The ledger stores the entries and reports changes. Only the ledger may modify the lanes, links and
+pins that it shares with this module.
 
 Source: docs/internals/formats/log.md, rules 1, 3, 7, 9, 11 and 12.
 """
@@ -36,30 +36,30 @@ _COUNTS = (Verdict.COUNTS, Reason.COUNTS)
 
 @define(eq=False)
 class Judging:
-    """The judge of one ledger."""
+    """The validator of one ledger."""
 
     mesh_id: bytes
     links: Links
     pins: Pins = field(factory=Pins)
     lanes: dict[LaneKey, Lane] = field(factory=dict)
-    #: Forked lanes: the branch that stands, by the rank of what asks; what ranks beyond it is not
-    #: judged yet while something is judged anew.
+    #: The selected branch of each forked lane, by the rank being validated. During revalidation,
+    #: higher ranks have not been validated yet.
     choices: dict[LaneKey, dict[int, Choice]] = field(factory=dict)
-    #: Forked authority lanes, by rank: the fork and the branch by which its acts were last judged.
+    #: By forked authority lane and rank: the fork and branch used at the last validation.
     stood: dict[LaneKey, dict[int, tuple[int, Choice]]] = field(factory=dict)
     ends: Ends = field(init=False)
     cuts: Cuts = field(init=False)
     adoptions: Adoptions = field(init=False)
     rotation: Rotation = field(init=False)
-    #: By leaf and lane: the last seq that the cuts of its chain let count.
+    #: By leaf and lane: the last seq that the cuts on its chain allow.
     reaches: dict[tuple[bytes, int], int] = field(factory=dict)
-    #: By audience: how many grants to it count.
+    #: By audience: the number of valid grants.
     counting: dict[NodeKey, int] = field(factory=dict)
-    #: By audience: these grants, as they were when last asked for.
+    #: By audience: a sorted cache of those grants.
     sorted_to: dict[NodeKey, tuple[tuple[bytes, Authority], ...]] = field(factory=dict)
-    #: By audience: when the last of those that make a member ends, as it was when last asked for.
+    #: By audience: the cached expiry of its longest-lasting member grant.
     until: dict[NodeKey, int] = field(factory=dict)
-    #: Who is introduced now and was not when this was last taken, and the reverse.
+    #: Authors that were introduced, or stopped being so, since the last call of `taken`.
     gained: set[NodeKey] = field(factory=set)
     lost: set[NodeKey] = field(factory=set)
 
@@ -70,35 +70,35 @@ class Judging:
         self.rotation = Rotation(self.links)
 
     def introduced(self, author: NodeKey) -> bool:
-        """Whether it is a root key, or a grant to it counts."""
+        """Whether *author* is a root key or has a valid grant."""
         return author in self.counting or self.links.is_root(author)
 
     def taken(self) -> tuple[set[NodeKey], set[NodeKey]]:
-        """Who is introduced now and was not at the last call, and the reverse."""
+        """Return the authors introduced and dropped since the last call."""
         found = self.gained, self.lost
         self.gained, self.lost = set(), set()
         return found
 
     def fork(self, key: LaneKey, lane: Lane) -> int | None:
-        """Where the lane forks, unless it has ended before: then no one can be shown the fork."""
+        """Return the seq of the lane's fork; None if it has none or ended before the fork."""
         if lane.fork_seq is None:
             return None
         end = self.end(key, lane)
         return lane.fork_seq if end is None or lane.fork_seq <= end else None
 
     def end(self, key: LaneKey, lane: Lane) -> int | None:
-        """The last seq within the limit on the main chain, None while there is no end."""
+        """Return the last seq of the main chain, or None if the lane has not ended."""
         return self.ends.of(key[0], lane) if key[1] == LANE_DATA else None
 
     def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
         under = self.granted(author, hlc, leaf)
-        # By its number alone: which branch a cut names, and whether it is here, is settled later.
+        # Compare only the seq. The cut's branch, and whether it is stored, is checked later.
         is_dead = isinstance(under, tuple) or self.cuts.is_beyond(under, seq)
         is_dead = is_dead or self.rotation.is_beyond((author, LANE_DATA), seq)
         return is_dead and not any(self.adoptions.covering(author, seq))
 
     def granted(self, author: NodeKey, hlc: int, leaf: bytes) -> Authority | tuple[Verdict, Reason]:
-        """The authority that counts and under which something is made in time; else a verdict."""
+        """Return the valid authority that *leaf* gives at time *hlc*, or else a verdict."""
         under = self.links.standing(author, leaf)
         if isinstance(under, Reason):
             return (Verdict.UNDECIDED if is_missing(under) else Verdict.VOID), under
@@ -110,14 +110,14 @@ class Judging:
         return (Verdict.VOID, Reason.EXPIRED) if stamp_ms >= under.exp_ms else under
 
     def judge(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
-        """The verdict on a held entry of *lane* that is no act judged already."""
+        """Validate a stored entry of *lane*, other than an already validated `Act`."""
         found = self.by_rights(header, entry_id, lane)
         if found[0] is Verdict.COUNTS or not self.adopter(header, entry_id, lane):
             return found
         return Verdict.COUNTS, Reason.ADOPTED
 
     def adopter(self, header: Header, entry_id: bytes, lane: Lane) -> Authority | None:
-        """By whose authority an entry of a data lane counts that does not by its author's."""
+        """Return the adopter's authority for a data entry that is otherwise invalid."""
         key = (header.author, header.lane)
         if not self.adoptions or header.lane != LANE_DATA or not self.requires(header, entry_id):
             return None
@@ -127,7 +127,7 @@ class Judging:
         return None
 
     def by_rights(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
-        """The verdict by what the author may do."""
+        """Validate an entry against its author's own authority."""
         if entry_id == self.mesh_id:
             return _COUNTS
         under = self.granted(header.author, header.hlc, header.leaf)
@@ -152,7 +152,7 @@ class Judging:
         return _COUNTS
 
     def _reach(self, cuts: Iterable[Act], under: Authority, key: LaneKey, lane: Lane) -> int:
-        """The last seq of a lane that counts of what is made under a grant that was cut."""
+        """Return the last valid seq of a lane for entries under a grant that was cut."""
         at = under.leaf, key[1]
         if (found := self.reaches.get(at)) is None:
             tips = (cut.tip(*key) for cut in cuts)
@@ -162,9 +162,10 @@ class Judging:
 
     def _up_to(self, tip: Tip, key: LaneKey, lane: Lane, rank: int) -> int:
         """
-        How far a lane goes along with the branch that *tip* ends.
+        Return the last seq that a lane shares with the branch that ends at *tip*.
 
-        By what is required of the lane alone: whoever holds more must not know better.
+        Only the required part of the lane is used, so a replica that stores more gets the same
+        result.
         """
         seq, entry_id = tip
         fork_seq = self.fork(key, lane)
@@ -172,14 +173,14 @@ class Judging:
             end = self.end(key, lane) if fork_seq is None else None
             if end is not None and seq > end:
                 return end
-            # Until the entry is here, nobody can tell what stands before it from a forgery.
+            # Until the tip is stored, its predecessors cannot be told from forgeries.
             return seq if seq <= len(lane) and lane.at(seq) == entry_id else 0
         path = self.choice(key, lane, rank).path
         is_on = path is not None and lane.is_on(path, seq, entry_id)
         return seq if is_on else fork_seq - 1
 
     def choice(self, key: LaneKey, lane: Lane, rank: int = CHAIN_DEPTH_MAX) -> Choice:
-        """The branch that stands, as far as pins and grants settle it that rank before *rank*."""
+        """Return the branch selected by the pins and grants that rank below *rank*."""
         memo = self.choices.setdefault(key, {})
         found = memo.get(rank)
         if found is None and self.rotation.retires(key[0]):
@@ -190,7 +191,7 @@ class Judging:
         if found is None:
             held = self.links.held_by(key[0])
             grants = [passes for act, passes in held if act.counts and passes.rank <= rank]
-            # The ranks beyond the last grant ask for one and the same.
+            # All ranks above the last grant share one result.
             last = max((g.rank for g in grants), default=-1)
             found = memo.get(last)
             if found is None:
@@ -203,25 +204,25 @@ class Judging:
         return found
 
     def forget(self, keys: Iterable[LaneKey]) -> None:
-        """What settles these forks may be another thing now."""
+        """Invalidate the cached resolutions of these forks."""
         self.reaches.clear()
         for key in keys:
             self.choices.pop(key, None)
 
     def forget_beyond(self, key: LaneKey, rank: int) -> None:
         """
-        What ranks beyond *rank* may settle this fork in another way now.
+        Invalidate a fork's cached resolutions for ranks above *rank*.
 
-        Of an authority lane the choices up to *rank* stay, since they rest on lesser ranks alone:
-        thousands of pins of one rank forget what lies beyond them thousands of times, and what
-        they are judged by themselves is chosen once.
+        For an authority lane the resolutions up to *rank* are kept, because they depend only on
+        lower ranks. Thousands of pins of one rank then share a single resolution for their own
+        validation.
         """
         self.reaches.clear()
         memo = self.choices.get(key)
         if memo is None:
             return
         if key[1] == LANE_DATA:
-            # Whether a branch of data is within its limit rests on grants of every rank.
+            # Whether a data branch is within its limit depends on grants of every rank.
             del self.choices[key]
             return
         for at in [at for at in memo if at > rank]:
@@ -231,13 +232,13 @@ class Judging:
         return key[1] == LANE_AUTHORITY or self.ends.covers(key[0], lane, path)
 
     def cut_of(self, author: NodeKey) -> list[Act]:
-        """The grants to *author* under which a cut binds what he makes."""
+        """Return the grants to *author* that are subject to a binding cut."""
         if not self.cuts:
             return []
         return [act for act, passes in self.links.held_by(author) if self.cuts.of(passes)]
 
     def note(self, act: Act, resolved: Iterable[Act]) -> None:
-        """Index a new act; *resolved* are those of which more is known by it."""
+        """Index a new authority entry and the entries that it has *resolved*."""
         self.cuts.add(act)
         self.adoptions.add(act)
         self.rotation.add(act)
@@ -245,7 +246,7 @@ class Judging:
             self.adoptions.look(each)
 
     def ends_cut(self, entry: Entry, lane: Lane) -> bool:
-        """Whether a cut has waited for this entry, or the lane ends with it before the cut."""
+        """Whether a cut was waiting for this entry, or it is the last before a cutoff."""
         if self.rotation.names(entry.id):
             return True
         if not (self.cuts or self.adoptions):
@@ -258,17 +259,17 @@ class Judging:
         is_last = self.end((header.author, header.lane), lane) == header.seq
         return is_last and bool(self.adoptions or self.cut_of(header.author))
 
-    # How far lanes are required.
+    # The required part of each lane.
 
     def pinned(self, key: LaneKey) -> Path | None:
-        """The branch of a forked lane that stands."""
+        """Return the selected branch of a forked lane."""
         held = self.lanes.get(key)
         if held is None or self.fork(key, held) is None:
             return None
         return self.choice(key, held).path
 
     def covered(self, key: LaneKey) -> tuple[int, bytes, tuple[bytes, ...]] | None:
-        """Seq, id and canonical proof up to which a lane is required, None if nothing of it is."""
+        """Return the seq, id and canonical proof up to which a lane is required, or None."""
         held = self.lanes.get(key)
         if held is None or held.is_empty or not self.introduced(key[0]):
             return None
@@ -283,7 +284,7 @@ class Judging:
         return fork_seq - 1, held.at(fork_seq - 1), held.proof
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """Whether a held entry is within what `covered` says."""
+        """Whether a stored entry is within the range that `covered` returns."""
         key = (header.author, header.lane)
         held = self.lanes[key]
         if not self.introduced(header.author):
@@ -296,12 +297,12 @@ class Judging:
         return end is None or header.seq <= end
 
     def ended(self, key: LaneKey) -> int | None:
-        """The last seq of a lane that has ended; where a lane has forked before, it has no end."""
+        """Return the last seq of an ended lane; None if it is open or forked earlier."""
         held = self.lanes.get(key)
         return None if held is None or self.fork(key, held) is not None else self.end(key, held)
 
     def awaits(self, key: LaneKey, seq: int, tip: bytes) -> bool:
-        """Whether this tip is not held, and a pin names it that would be heard."""
+        """Whether this tip is missing and an effective pin names it."""
         held = self.lanes.get(key)
         if held is None or self.fork(key, held) is None or held.holds(seq, tip):
             return False
@@ -309,7 +310,7 @@ class Judging:
             return self.rotation.tip(key) == (seq, tip)
         at = (key, seq, tip)
         pins = [p for p in self.pins.naming(tip) if p.counts and at in lanes_named(p.pin)]
-        # Anybody may claim a tip, and pin one: for neither are all grants gone through.
+        # Anyone can claim or pin a tip, so neither may trigger a scan of all grants.
         if not any_binds(pins, self.links, key[0]):
             return False
         level = levels([passes for act, passes in self.links.held_by(key[0]) if act.counts])
@@ -318,19 +319,19 @@ class Judging:
     # Grants and pins.
 
     def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
-        """The grants to *author* that count, by (rank, id). Cost: O(1) until there are others."""
+        """Return the valid grants to *author* by (rank, id). Cost: O(1) until they change."""
         known = self.sorted_to.get(author)
         if known is None:
             found = [(act, held) for act, held in self.links.held_by(author) if act.counts]
             found.sort(key=lambda pair: (pair[0].rank, pair[0].id))
             known = tuple((act.id, held) for act, held in found)
             if known:
-                # Of strangers, whose keys are free, nothing is remembered.
+                # Nothing is cached for unknown keys, which cost nothing to create.
                 self.sorted_to[author] = known
         return known
 
     def member_until(self, author: NodeKey) -> int:
-        """The end, in ms, of what makes *author* a member for the longest, 0 if nothing does."""
+        """Return when the membership of *author* expires, in ms, or 0 if it has none."""
         known = self.until.get(author)
         if known is None:
             grants = self.grants_to(author)
@@ -345,7 +346,7 @@ class Judging:
         return known
 
     def judge_act(self, act: Act) -> bool:
-        """Settle the verdict on a grant or pin; whether that is another one than before."""
+        """Validate a grant or pin and return whether its verdict changed."""
         did, was = act.counts, act.verdict
         if act.flaw is not None:
             act.verdict, act.reason = Verdict.VOID, act.flaw
@@ -364,7 +365,7 @@ class Judging:
         return act.verdict is not was
 
     def _count(self, audience: NodeKey, more: int) -> None:
-        """One grant more or less to *audience* counts."""
+        """Adjust the number of valid grants to *audience* by *more*."""
         was = self.introduced(audience)
         self.sorted_to.pop(audience, None)
         self.until.pop(audience, None)
@@ -375,7 +376,7 @@ class Judging:
             now = True
         if was != now:
             gained, lost = (self.gained, self.lost) if now else (self.lost, self.gained)
-            # What was lost and is there again, within one step, has not changed.
+            # A loss and a gain within one step cancel out.
             if audience in lost:
                 lost.discard(audience)
             else:

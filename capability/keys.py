@@ -1,11 +1,9 @@
 """
-Ed25519 keys: one implementation (libsodium through PyNaCl), one way to sign, one to verify.
+Ed25519 signing and verification, using only libsodium (through PyNaCl).
 
-Two Ed25519 libraries disagree on crafted signatures, and a mesh whose nodes disagree on one
-signature is split for ever. So nothing else in the project verifies entries, and `self_test`
-refuses to run on a library that answers the known edge cases differently.
-
-The cases and their source are in `capability.edge_cases`.
+Ed25519 libraries disagree on crafted signatures, and a mesh whose nodes disagree on one signature
+diverges permanently. Therefore no other code verifies entries, and `self_test` rejects a library
+that gives different results for the known cases in `capability.edge_cases`.
 """
 
 from __future__ import annotations
@@ -35,23 +33,23 @@ _RFC_SIGNATURE: Final = bytes.fromhex(
 )
 
 
-#: Whether the third is the signature of the first, a public key, over the second.
+#: (public key, data, signature) → whether the signature is valid.
 Verify: TypeAlias = Callable[[bytes, bytes, bytes], bool]
 
 
 class Signer(Protocol):
-    """Whoever can sign as one identity; the simulator's stand-in is one too."""
+    """An identity that can sign. The simulator has a faster fake implementation."""
 
     @property
     def public(self) -> NodeKey:
-        """The 32-byte public key: the identity itself."""
+        """The 32-byte public key, which is the identity."""
 
     def sign(self, data: bytes) -> bytes:
-        """A 64-byte signature over *data*."""
+        """Return a 64-byte signature of *data*."""
 
 
 class SeedSigner:
-    """Signs with the Ed25519 key that a 32-byte seed gives. Cost: 20 µs per signature."""
+    """Signs with the Ed25519 key derived from a 32-byte seed. Cost: 20 µs per signature."""
 
     __slots__ = ("_secret", "public")
 
@@ -71,7 +69,7 @@ class SeedSigner:
 
 
 def verify(public: bytes, data: bytes, signature: bytes) -> bool:
-    """Whether *signature* over *data* is by *public*. Never raises. Cost: 55 µs."""
+    """Whether *public* made *signature* over *data*. Never raises. Cost: 55 µs."""
     if len(public) != PUBLIC_BYTES or len(signature) != SIGNATURE_BYTES:
         return False
     try:
@@ -83,12 +81,12 @@ def verify(public: bytes, data: bytes, signature: bytes) -> bool:
 
 def self_test() -> None:
     """
-    Refuse an Ed25519 library that does not sign and verify as every other node's does.
+    Check that the Ed25519 library signs and verifies like that of every other node.
 
     A node calls this once, before it reads or writes an entry. Cost: 1 ms.
 
     Raises:
-        CapabilityError: Names the case and both verdicts; the remedy is another PyNaCl.
+        CapabilityError: A case gave the wrong result. Install another build of PyNaCl.
     """
     for number, case in enumerate(EDGE_CASES):
         message, public, signature = map(bytes.fromhex, (case.message, case.public, case.signature))
@@ -96,8 +94,8 @@ def self_test() -> None:
         if verdict != case.accepted:
             raise CapabilityError(
                 f"the Ed25519 library {'accepts' if verdict else 'refuses'} edge case {number} "
-                f"({case.tries}), every other node does the opposite; install PyNaCl's own wheel"
+                f"({case.tries}), unlike other nodes; install the official PyNaCl wheel"
             )
     signer = SeedSigner(_RFC_SEED)
     if signer.public != _RFC_PUBLIC or signer.sign(b"") != _RFC_SIGNATURE:
-        raise CapabilityError("the Ed25519 library does not sign as RFC 8032, test 1, says")
+        raise CapabilityError("the Ed25519 library fails signing test 1 of RFC 8032")

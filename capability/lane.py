@@ -1,12 +1,12 @@
 """
-One lane of one author: its hash chain, the branches off it, and the proof that it forked.
+Lanes: one author's hash chain, its branches, and its fork proof.
 
-The branch that arrived first is the main chain, kept as 44 bytes per entry; every other chained
-entry is a branch entry. Which one is main is an accident, so nothing here that a verdict may use
-depends on it: `fork_seq`, `proof` and paths are functions of the set of entries and proofs held.
+The branch that arrived first is the main chain and takes 44 bytes per entry. All other entries are
+branch entries. Which branch is the main chain depends on arrival order, so no input to a verdict
+depends on it: `fork_seq`, `proof` and paths are functions of the set of stored entries and proofs.
 
-The end of a lane, which limits what its verdicts are worth, is the ledger's; see `stray` for the
-bound on what is held without being of any use.
+The ledger decides where a lane ends. See `stray` for the limit on stored entries that have no
+effect.
 
 Source: docs/internals/formats/log.md, rules 2 and 9.
 """
@@ -32,44 +32,44 @@ __all__ = [
     "Place",
 ]
 
-#: Held entries of one lane that stand at or after its fork and on no pinned branch. A guess: a
-#: doubled home that ran for a day. Nothing rests on them, so nothing rests on which these are.
+#: Stored entries per lane that are at or after its fork and on no pinned branch; an estimate for a
+#: copied home that ran for a day. No verdict depends on which of them are kept.
 BRANCH_ENTRIES_MAX: Final = 4096
-#: Fork proofs of one lane whose prev is not held yet; of more, the least seqs are kept.
+#: Fork proofs per lane whose prev is not stored yet. Those with the lowest seqs are kept.
 PROOFS_WAITING_MAX: Final = 4
 
 #: A lane's author and number.
 LaneKey: TypeAlias = tuple[NodeKey, int]
 
-#: Stamp of what precedes seq 1: less than every stamp.
+#: The timestamp before seq 1, lower than any real one.
 _BEFORE_ALL: Final = -1
 
 
 class Place(Enum):
-    """Where an entry stands with respect to what is held of its lane."""
+    """How an entry relates to the stored part of its lane."""
 
     #: It continues the main chain.
     NEXT = auto()
-    #: Its prev is held, but is not the end of the main chain.
+    #: Its prev is stored, but is not the end of the main chain.
     BRANCH = auto()
     HELD = auto()
-    #: Nothing is held as far up as its prev.
+    #: No entry is stored at the seq of its prev.
     GAP = auto()
-    #: Something else is held where its prev should be.
+    #: A different entry is stored at the seq of its prev.
     MISMATCH = auto()
-    #: Not later than its prev: refused for good.
+    #: Its timestamp is not later than its prev's: permanently rejected.
     STALE = auto()
-    #: The lane holds as many stray entries as it may, or has ended: not held, unless asked for.
+    #: The lane has ended or reached its limit of stray entries: stored only if requested.
     FULL = auto()
-    #: No held chain of grants leads to its author yet.
+    #: No stored grant chain leads to its author yet.
     UNINTRODUCED = auto()
-    #: A genesis, but not of this mesh: refused for good.
+    #: The genesis of another mesh: permanently rejected.
     FOREIGN = auto()
 
 
 @frozen
 class Path:
-    """The chain down from the tip (*seq*, *id*): the main chain up to *trunk*, then *branch*."""
+    """The chain ending at the tip (*seq*, *id*): the main chain up to *trunk*, then *branch*."""
 
     seq: int
     id: bytes
@@ -79,22 +79,22 @@ class Path:
     off_main: frozenset[bytes]
 
     def beyond_trunk(self, seq: int) -> bytes | None:
-        """The id at *seq* of the branch, None where it is on the main chain or beyond the tip."""
+        """Return the branch's id at *seq*; None if that is on the trunk or past the tip."""
         return self.branch[seq - self.trunk - 1] if self.trunk < seq <= self.seq else None
 
 
 class Earlier(Protocol):
-    """The beginning of a main chain, which somebody else keeps."""
+    """A prefix of a main chain that is stored elsewhere."""
 
     def entry(self, seq: int) -> tuple[bytes, int, bytes]:
-        """Its id, hlc and leaf."""
+        """Return the id, hlc and leaf of the entry at *seq*."""
 
     def citing(self, leaf: bytes) -> Iterable[int]:
-        """The seqs of what was made under a grant, ascending."""
+        """Return the seqs of the entries that cite a grant, ascending."""
 
 
 class Lane:
-    """The held entries of one lane; entries enter by `add`, in the order of their chain."""
+    """The stored entries of one lane. They must be added in chain order."""
 
     __slots__ = (
         "_base",
@@ -118,22 +118,22 @@ class Lane:
 
     #: Entries off the main chain: id → (seq, prev, hlc, leaf).
     branches: dict[bytes, tuple[int, bytes, int, bytes]]
-    #: The least seq at which two chained entries are known.
+    #: The lowest seq at which two chained entries are known.
     fork_seq: int | None
-    #: The two least ids at `fork_seq`, empty while there is no fork.
+    #: The two lowest ids at `fork_seq`; empty if there is no fork.
     proof: tuple[bytes, ...]
-    #: The greatest held seq.
+    #: The highest stored seq.
     height: int
 
     def __init__(self, base: bytes) -> None:
-        """*base* is what an entry at seq 1 has as its prev: the mesh id."""
+        """*base* is the prev of the entry at seq 1: the mesh id."""
         self._base = base
         self._earlier: Earlier | None = None
-        # Entries of the main chain, and how many of them stand before the columns here.
+        # The length of the main chain, and how many of its entries precede the columns below.
         self._length = self._before = 0
         self._ids = bytearray()
         self._hlcs = array("Q")
-        # A lane is written by few grants, so a number stands for each.
+        # A lane cites few distinct grants, so each is stored as an index.
         self._leaves = array("I")
         self._leaf_numbers: dict[bytes, int] = {}
         self._leaves_known: list[bytes] = []
@@ -148,15 +148,15 @@ class Lane:
 
     @classmethod
     def of_genesis(cls, mesh_id: bytes, hlc: int) -> Lane:
-        """The lane that begins with the genesis; no other entry can stand at its seq 1."""
-        # No prev is empty, so that a second genesis of the same key, for another mesh, is no fork.
+        """Return the lane that starts with the genesis; nothing else can be at its seq 1."""
+        # No prev is empty, so the same key's genesis for another mesh is not a fork.
         lane = cls(b"")
         lane._append(mesh_id, hlc, b"")
         return lane
 
     @classmethod
     def ending_with(cls, base: bytes, tip: Entry, earlier: Earlier) -> Lane:
-        """A lane without branches, of which *earlier* has all: what `add` makes of the same."""
+        """Restore an unbranched lane from *earlier*, as if each entry had been added."""
         lane = cls(base)
         lane._earlier = earlier
         lane._length = lane._before = tip.header.seq - 1
@@ -165,15 +165,15 @@ class Lane:
 
     @property
     def is_plain(self) -> bool:
-        """Whether all that is known of it is one chain."""
+        """Whether the lane is a single chain with no known fork."""
         return self.fork_seq is None and not self.branches and not self._waiting
 
     def cited_earlier(self, leaf: bytes) -> Iterable[int]:
-        """The seqs that cite *leaf*, of those with which `ending_with` has made the lane."""
+        """Return the seqs that cite *leaf* among those restored by `ending_with`."""
         return () if self._earlier is None else self._earlier.citing(leaf)
 
     def __len__(self) -> int:
-        """Entries on the main chain."""
+        """Return the number of entries on the main chain."""
         return self._length
 
     @property
@@ -183,11 +183,11 @@ class Lane:
 
     @property
     def stamp(self) -> int:
-        """That of the last entry of the main chain."""
+        """The timestamp of the last entry on the main chain."""
         return self._tip_hlc
 
     def at(self, seq: int) -> bytes:
-        """The id on the main chain at *seq*; at 0 what precedes the chain."""
+        """Return the main chain's id at *seq*, or the base for seq 0."""
         if seq == 0:
             return self._base
         assert 0 < seq <= self._length, f"seq {seq} of {self._length}"
@@ -197,21 +197,21 @@ class Lane:
         return self._earlier.entry(seq)[0]
 
     def facts(self, seq: int) -> tuple[int, bytes]:
-        """(hlc, leaf) of the entry on the main chain at *seq*."""
+        """Return (hlc, leaf) of the main chain's entry at *seq*."""
         if (at := seq - self._before) > 0:
             return self._hlcs[at - 1], self._leaves_known[self._leaves[at - 1]]
         assert self._earlier is not None
         return self._earlier.entry(seq)[1:]
 
     def holds(self, seq: int, entry_id: bytes) -> bool:
-        """Whether this very entry is held. Cost: O(1)."""
+        """Whether this exact entry is stored. Cost: O(1)."""
         if 0 < seq <= self._length and self.at(seq) == entry_id:
             return True
         branch = self.branches.get(entry_id)
         return branch is not None and branch[0] == seq
 
     def held_from(self, seq: int) -> Iterator[tuple[int, bytes]]:
-        """Every held (seq, id) at *seq* and after it, ascending. Cost: O(entries after it)."""
+        """Yield every stored (seq, id) from *seq* on, ascending. Cost: O(entries yielded)."""
         off_main: dict[int, list[bytes]] = {}
         for entry_id, (branch_seq, *_) in self.branches.items():
             off_main.setdefault(branch_seq, []).append(entry_id)
@@ -222,7 +222,7 @@ class Lane:
             yield from ((here, entry_id) for entry_id in sorted(ids))
 
     def place(self, header: Header, entry_id: bytes) -> Place:
-        """Where this entry stands; changes nothing. Cost: O(1)."""
+        """Classify an entry without storing it. Cost: O(1)."""
         if header.prev == self._tip and header.seq == self._length + 1:
             return Place.NEXT if header.hlc > self._tip_hlc else Place.STALE
         if self.holds(header.seq, entry_id):
@@ -233,18 +233,18 @@ class Lane:
         return Place.STALE if header.hlc <= before else Place.BRANCH
 
     def stray(self, path: Path | None) -> int:
-        """How many entries are held at or after the fork and off *path*. Cost: O(1)."""
+        """Count the entries at or after the fork that are not on *path*. Cost: O(1)."""
         if self.fork_seq is None:
             return 0
         held = len(self.branches) + max(self._length - self.fork_seq + 1, 0)
         return held if path is None else held - (path.seq - self.fork_seq + 1)
 
     def lacks(self, seq: int) -> bool:
-        """Whether nothing is held as far up as *seq*."""
+        """Whether the lane is stored only up to some seq below *seq*."""
         return seq > self.height
 
     def add(self, header: Header, entry_id: bytes) -> None:
-        """Hold an entry that `place` has found to be NEXT or BRANCH. Cost: O(1)."""
+        """Store an entry that `place` classified as NEXT or BRANCH. Cost: O(1)."""
         if header.prev == self._tip and header.seq == self._length + 1:
             self._append(entry_id, header.hlc, header.leaf)
             if header.seq == self.fork_seq:
@@ -252,7 +252,7 @@ class Lane:
         else:
             self.branches[entry_id] = (header.seq, header.prev, header.hlc, header.leaf)
             self.height = max(self.height, header.seq)
-            # Above the main chain it only lengthens a branch whose fork is known already.
+            # Beyond the main chain, it only extends a branch whose fork is already known.
             if header.seq <= self._length:
                 self._note_fork(header.seq, (entry_id,))
         self._witnesses.pop(entry_id, None)
@@ -261,12 +261,12 @@ class Lane:
 
     def add_proof(self, first: SignedHeader, second: SignedHeader) -> bool:
         """
-        Hold two headers that differ and have one seq and one prev: the author forked there.
+        Store a fork proof: two different headers with the same seq and prev.
 
-        Either entry may be absent. If their prev is not held yet, the pair waits for it.
+        The entries themselves need not be stored. If their prev is missing, the proof waits for it.
 
         Returns:
-            Whether it is held; not so if it waits, or if one of the two is not later than its prev.
+            Whether the proof was stored. False if it waits or a header is not later than its prev.
         """
         before = self._stamp(first.header.seq - 1, first.header.prev)
         if before is None:
@@ -284,11 +284,11 @@ class Lane:
         return True
 
     def witness(self, entry_id: bytes) -> SignedHeader | None:
-        """One half of the proof, if it is known by a proof alone and not as a held entry."""
+        """Return one half of the proof, if its entry is known only from the proof."""
         return self._witnesses.get(entry_id)
 
     def path(self, seq: int, entry_id: bytes) -> Path | None:
-        """The chain that ends with this entry, None if it is not held. Cost: O(its branch)."""
+        """Return the chain that ends with this entry; None if unknown. Cost: O(branch)."""
         if not self.holds(seq, entry_id):
             return None
         off_main = []
@@ -299,13 +299,13 @@ class Lane:
         return Path(seq, entry_id, here, tuple(reversed(off_main)), frozenset(off_main))
 
     def is_on(self, path: Path, seq: int, entry_id: bytes) -> bool:
-        """Whether a held entry is an ancestor of the path's tip, or the tip. Cost: O(1)."""
+        """Whether a stored entry is the path's tip or an ancestor of it. Cost: O(1)."""
         if entry_id in path.off_main:
             return True
         return 0 < seq <= path.trunk and self.at(seq) == entry_id
 
     def along(self, path: Path, first: int, last: int) -> Iterator[bytes]:
-        """The ids on *path* from seq *first* to *last*. Cost: O(these + its branch)."""
+        """Yield the ids on *path* from seq *first* to *last*. Cost: O(ids + branch)."""
         for seq in range(max(first, 1), min(last, path.trunk) + 1):
             yield self.at(seq)
         for entry_id in path.off_main:
@@ -314,7 +314,7 @@ class Lane:
 
     @property
     def is_empty(self) -> bool:
-        """Whether neither an entry nor a proof is held; a waiting proof is not held."""
+        """Whether no entry or proof is stored; waiting proofs are ignored."""
         return not self._hlcs and self.fork_seq is None
 
     def _append(self, entry_id: bytes, hlc: int, leaf: bytes) -> None:
@@ -330,21 +330,21 @@ class Lane:
         self.height = max(self.height, self._length)
 
     def _stamp(self, seq: int, entry_id: bytes) -> int | None:
-        """The stamp of the held entry that an entry names as its prev."""
+        """Return the timestamp of the stored entry that another names as its prev."""
         if seq <= self._length and self.at(seq) == entry_id:
             return self.facts(seq)[0] if seq else _BEFORE_ALL
         branch = self.branches.get(entry_id)
         return branch[2] if branch is not None and branch[0] == seq else None
 
     def _note_fork(self, seq: int, ids: tuple[bytes, ...]) -> None:
-        """Take note of chained *ids* at *seq*, of which there are now two or more."""
+        """Record that two or more chained *ids* exist at *seq*."""
         if self.fork_seq is not None and seq > self.fork_seq:
             return
         known = set(ids)
         if seq == self.fork_seq:
             known.update(self.proof)
         elif seq <= self._length:
-            # The one entry that was held here before: below the least fork there is one chain.
+            # The entry previously stored here; below the first fork there is only one chain.
             known.add(self.at(seq))
         self.fork_seq = seq
         self.proof = tuple(sorted(known)[:2])

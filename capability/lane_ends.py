@@ -1,11 +1,11 @@
 """
-Where a data lane ends: after `void_suffix_max` dead entries of its chain.
+Lane ends: a data lane ends after `void_suffix_max` dead entries.
 
-A dead entry is one whose grant is not held, is not to its author or does not count, whose stamp is
-outside the grant's time, or whose seq is beyond a cut; scope and birth path never make one. Whether
-an entry is within the limit is settled by the entries before it in its own chain and by what counts
-of the authority lanes, which read no data lane: so it is the same wherever these are the same, and
-whatever came first. When authority changes, an end may move either way.
+An entry is *dead* if its grant is missing, invalid or issued to another author, if its timestamp is
+outside the grant's validity period, or if its seq is past a cutoff. Scopes and origin paths never
+make an entry dead. Whether an entry is within the limit depends only on its predecessors and on the
+authority lanes, which never depend on a data lane. Replicas with the same entries therefore agree,
+regardless of arrival order. A change of authority can move an end in either direction.
 
 Source: docs/internals/formats/log.md, rule 3.
 """
@@ -29,19 +29,19 @@ IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
 
 @define
 class _Tally:
-    """The dead entries of a main chain, as far as it was looked at: at least to its end."""
+    """The dead entries of a main chain, scanned at least up to the lane's end."""
 
     seen: int = 0
     dead: list[int] = field(factory=list)
-    #: The dead by what they cite: grants of the author's, or anything.
+    #: Dead entries by the leaf that they cite, which need not be a real grant.
     dead_by: dict[bytes, array[int]] = field(factory=dict)
-    #: All others by what they cite: grants to the author that count. 4 bytes an entry.
+    #: Live entries by the valid grant that they cite; 4 bytes per entry.
     alive_by: dict[bytes, array[int]] = field(factory=dict)
-    #: What a lane was taken over with is not in `alive_by`, unless it cites one of these.
+    #: Restored entries appear in `alive_by` only if they cite one of these grants.
     listed: set[bytes] = field(factory=set)
 
     def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
-        """All that cites *leaf* and may be alive, for who looks at each again."""
+        """Remove and return the possibly live seqs that cite *leaf*, for rechecking."""
         found = set(self.alive_by.pop(leaf, ()))
         if leaf not in self.listed:
             found.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
@@ -51,21 +51,21 @@ class _Tally:
 
 @define
 class Ends:
-    """The ends of all data lanes, by author. Cost: each entry is looked at once."""
+    """The ends of all data lanes, by author. Cost: each entry is checked once."""
 
     is_dead: IsDead
     dead_max: int
     _tallies: dict[NodeKey, _Tally] = field(factory=dict)
 
     def of(self, author: NodeKey, lane: Lane) -> int | None:
-        """The last seq of the main chain that is within the limit, None if it has not ended."""
-        # Most lanes are looked at no further than this.
+        """Return the last seq of the main chain, or None if the lane has not ended."""
+        # Most lanes take this fast path.
         if len(lane) < self.dead_max:
             return None
         return self._end(self._tally(author, lane))
 
     def known(self, author: NodeKey) -> int | None:
-        """The end as it was when last asked for."""
+        """Return the cached end."""
         tally = self._tallies.get(author)
         return None if tally is None else self._end(tally)
 
@@ -76,20 +76,20 @@ class Ends:
 
     def settle(self, author: NodeKey, lane: Lane, leaves: Mapping[bytes, bool | None]) -> bool:
         """
-        Look again at what rests on grants of which other things are known now.
+        Recheck the entries that cite grants whose validity has changed.
 
-        Anybody may grant something to a key that has written for years, a key may cite grants
-        before they come, and whose own log has forked may void its grants one by one: what counts
-        now makes dead entries live, what counts no more makes live ones dead, and no others are
-        looked at. Cost: O(entries that cite these).
+        Only those entries are visited: a newly valid grant revives dead entries, and a newly
+        invalid one kills live entries. This matters because anyone can issue a grant to a key with
+        a long log, a key can cite grants before they arrive, and a forked issuer can invalidate its
+        grants one by one. Cost: O(entries that cite these grants).
 
         Args:
-            author: Of the lane, and whom these grants are to.
+            author: The lane's author, and the audience of the grants.
             lane: The data lane.
-            leaves: Each of these grants, and whether it counts now; None if it may be cut, too.
+            leaves: Whether each grant is now valid; None if its cuts may have changed too.
 
         Returns:
-            Whether the lane ends elsewhere now.
+            Whether the lane's end moved.
         """
         was = self.known(author)
         if (tally := self._tallies.get(author)) is not None:
@@ -103,16 +103,16 @@ class Ends:
         return self.of(author, lane) != was
 
     def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
-        """Take over a lane of which all but the seqs *doubted* are known to be alive."""
+        """Restore a lane whose entries are all known to be live, except the seqs *doubted*."""
         dead = [seq for seq in doubted if self.is_dead(author, *lane.facts(seq), seq)]
         if len(dead) >= self.dead_max:
-            return  # It is looked at when somebody asks, up to its end.
+            return  # It is scanned up to its end on demand.
         tally = self._tallies[author] = _Tally(len(lane), dead)
         for seq in dead:
             tally.dead_by.setdefault(lane.facts(seq)[1], array("I")).append(seq)
 
     def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
-        """Other things are known of the entries *first* to *last*. Cost: O(these)."""
+        """Recheck the entries *first* to *last*. Cost: O(entries)."""
         if (tally := self._tallies.get(author)) is not None:
             self._look_again(author, lane, tally, range(first, min(last, tally.seen) + 1))
 
@@ -146,7 +146,7 @@ class Ends:
         return tally
 
     def _look(self, author: NodeKey, lane: Lane, tally: _Tally, seq: int) -> bool:
-        """Whether an entry is dead; what it cites is noted."""
+        """Return whether an entry is dead, and index it by its leaf."""
         hlc, leaf = lane.facts(seq)
         is_dead = self.is_dead(author, hlc, leaf, seq)
         cited = tally.dead_by if is_dead else tally.alive_by

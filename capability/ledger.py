@@ -1,20 +1,24 @@
 """
-The ledger: what is chained, and which entries count.
+The ledger: which entries are chained, and which of them are valid.
 
-A verdict is a pure function of the entries and fork proofs held. It rests on these steps, in this
-order: the entry is chained; its leaf is a grant to its author that counts, or is empty and the
-author is a root key; its stamp is within the grant's time; no revocation or seal of a link of its
-chain stands before it (`capability.cuts`); its lane has not forked at or before it, or effective
-pins select its branch (`capability.forks`); its data lane has not ended before it
-(`capability.lane_ends`). Each step looks at acts of lesser rank only, so there is one solution and
-no order of evaluation.
+A verdict is a pure function of the stored entries and fork proofs. The checks, in order:
 
-What is held is more than what is *required*: the lanes of authors who are introduced, up to where
-`covered` says. Nothing else counts, so it makes no difference who holds how much of it.
+1. The entry is chained.
+2. Its leaf is a valid grant to its author, or is empty and the author is a root key.
+3. Its timestamp is within the grant's validity period.
+4. No revocation or seal of a link in its chain cuts it off (`capability.cuts`).
+5. Its lane has not forked at or before it, or pins select its branch (`capability.forks`).
+6. Its data lane has not ended before it (`capability.lane_ends`).
 
-Cost: a data entry O(1), a grant O(its chain). What touches a fork of an authority lane (a proof, a
-pin, a pinned tip) judges all grants and pins anew, O(a log a) for a of them; a fork of a data lane
-does not, since no grant depends on it.
+Each check uses only authority entries of lower rank, so the solution is unique and independent of
+evaluation order.
+
+A replica may store more than is *required*, which is the lanes of introduced authors up to
+`covered`. Nothing beyond that is valid, so replicas may differ in how much of it they store.
+
+Cost: O(1) for a data entry and O(chain) for a grant. A proof, pin or pinned tip that affects a
+forked authority lane revalidates up to all a grants and pins in O(a log a). A forked data lane does
+not, because no grant depends on it.
 
 Source: docs/internals/formats/log.md, rules 1, 2, 3, 7, 9 and 11.
 """
@@ -53,23 +57,23 @@ _COUNTS = (Verdict.COUNTS, Reason.COUNTS)
 
 
 class Ledger:
-    """What one replica holds of a mesh, as far as verdicts go; bodies of data it never sees."""
+    """The part of a replica's logs that determines verdicts. It never reads data bodies."""
 
     def __init__(self, mesh_id: bytes, *, branch_entries_max: int = BRANCH_ENTRIES_MAX) -> None:
         self.mesh_id = mesh_id
         self._branch_entries_max = branch_entries_max
-        #: Entries of an authority lane, as the genesis has it.
+        #: The maximum length of an authority lane, which the genesis can set.
         self.authority_seq_max = AUTHORITY_SEQ_MAX
         self._judging = judging = Judging(mesh_id, Links(mesh_id))
-        #: All held grants, pins and cuts. For others to read.
+        #: All stored grants, pins and cuts. Read-only outside the ledger.
         self.links, self._pins, self._lanes = judging.links, judging.pins, judging.lanes
-        # Forked lanes: what settles each fork, as it was when all was last judged.
+        # For each forked lane, the inputs to its resolution at the last validation.
         self._forked: dict[LaneKey, tuple[object, ...]] = {}
 
-    # What is held.
+    # Stored entries.
 
     def place(self, header: Header, entry_id: bytes) -> Place:
-        """Where an entry with a good signature stands; changes nothing. Cost: O(1)."""
+        """Classify an entry with a valid signature, without storing it. Cost: O(1)."""
         if header.kind == KIND_GENESIS:
             if entry_id != self.mesh_id or header.prev != ZERO_ID or header.seq != 1:
                 return Place.FOREIGN
@@ -84,12 +88,12 @@ class Ledger:
         return place
 
     def continues(self, header: Header, entry_id: bytes) -> Place:
-        """Where it stands in its chain, whoever its author is and however full its lane."""
+        """Like `place`, but ignore the author's standing and the lane's limits."""
         lane = self._lanes.get((header.author, header.lane))
         return (self._new_lane() if lane is None else lane).place(header, entry_id)
 
     def _is_beyond(self, header: Header, place: Place) -> bool:
-        """Whether the lane has ended before this entry, or is full of what nothing rests on."""
+        """Whether the lane ended before this entry or is full of stray entries."""
         if header.lane == LANE_AUTHORITY and header.seq > self.authority_seq_max:
             return True
         key = (header.author, header.lane)
@@ -106,10 +110,10 @@ class Ledger:
 
     def add(self, entry: Entry) -> Change:
         """
-        Hold an entry that `continues` has found to be NEXT or BRANCH.
+        Store an entry that `continues` classified as NEXT or BRANCH.
 
         Raises:
-            FormError: The genesis of this mesh is malformed; nothing changed.
+            FormError: The genesis of this mesh is malformed. Nothing was changed.
         """
         if entry.header.kind == KIND_GENESIS:
             return self._add_genesis(entry)
@@ -119,26 +123,26 @@ class Ledger:
         self, first: SignedHeader, second: SignedHeader, *, was_held: bool = False
     ) -> Change | None:
         """
-        Hold a fork proof, of which the caller has verified both signatures.
+        Store a fork proof whose two signatures the caller has verified.
 
         Args:
-            first: One half.
-            second: The other.
-            was_held: It was before a restart; its author may be introduced again.
+            first: One header.
+            second: The other header.
+            was_held: The proof was stored before a restart; its author may be introduced again.
 
         Returns:
-            What changed; None if the proof is not held: its author is not introduced, its prev is
-            not held (then it waits in the lane, within bounds), or the two are not chained.
+            The change, or None if the proof was not stored: its author is not introduced, its prev
+            is missing (then it waits in the lane, up to a limit), or the headers are not chained.
 
         Raises:
-            FormError: The two headers are not at one place of one lane.
+            FormError: The headers are not at the same position of one lane.
         """
         low, high = sorted((first, second), key=lambda half: half.id)
         one, two = low.header, high.header
         key = (one.author, one.lane)
         good = key == (two.author, two.lane) and (one.seq, one.prev) == (two.seq, two.prev)
         if low.id == high.id or not good:
-            raise FormError(f"fork proof: {low.id.hex()[:8]} and {high.id.hex()[:8]} are none")
+            raise FormError(f"fork proof: {low.id.hex()[:8]} and {high.id.hex()[:8]} do not fork")
         is_known = was_held or self.introduced(one.author)
         if KIND_GENESIS in (one.kind, two.kind) or not is_known:
             return None
@@ -149,27 +153,27 @@ class Ledger:
         return self._settle(key, before, resolved=[], named=False)
 
     def introduced(self, author: NodeKey) -> bool:
-        """Whether it is a root key, or a grant to it counts: then its lanes are required."""
+        """Whether *author* is a root key or has a valid grant, so its lanes are required."""
         return self._judging.introduced(author)
 
     def lane(self, author: NodeKey, lane: int) -> Lane | None:
-        """One lane, None if nothing of it is held."""
+        """Return a lane, or None if nothing of it is stored."""
         held = self._lanes.get((author, lane))
         return None if held is None or held.is_empty else held
 
     def lanes(self) -> tuple[LaneKey, ...]:
-        """Every lane of which something is held, sorted."""
+        """Return the keys of all non-empty lanes, sorted."""
         return tuple(sorted(key for key, lane in self._lanes.items() if not lane.is_empty))
 
-    # What counts.
+    # Validity.
 
     @property
     def genesis(self) -> Genesis | None:
-        """The body of the genesis, None while it is not held."""
+        """The body of the genesis, or None until it is stored."""
         return self.links.genesis
 
     def judge(self, header: Header, entry_id: bytes) -> tuple[Verdict, Reason]:
-        """The verdict on a held entry. Cost: O(1), but for the first of a leaf in a forked lane."""
+        """Validate a stored entry. Cost: O(1), except for a leaf's first in a forked lane."""
         lane = self._lanes.get((header.author, header.lane))
         if lane is None or not lane.holds(header.seq, entry_id):
             return Verdict.UNDECIDED, Reason.NOT_HELD
@@ -179,7 +183,7 @@ class Ledger:
         return self._judging.judge(header, entry_id, lane)
 
     def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
-        """What *author* may do by the grant *leaf*; None unless it is to it and counts."""
+        """Return the authority of *author* under *leaf*; None unless that is its valid grant."""
         if not leaf:
             single = self.links.is_root(author) and not self.links.needs_quorum
             return self.links.root if single else None
@@ -189,90 +193,90 @@ class Ledger:
         return act.passes if act.passes.audience == author else None
 
     def adopter(self, header: Header, entry_id: bytes) -> Authority | None:
-        """By whose authority the operations of an entry count that was adopted."""
+        """Return the authority against which an adopted entry's operations are checked."""
         lane = self._lanes[header.author, header.lane]
         is_own = self._judging.by_rights(header, entry_id, lane) == _COUNTS
         return None if is_own else self._judging.adopter(header, entry_id, lane)
 
     def grant(self, grant_id: bytes) -> Grant | None:
-        """A held grant, whether or not it counts."""
+        """Return a stored grant, valid or not."""
         act = self.links.acts.get(grant_id)
         return act.grant if act is not None else None
 
     def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
-        """The grants to *author* that count, by (rank, id)."""
+        """Return the valid grants to *author*, sorted by (rank, id)."""
         return self._judging.grants_to(author)
 
     def member_until(self, author: NodeKey) -> int:
         """
-        When the last grant that lets *author* replicate ends, in ms; 0 if none that counts does.
+        Return when the last valid grant that lets *author* replicate expires, in ms, or 0.
 
-        Cost: O(1) until others count. A root key needs none.
+        A root key needs no grant. Cost: O(1) until the valid grants change.
         """
         return self._judging.member_until(author)
 
     def grants_held(self, author: NodeKey) -> Sequence[Act]:
-        """All grants to *author* in the order in which they came. Not to be changed."""
+        """Return all grants to *author* in arrival order. Do not modify the result."""
         return self.links.granted_to(author)
 
     def members(self) -> tuple[NodeKey, ...]:
-        """Root keys and audiences of member grants that count, sorted. Cost: O(grants)."""
+        """Return the root keys and valid member grants' audiences, sorted. Cost: O(grants)."""
         roots = filter(self.leads, self.links.roots)
         return tuple(sorted({*roots, *self._judging.cuts.members()}))
 
     def leads(self, author: NodeKey) -> bool:
-        """Whether it is a root key that has not given way to the recovery key."""
+        """Whether *author* is a root key that the recovery key has not replaced."""
         return self.authority(b"", author) is not None and not self.retires(author)
 
     def retires(self, author: NodeKey) -> bool:
-        """Whether it is a root key that has: nothing that it writes from then on counts."""
+        """Whether *author* is a replaced root key, whose later entries are invalid."""
         return self._judging.rotation.retires(author)
 
     @property
     def rotation(self) -> Act | None:
-        """The act by which root keys have given way, if they have."""
+        """The rotation that replaced the root keys, if any."""
         return self._judging.rotation.act
 
     def cuts_of(self, leaf: bytes) -> tuple[Act, ...]:
-        """The revocations and seals that end what is made by this grant. Cost: O(1)."""
+        """Return the revocations and seals that cut off this grant. Cost: O(1)."""
         act = self.links.acts.get(leaf)
         return () if act is None or act.passes is None else self._judging.cuts.of(act.passes)
 
-    # How far lanes are required.
+    # The required part of each lane.
 
     def pinned(self, author: NodeKey, lane: int) -> Path | None:
-        """The branch of a forked lane that stands, None without a fork or a pin."""
+        """Return the selected branch of a lane; None if it has no fork or no pin."""
         return self._judging.pinned((author, lane))
 
     def covered(self, author: NodeKey, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
-        How far a lane is required: seq, id and the canonical proof if it is forked; None: nothing.
+        Return the seq, id and canonical fork proof up to which a lane is required, or None.
 
-        Cost: O(1), in a forked lane O(pins) once.
+        Cost: O(1); O(pins) on the first call for a forked lane.
         """
         return self._judging.covered((author, lane))
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """Whether `covered` covers this held entry. Cost: O(1)."""
+        """Whether a stored entry is within the range that `covered` returns. Cost: O(1)."""
         return self._judging.requires(header, entry_id)
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """The last seq of a lane that has ended, None while it goes on or where it forks before."""
+        """Return the last seq of an ended lane; None if it is open or forked earlier."""
         return self._judging.ended((author, lane))
 
     def awaits(self, author: NodeKey, lane: int, seq: int, tip: bytes) -> bool:
-        """Whether a pin that would be heard names this tip, not held yet. Cost: O(its pins)."""
+        """Whether this tip is missing and an effective pin names it. Cost: O(its pins)."""
         return self._judging.awaits((author, lane), seq, tip)
 
     @property
     def join_keys(self) -> JoinKeys:
-        """What is known of the keys in tickets, and of who has joined by them."""
+        """Queries about tickets' keys and the members that joined with them."""
         return JoinKeys(self.links, self._pins, self._lanes)
 
-    # How it is kept.
+    # Internal bookkeeping.
 
     def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
-        """A data lane that was held, behind all acts; all but the seqs *doubted* count."""
+        """Restore a data lane after all authority entries; only *doubted* may be invalid."""
         self._lanes[author, LANE_DATA] = lane
         self._judging.reaches.clear()
         self._judging.ends.restore(author, lane, doubted)
@@ -319,7 +323,7 @@ class Ledger:
         resolved: list[Act],
         named: bool,
     ) -> Change:
-        """Bring every cached judgement up to date after *key* grew; the one place that does."""
+        """Update all cached verdicts after lane *key* grew. No other method does this."""
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
         leaves = {act.id for act in resolved if act.header.kind == KIND_GRANT}
@@ -364,7 +368,7 @@ class Ledger:
         )
 
     def _forks_touched(self, act: Act) -> list[LaneKey]:
-        """Forked lanes of which an act, newly judged, may select another branch."""
+        """Return the forked lanes whose branch a revalidated entry may change."""
         if not act.counts:
             return []
         if act.passes is not None:
@@ -374,7 +378,7 @@ class Ledger:
         return [key for key in named if any_binds((act,), self.links, key[0])]
 
     def _has_moved(self, key: LaneKey) -> bool:
-        """Whether something else settles a fork than before."""
+        """Whether the inputs to a fork's resolution have changed."""
         lane = self._lanes[key]
         fork_seq = self._judging.fork(key, lane)
         situation: tuple[object, ...] = (None,)

@@ -1,12 +1,10 @@
 """
-Held grants and pins, and what their bytes say: what each passes on, and by which chain.
+The index of stored authority entries and the grant chains that they form.
 
-All of this is monotone. Once the links of a chain are held, what a grant passes on, or why it
-passes on nothing, never changes. Whether a grant counts depends on forks as well, and is the
-ledger's; so is who is introduced.
-
-A leaf that names an entry of another kind is as one that is not held: ids of data are not indexed,
-and what cites it is undecided for ever.
+Everything here is monotone: once all links of a chain are stored, the authority that a grant
+confers, or the reason why it confers none, never changes. Validity also depends on forks, so the
+ledger decides it, as well as which authors are introduced. Data entries are not indexed by id, so a
+leaf that names anything but a grant looks missing, and entries that cite it stay undecided.
 
 Source: docs/internals/formats/log.md, rules 1 and 2.
 """
@@ -51,23 +49,23 @@ from crdt.classes import define
 __all__ = ["ACTS", "Act", "Links", "is_missing", "note_above"]
 
 _LAST = 1 << 30
-#: Of rotations: root keys give way to them, whose own rank is 0.
+#: Rotations override root keys, whose rank is 0.
 ROTATION_RANK: Final = -1
 _NO_ROWS: Final[Mapping[NodeKey, PinRow]] = {}
-#: Kinds of authority entries that are judged here: what they say bears on other verdicts.
+#: The kinds of authority entries that affect other verdicts and are validated here.
 ACTS: Final = frozenset({KIND_GRANT, KIND_PIN, KIND_REVOKE, KIND_SEAL, KIND_ADOPT, KIND_ROTATE})
-#: Uses of a ticket that sets no bound to them, which its inviter confirms by pins. A guess.
+#: How many uses of an unlimited ticket its inviter confirms with pins. An estimate.
 USES_UNBOUNDED_MAX: Final = 1_000
 
 
 @define(eq=False)
 class Act:
     """
-    A held grant, pin, cut, adoption or rotation, and what is known of it. A cut is a pin as well.
+    A stored authority entry: a grant, pin, cut, adoption or rotation. A cut is also a pin.
 
-    `under` is the authority by which it was made, None while a link is missing or if it has none;
-    `passes` the authority that a grant passes on, by its bytes alone; `flaw` why it never does.
-    The verdict is the ledger's.
+    `under` is the authority under which it was written; None if it has none or a link is missing.
+    `passes` is the authority that a grant confers, judging by its bytes alone, and `flaw` is why it
+    can never confer any. The ledger sets the verdict.
     """
 
     id: bytes
@@ -80,55 +78,55 @@ class Act:
     under: Authority | None = None
     passes: Authority | None = None
     flaw: Reason | None = None
-    #: Of a cut or rotation, by author.
+    #: The rows of a cut or rotation, by author.
     rows: Mapping[NodeKey, PinRow] = _NO_ROWS
-    #: Whether it is by the recovery key, so that root keys give way to it.
+    #: Whether the recovery key signed it, so that it replaces the root keys.
     rotates: bool = False
     verdict: Verdict = Verdict.UNDECIDED
     reason: Reason = Reason.LINK_MISSING
 
     @property
     def rank(self) -> int:
-        """Of the entry; entries without standing come last, since nothing rests on them."""
+        """The entry's rank. Entries without authority rank last, as nothing depends on them."""
         if self.rotates:
             return ROTATION_RANK
         return self.under.rank if self.under is not None else _LAST
 
     def tip(self, author: NodeKey, lane: int) -> Tip | None:
-        """The last entry that a cut or rotation lets count of a lane, None if nothing does."""
+        """Return the last entry of a lane that this cut or rotation allows, or None."""
         row = self.rows.get(author)
         return None if row is None else row.auth if lane == LANE_AUTHORITY else row.data
 
     @property
     def uses(self) -> int:
-        """How many grants a join key may make by this one, as its caveat says."""
+        """How many grants a join key may issue under this one, according to its caveat."""
         said = self.grant.caveat(CAVEAT_GRANTS) if self.grant is not None else None
         return said if type(said) is int else USES_UNBOUNDED_MAX
 
     @property
     def is_settled(self) -> bool:
-        """Whether no missing link can change what its bytes say."""
+        """Whether no missing link can change its meaning."""
         return self.under is not None or self.flaw is not None
 
     @property
     def counts(self) -> bool:
-        """Whether the ledger has found that it counts."""
+        """Whether the ledger has found it valid."""
         return self.verdict is Verdict.COUNTS
 
 
 def note_above(least: dict[bytes, int], grant: Authority) -> None:
-    """Note the links before *grant*, and the empty leaf of a root. Cost: O(its chain)."""
+    """Record the ancestors of *grant*, including a root's empty leaf. Cost: O(chain)."""
     for leaf in (b"", *grant.chain[:-1]):
         least[leaf] = min(least.get(leaf, grant.rank), grant.rank)
 
 
 def is_missing(reason: Reason) -> bool:
-    """Whether a link that comes in later may lift this reason."""
+    """Whether a link that arrives later can resolve this reason."""
     return reason is Reason.NO_SUCH_GRANT or reason is Reason.LINK_MISSING
 
 
 class Links:
-    """The acts of one mesh, by id and by audience."""
+    """The authority entries of one mesh, by id and by audience."""
 
     __slots__ = (
         "_above",
@@ -151,17 +149,17 @@ class Links:
         self.acts: dict[bytes, Act] = {}
         self._to: dict[NodeKey, list[Act]] = {}
         self._made: dict[bytes, list[Act]] = {}
-        # By audience: what ranks before one of its grants, and the least rank of these.
+        # By audience: the ancestors of its grants, each with the lowest rank of those grants.
         self._above: dict[NodeKey, dict[bytes, int]] = {}
         self._ranks: dict[NodeKey, set[int]] = {}
-        # Grants of the right to join, by who gave it and to which key.
+        # Join grants, by issuer and join key.
         self._invited: dict[NodeKey, dict[NodeKey, list[Act]]] = {}
         self._cuts: list[Act] = []
-        # Acts by the link which they cite and which is not settled.
+        # Entries by the unresolved link that they cite.
         self._missing: dict[bytes, list[Act]] = {}
 
     def begin(self, entry: Entry, mesh_id: bytes) -> Genesis:
-        """Take the roots from the genesis. Raises FormError, having changed nothing."""
+        """Read the root keys from the genesis. Raises FormError without changing anything."""
         self.genesis = decode_genesis(entry.body)
         depth_max = self.genesis.limit(LIMIT_CHAIN_DEPTH, CHAIN_DEPTH_MAX)
         self.root = root_authority(mesh_id, depth_max=depth_max)
@@ -170,11 +168,11 @@ class Links:
 
     def add(self, entry: Entry) -> tuple[Act, list[Act]]:
         """
-        Hold a grant, pin or cut. A malformed one is held and void, so that its lane goes on.
+        Store an authority entry. A malformed one is stored as void, so its lane continues.
 
         Returns:
-            The act; the acts to be judged for the first time or anew, parents first. Cost:
-            O(bytes of each).
+            The new `Act`, and those that need validation or revalidation, parents first.
+            Cost: O(bytes of each).
         """
         act = _read(entry)
         self.acts[act.id] = act
@@ -187,57 +185,57 @@ class Links:
         for waiting in queue:
             self._stand(waiting)
             if waiting is act or waiting.is_settled:
-                # Those that cite a link learn its audience even while its own chain has a gap.
+                # Entries that cite a link learn its audience even if its own chain has a gap.
                 queue += self._missing.pop(waiting.id, ())
             if not waiting.is_settled:
                 self._missing.setdefault(waiting.header.leaf, []).append(waiting)
         return act, queue
 
     def is_root(self, author: NodeKey) -> bool:
-        """Whether it is a root key, also the one that is kept for an emergency."""
+        """Whether *author* is a root key or the recovery key."""
         return author in self.roots or (self.genesis is not None and self.genesis.is_root(author))
 
     def granted_to(self, author: NodeKey) -> Sequence[Act]:
-        """The held grants to *author* in the order in which they came."""
+        """Return the stored grants to *author* in arrival order."""
         return self._to.get(author, ())
 
     def held_by(self, author: NodeKey) -> list[tuple[Act, Authority]]:
-        """The grants to *author* with what they pass on, by bytes alone."""
+        """Return the grants to *author*, valid or not, with the authority they confer."""
         return [(act, act.passes) for act in self._to.get(author, ()) if act.passes is not None]
 
     def above(self, author: NodeKey) -> Mapping[bytes, int]:
-        """The leaves before a held grant to *author*: the least rank of what these let it make."""
+        """Map each ancestor of a grant to *author* to the lowest rank of such a grant."""
         return self._above.get(author, {})
 
     def ranks_of(self, author: NodeKey) -> list[int]:
-        """The ranks that acts of *author* may have, by bytes alone, ascending."""
+        """Return the ranks that entries of *author* can have, ascending, ignoring validity."""
         ranks = self._ranks.get(author, set())
         if author in self.roots:
             return sorted({0, *ranks})
         return sorted({ROTATION_RANK, 0, *ranks} if self.is_root(author) else ranks)
 
     def cuts(self) -> list[Act]:
-        """The revocations and seals that count, in the order in which they came."""
+        """Return the valid revocations and seals in arrival order."""
         return [act for act in self._cuts if act.counts]
 
     def made_by(self, grant_id: bytes) -> Sequence[Act]:
-        """The held grants, pins and cuts that cite this grant."""
+        """Return the stored grants, pins and cuts that cite this grant."""
         return self._made.get(grant_id, ())
 
     def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[Act]]]:
-        """The join keys to which *author* gave the right to join, sorted, with those grants."""
+        """Return the join keys that *author* invited, sorted, each with its grants."""
         return sorted(self._invited.get(author, {}).items())
 
     def invitations(self, author: NodeKey, audience: NodeKey) -> Sequence[Act]:
-        """The grants by which *author* gave one join key, of `invited_by`, the right to join."""
+        """Return the grants with which *author* invited one join key."""
         return self._invited[author][audience]
 
     def audiences(self) -> tuple[NodeKey, ...]:
-        """Everybody to whom a held grant is, sorted."""
+        """Return the audiences of all stored grants, sorted."""
         return tuple(sorted(self._to))
 
     def standing(self, author: NodeKey, leaf: bytes) -> Authority | Reason:
-        """The authority that *author* has by *leaf*, by bytes alone, or why there is none."""
+        """Return the authority of *author* under *leaf*, ignoring validity, or why it has none."""
         if not leaf:
             if not self.is_root(author):
                 return Reason.NOT_A_ROOT
@@ -253,7 +251,7 @@ class Links:
 
     @property
     def needs_quorum(self) -> bool:
-        """Whether one root key alone has no rank."""
+        """Whether a single root key is insufficient for rank 0."""
         return self.genesis is not None and self.genesis.m > 1
 
     def _stand(self, act: Act) -> None:

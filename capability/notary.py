@@ -1,9 +1,9 @@
 """
-How a replica reads entries and checks signatures: each for itself, unless it is told otherwise.
+The replaceable entry decoder and signature verifier of a replica.
 
-A node reads and verifies everything that it is sent, with libsodium. A simulator hands all its
-hosts one notary that does each entry, and each body, once for all of them, and may have a declared
-stand-in for the signatures. Nobody else has a reason to.
+A real node decodes and verifies everything that it receives, using libsodium. The simulator gives
+all its hosts one shared verifier, which processes each entry and body only once and may use fake
+signatures. There is no other reason to replace it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from crdt.classes import frozen
 
 
 def data_of(entry: Entry) -> Data | None:
-    """The body of a data entry, None when it is of another kind or malformed: held and inert."""
+    """Return a data entry's body; None for a malformed body or another kind of entry."""
     if entry.header.kind != KIND_DATA:
         return None
     try:
@@ -31,9 +31,10 @@ def data_of(entry: Entry) -> Data | None:
 @frozen
 class Notary:
     """
-    *read* raises FormError; *verify* is whether a signature is by a key, and never raises.
+    The functions with which a replica decodes and verifies entries.
 
-    *data* is `data_of`, or what gives the same.
+    *read* raises FormError. *verify* returns whether a signature is valid and never raises. *data*
+    is `data_of` or an equivalent.
     """
 
     read: Callable[[bytes], Entry] = decode_entry
@@ -45,5 +46,5 @@ class Notary:
         verify_entry(entry, mesh_id, by=self.verify)
 
 
-#: The notary of every node.
+#: The verifier that real nodes use.
 ED25519: Final = Notary()

@@ -1,8 +1,8 @@
 """
-The operations that a data entry carries, as values; their bytes are `capability.data_body`'s.
+The operations in a data entry, as values. `capability.data_body` encodes them.
 
-A cell is (node, ns, name, type of op): the type comes with the op, so no schema can change what
-the fold of an entry is.
+A cell is identified by (node, ns, name, op type). Because the type is part of the op, no schema
+change can alter the effect of an entry.
 
 Source: docs/internals/formats/log.md §Operations.
 """
@@ -73,14 +73,14 @@ OP_RESULT: Final = 11
 OP_EMIT: Final = 12
 OP_ATTEST: Final = 13
 
-#: Ops that keep the time at which they were made, and ops that are stamped at sealing.
+#: Ops that keep the time at which they were made. The others get their timestamp at signing.
 LOOSE: Final = frozenset({OP_REGISTER, OP_MULTI_VALUE, OP_ADD, OP_REMOVE, OP_INCREMENT, OP_APPEND})
 STRICT: Final = frozenset({OP_CREATE, OP_MOVE, OP_CLAIM, OP_RELEASE, OP_RESULT, OP_ATTEST})
 
-#: Ops on the course of a task.
+#: Ops that change a task's state.
 COURSE: Final = frozenset({OP_CLAIM, OP_RELEASE, OP_RESULT})
 
-#: Namespaces; each asks for a permission of its own.
+#: Namespaces; each requires its own permission.
 NS_PLAIN: Final = 0
 NS_WORK: Final = 1
 NS_COMMENT: Final = 2
@@ -89,7 +89,7 @@ NS_APPROVAL: Final = 4
 NS_SELF: Final = 5
 NS_CONFIG: Final = 6
 
-#: How claims on a Worknode are decided: by everybody alone, or by a consensus group.
+#: How claims on a Worknode are decided: by each node locally, or by a consensus group.
 MODE_AP: Final = 0
 MODE_CONSENSUS: Final = 1
 
@@ -99,7 +99,7 @@ WireDot: TypeAlias = tuple[int, int]
 
 @frozen
 class Create:
-    """Birth of the op's node; its id is the hash of *parent*, *key_class* and *key*."""
+    """Creates the op's node, whose id is the hash of *parent*, *key_class* and *key*."""
 
     parent: WorknodeId
     key_class: int
@@ -112,7 +112,7 @@ class Create:
 
 @frozen
 class Move:
-    """The op's node goes below *parent* (the trash: archived), at *pos* among its siblings."""
+    """Moves the op's node to position *pos* under *parent*. Moving to the trash archives it."""
 
     parent: WorknodeId
     pos: bytes
@@ -120,7 +120,7 @@ class Move:
 
 @frozen
 class Register:
-    """Sets a field; of several writes the greatest in the order of the format shows."""
+    """Sets a field. Of several writes, the last in the format's total order wins."""
 
     ns: int
     name: str
@@ -129,7 +129,7 @@ class Register:
 
 @frozen
 class MultiValue:
-    """Sets a field of which concurrent values all show; *kills* are those that were seen."""
+    """Sets a field that keeps all concurrent values, replacing the values *kills*."""
 
     ns: int
     name: str
@@ -139,7 +139,7 @@ class MultiValue:
 
 @frozen
 class SetAdd:
-    """Puts *value* into a set; *kills* are the earlier adds of it that were seen."""
+    """Adds *value* to a set, replacing *kills*, the earlier adds that the author saw."""
 
     ns: int
     name: str
@@ -149,7 +149,7 @@ class SetAdd:
 
 @frozen
 class SetRemove:
-    """Takes out what the adds *kills* put in, and nothing that was not seen."""
+    """Removes the adds *kills* from a set. Adds that the author has not seen survive."""
 
     ns: int
     name: str
@@ -167,7 +167,7 @@ class Increment:
 
 @frozen
 class Append:
-    """Puts *value* at the end of a log."""
+    """Appends *value* to a log."""
 
     ns: int
     name: str
@@ -176,7 +176,7 @@ class Append:
 
 @frozen
 class EmitEvent:
-    """An event of the application; it changes no field."""
+    """Emits an application event without changing any field."""
 
     type: str
     value: Value
@@ -185,9 +185,9 @@ class EmitEvent:
 @frozen
 class Claim:
     """
-    Its author's session works on the op's node from now on, as attempt number *attempt*.
+    Claims the op's node for the author's session, as attempt number *attempt*.
 
-    *lease_ms* is the silence after which others are offered the task; 0: never.
+    After *lease_ms* without a heartbeat the task is offered to others; 0 means never.
     """
 
     attempt: int
@@ -196,14 +196,14 @@ class Claim:
 
 @frozen
 class Release:
-    """Gives the claims *kills* back."""
+    """Releases the claims *kills*."""
 
     kills: tuple[WireDot, ...]
 
 
 @frozen
 class Result:
-    """What the author's claim with this number came to; *value* is empty or a short account."""
+    """Records the outcome of the author's attempt; *value* is empty or a short result."""
 
     attempt: int
     ok: bool
@@ -212,7 +212,7 @@ class Result:
 
 @frozen
 class Reserved:
-    """An op that a later version gives its meaning: attest (verdict, value). Its form is frozen."""
+    """The op attest (verdict, value), reserved for a later version. Its format is frozen."""
 
     code: int
     fields: tuple[Value, ...]
@@ -238,9 +238,9 @@ Payload: TypeAlias = (
 @frozen
 class Op:
     """
-    One well-formed operation; names are resolved, dots are still those of the wire.
+    A well-formed operation with resolved names. Its dots are still in wire form.
 
-    Its stamp is the entry's hlc − *age*; an age greater than that hlc makes it inert.
+    Its timestamp is the entry's hlc − *age*. An age greater than that hlc gives it no effect.
     """
 
     code: int

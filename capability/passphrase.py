@@ -1,11 +1,11 @@
 """
-Files that are sealed with a passphrase: nobody reads or changes them without it.
+Authenticated file encryption with a passphrase.
 
-    SEALED ‖ salt b16 ‖ chunks, each of 1 MiB or, the last, of less
+    SEALED ‖ salt b16 ‖ chunks of 1 MiB (the last may be shorter)
 
-The key is Argon2id of the passphrase and the salt, with 64 MiB of memory and three passes. A chunk
-is XChaCha20-Poly1305 under its number and whether it is the last, so that none can be left out, put
-elsewhere or be missing at the end.
+The key is derived from the passphrase and salt by Argon2id, with 64 MiB of memory and three passes.
+Each chunk is encrypted with XChaCha20-Poly1305. Its nonce contains its number and whether it is the
+last, so omitted, reordered and truncated chunks are detected.
 """
 
 from __future__ import annotations
@@ -31,13 +31,14 @@ CHUNK_BYTES: Final = 1024 * 1024
 _KEY_BYTES: Final = 32
 _TAG_BYTES: Final = 16
 _NONCE_BYTES: Final = 24
-#: libsodium's "interactive" memory with a pass more: 0.2 s for each guess. Source: RFC 9106, §4.
+#: libsodium's "interactive" memory limit with one more pass: 0.2 s per guess.
+#: Source: RFC 9106, §4.
 _PASSES: Final = 3
 _MEMORY_BYTES: Final = 64 * 1024 * 1024
 
 
 class WrongPassphrase(CapabilityError):
-    """It does not open the file, or the file is not the one that was written."""
+    """The passphrase is wrong, or the file was modified."""
 
 
 def _key(passphrase: bytes, salt: bytes) -> bytes:
@@ -52,7 +53,7 @@ def _nonce(number: int, *, is_last: bool) -> bytes:
 
 
 def sealed(source: BinaryIO, passphrase: bytes, *, salt: bytes) -> Iterator[bytes]:
-    """The sealed file of all that *source* still has; *salt* is random and used once."""
+    """Yield the rest of *source*, encrypted. *salt* must be random and used only once."""
     key = _key(passphrase, salt)
     yield SEALED + salt
     number, chunk = 0, source.read(CHUNK_BYTES)
@@ -67,14 +68,14 @@ def sealed(source: BinaryIO, passphrase: bytes, *, salt: bytes) -> Iterator[byte
 
 def opened(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
     """
-    What was sealed.
+    Yield the decrypted contents of *source*.
 
     Raises:
-        WrongPassphrase: With the first chunk that does not open. Nothing before it is believed.
+        WrongPassphrase: A chunk failed to decrypt. Discard the chunks yielded before it.
     """
     head = source.read(len(SEALED) + SALT_BYTES)
     if len(head) < len(SEALED) + SALT_BYTES or not head.startswith(SEALED):
-        raise WrongPassphrase("it is not sealed")
+        raise WrongPassphrase("it is not encrypted")
     key = _key(passphrase, head[len(SEALED) :])
     number, chunk = 0, source.read(CHUNK_BYTES + _TAG_BYTES)
     while True:
@@ -83,7 +84,9 @@ def opened(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
         try:
             yield crypto_aead_xchacha20poly1305_ietf_decrypt(chunk, SEALED, nonce, key)
         except (CryptoError, ValueError) as error:
-            what = "another passphrase, or damaged" if number == 0 else "damaged"
+            what = (
+                "another passphrase was used, or it is damaged" if number == 0 else "it is damaged"
+            )
             raise WrongPassphrase(what) from error
         if not following:
             return

@@ -1,8 +1,8 @@
 """
-Permission bits: what a grant allows, as plain integers so that attenuation is one AND.
+Permission bits, as plain integers so that checking attenuation takes one AND.
 
-No bit implies another. `child & ~parent == 0` is the whole test, and it stays one because there
-is no "administrator may do everything".
+No bit implies another, and there is no all-powerful administrator bit, so `child & ~parent == 0` is
+the complete check.
 
 Source: docs/internals/formats/log.md §Permissions.
 """
@@ -25,9 +25,9 @@ ADMIN: Final = 1024
 ARCHIVE: Final = 2048
 OWN: Final = 4096
 
-#: Every bit that this version defines; a grant may carry others, which mean nothing here.
+#: Every bit that this version defines. A grant may carry others, which are ignored.
 ALL: Final = 8191
-#: What an invitation gives when nothing else is asked for.
+#: The default permissions of an invitation.
 MEMBER: Final = READ | COMMENT | WRITE | CREATE | CLAIM | DELEGATE | ARCHIVE | OWN
 
 _NAMES: Final = (
@@ -48,26 +48,26 @@ _NAMES: Final = (
 
 
 def names(perms: int) -> tuple[str, ...]:
-    """The names of the bits in *perms*, lowest bit first; bits of a later version are left out."""
+    """Return the names of the known bits in *perms*, lowest first."""
     return tuple(name for bit, name in enumerate(_NAMES) if perms >> bit & 1)
 
 
 def parse(words: str) -> int:
     """
-    The bits that *words* ("read, write" or "READ WRITE") name.
+    Parse permission names, such as "read, write" or "READ WRITE", into bits.
 
     Raises:
-        ValueError: A word names no permission; the message lists those that exist.
+        ValueError: A name is unknown. The message lists the valid names.
     """
     perms = 0
     for word in words.replace(",", " ").split():
         if word.upper() not in _NAMES:
             known = ", ".join(name.lower() for name in _NAMES)
-            raise ValueError(f"{word!r} is no permission; there are: {known}")
+            raise ValueError(f"unknown permission {word!r}; choose from: {known}")
         perms |= 1 << _NAMES.index(word.upper())
     return perms
 
 
 def attenuates(child: int, parent: int) -> bool:
-    """Whether *child* allows nothing that *parent* does not; unknown bits count as bits."""
+    """Whether *child* is a subset of *parent*, including unknown bits."""
     return child & ~parent == 0

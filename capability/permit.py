@@ -1,10 +1,10 @@
 """
-Permits: what a majority of named voters has signed, so that everybody can check it off line.
+Permits: quorum certificates for exclusive claims, which any node can verify offline.
 
-A task that is to be held by one agent at a time names its voters when it is created, with a lot
-that is drawn for it, so that a permit is good for no other task. Who is to hold it next is decided
-among them, and each signs the outcome. Its index is the place of the decision among all that these
-voters have made, and the number of the attempt.
+An exclusive task names its voters when it is created, together with a random *lot* that ties each
+permit to this one task. The voters decide who holds the task next, and each signs the outcome. A
+permit's index is the decision's position among all decisions of these voters, and also the attempt
+number.
 
 Source: docs/internals/formats/log.md §Permits.
 """
@@ -29,21 +29,21 @@ from capability.ids import DOMAIN_PERMIT, WORKNODE_BYTES, NodeKey
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES, verify
 from crdt.classes import frozen
 
-#: Voters of one group. Raft's majorities grow with them, and so do the waits.
+#: Voters per group. Larger groups need larger Raft majorities and take longer to decide.
 VOTERS_MAX: Final = 7
-#: Permits that were checked and are remembered. A guess: those of the tasks that are looked at.
+#: Size of the cache of verified permits; an estimate of the number of tasks in use.
 _CHECKED_MAX: Final = 4_096
 
 
 @frozen
 class Voters:
-    """Who decides about one task."""
+    """The voters of one task."""
 
     lot: bytes
     keys: tuple[NodeKey, ...]
 
     def have_signed(self, signed: bytes, signatures: tuple[tuple[NodeKey, bytes], ...]) -> bool:
-        """Whether more than half of them did. Cost: 55 µs for each signature that can matter."""
+        """Whether a majority has signed *signed*. Cost: 55 µs per relevant signature."""
         needed = len(self.keys) // 2 + 1
         own = [one for one in signatures if one[0] in self.keys]
         for left, (key, signature) in zip(range(len(own), 0, -1), own, strict=True):
@@ -53,16 +53,16 @@ class Voters:
         return needed == 0
 
     def encode(self) -> bytes:
-        """As the task's own field holds it."""
+        """Return the bytes stored in the task's field."""
         return self.lot + b"".join(self.keys)
 
     @classmethod
     def decode(cls, data: bytes) -> Voters:
         """
-        Read what `encode` wrote.
+        Decode the output of `encode`.
 
         Raises:
-            FormError: It has another form, or names nobody, too many or one twice.
+            FormError: It is malformed, or names no voter, too many, or one twice.
         """
         count, rest = divmod(len(data) - WORKNODE_BYTES, PUBLIC_BYTES)
         if rest or not 1 <= count <= VOTERS_MAX:
@@ -77,24 +77,24 @@ class Voters:
 
 @frozen
 class Permit:
-    """The signatures under one decision."""
+    """The voters' signatures for one decision."""
 
     index: int
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """As the task's own field holds it."""
+        """Return the bytes stored in the task's field."""
         return close_body((self.index, self.signatures), "permit")
 
     @classmethod
     def decode(cls, data: bytes) -> Permit:
-        """Read what `encode` wrote. Raises FormError."""
+        """Decode the output of `encode`. Raises FormError."""
         index, pairs = open_body(data, 2, "permit")
         return cls(unsigned(index, "permit index", least=1), read_signatures(pairs))
 
 
 def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
-    """Keys and their signatures under one decision. Raises FormError."""
+    """Decode the (key, signature) pairs of one decision. Raises FormError."""
     signatures = []
     for pair in array(pairs, "permit signatures", least=1, most=VOTERS_MAX):
         key, signature = record(pair, 2, "permit signature")
@@ -109,16 +109,16 @@ def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
 
 
 def statement(lot: bytes, holder: NodeKey, session: bytes, index: int) -> bytes:
-    """What each voter signs: *session* of node *holder* has the task from decision *index* on."""
+    """Return the bytes that voters sign: decision *index* gives the task to *session*."""
     return DOMAIN_PERMIT + lot + holder + session + index.to_bytes(8, "big")
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
 def allowed(voters: bytes, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
     """
-    The index of a permit that a majority has signed for *holder*; None if it is none. Never raises.
+    Return the index of a permit that a majority signed for *holder*, or None if invalid.
 
-    Cost: 55 µs for each signature, once.
+    Never raises. Cost: 55 µs per signature, then cached.
     """
     try:
         group, found = Voters.decode(voters), Permit.decode(permit)

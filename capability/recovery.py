@@ -1,5 +1,5 @@
 """
-The recovery code: what a founder writes on paper, and the key that is made of it.
+The recovery code, which the founder writes down, and the key derived from it.
 
     code  base32 (lower case, in groups of four) of secret b16 ‖ 4 check bytes
 
@@ -24,7 +24,7 @@ _GROUP: Final = 4
 
 
 def recovery_code(secret: bytes) -> str:
-    """The text for *secret*, 16 random bytes."""
+    """Return the code for *secret*, which is 16 random bytes."""
     assert len(secret) == SECRET_BYTES
     text = base64.b32encode(secret + _check(secret)).decode().lower()
     return "-".join(text[at : at + _GROUP] for at in range(0, len(text), _GROUP))
@@ -32,10 +32,10 @@ def recovery_code(secret: bytes) -> str:
 
 def recovery_key(code: str) -> SeedSigner:
     """
-    The key that a code stands for; blanks, hyphens and capitals do not matter.
+    Derive the key from a code, ignoring whitespace, hyphens and case.
 
     Raises:
-        TicketError: It is mistyped.
+        TicketError: The code is mistyped.
     """
     letters = "".join(code.split()).replace("-", "").upper()
     try:
@@ -44,12 +44,12 @@ def recovery_key(code: str) -> SeedSigner:
         data = b""
     secret, check = data[:SECRET_BYTES], data[SECRET_BYTES:]
     if len(secret) != SECRET_BYTES or check != _check(secret):
-        raise TicketError("the recovery code is mistyped; look at each group of four again")
+        raise TicketError("the recovery code is mistyped; check each group of four characters")
     return SeedSigner(digest(DOMAIN_RECOVERY_CODE, secret))
 
 
 def recovery_of(public: bytes) -> bytes:
-    """What a genesis says of the recovery key."""
+    """Return the commitment to the recovery key that a genesis stores."""
     return digest(DOMAIN_RECOVERY, public)
 
 

@@ -1,12 +1,12 @@
 """
-Judging anew, after a fork is settled in another way or a cut binds: what rests on it, no more.
+Incremental revalidation after a fork's resolution or a binding cut has changed.
 
-Work goes by rank. What a fork settles at a rank, pins and grants of lesser rank have settled, and
-what changes at a rank bears on greater ranks only: so each act is judged once, and whatever it
-rests on has been judged before it.
+Work proceeds by rank. At each rank, a fork is resolved by pins and grants of lower rank, and a
+change affects only higher ranks. So each authority entry is validated once, after everything that
+it depends on.
 
-Source: docs/internals/formats/log.md, rules 9 and 11; that judging everything in the order of
-rank gives the same is a property in tests/capability/test_rejudging.py.
+Source: docs/internals/formats/log.md, rules 9 and 11. A property test in
+    tests/capability/test_rejudging.py compares the result with a full validation in rank order.
 """
 
 from __future__ import annotations
@@ -27,26 +27,26 @@ __all__ = ["Anew", "find_ends"]
 
 @define
 class Anew:
-    """One such judgement; the ledger makes one when forks were touched and asks it once."""
+    """One revalidation pass. The ledger creates one per change and runs it once."""
 
     judging: Judging
     forked: Iterable[LaneKey]
-    #: Grants of which the verdict is another one.
+    #: Grants whose verdict changed.
     leaves: set[bytes] = field(factory=set)
-    #: Forks of which pins or grants have changed.
+    #: Forked lanes whose pins or grants changed.
     touched: set[LaneKey] = field(factory=set)
-    #: Authors whose logs a rotation lets count further, or less far, than before.
+    #: Authors whose cutoff was moved by a rotation.
     turned: tuple[NodeKey, ...] = ()
-    #: (rank, whether it is an act, its id or lane): forks of a rank come before its acts.
+    #: A heap of (rank, is an entry, entry id or lane); within a rank, forks come before entries.
     _due: list[tuple[int, bool, bytes | LaneKey]] = field(factory=list)
     _known: set[tuple[int, bytes | LaneKey]] = field(factory=set)
 
     def run(self, keys: Iterable[LaneKey], acts: Iterable[Act]) -> None:
         """
-        Judge what rests on these forks, and *acts*, which were judged before they were settled.
+        Revalidate the dependents of these forks, and *acts*, which were validated too early.
 
-        And what is made under grants that were cut, or are not any more, since the last time. Cost:
-        O(acts beyond a fork that it settles anew + those of cut grants + what rests on these).
+        Also revalidates the entries under grants whose cuts have changed since the last pass. Cost:
+        O(entries after a re-resolved fork + entries under those grants + their dependents).
         """
         self._turn()
         self._recut()
@@ -70,10 +70,10 @@ class Anew:
             heappush(self._due, (rank, isinstance(what, bytes), what))
 
     def _touch(self, key: LaneKey, *, above: int) -> None:
-        """Let a fork be settled anew for whatever ranks beyond *above*."""
+        """Schedule a fork to be resolved again for the ranks above *above*."""
         self.touched.add(key)
         self.judging.forget_beyond(key, above)
-        # How far a cut reaches beyond a fork depends on the branch that stands.
+        # How far a cut extends past a fork depends on the selected branch.
         for act in self.judging.cut_of(key[0]):
             if act.passes is not None and act.passes.rank > above:
                 self._judge_under(act)
@@ -100,7 +100,7 @@ class Anew:
                 self._touch(key, above=act.rank)
 
     def _turn(self) -> None:
-        """Judge all that root keys have made, if another rotation holds than before."""
+        """Revalidate all entries of the root keys if the effective rotation has changed."""
         judging = self.judging
         if not judging.rotation.taken():
             return
@@ -119,7 +119,7 @@ class Anew:
                 judging.ends.refresh(root, log, 1, log.height)
 
     def _recut(self) -> None:
-        """Judge what is made under grants that other cuts bind now, and under those below them."""
+        """Revalidate the entries under grants whose cuts changed, and their descendants."""
         acts = self.judging.links.acts
         queue = [acts[target] for target in sorted(self.judging.cuts.taken())]
         for act in queue:
@@ -129,7 +129,7 @@ class Anew:
             queue += [b for b in self.judging.links.made_by(act.id) if b.passes is not None]
 
     def _judge_under(self, grant: Act) -> None:
-        """All that cites this grant."""
+        """Schedule every entry that cites this grant."""
         self.leaves.add(grant.id)
         for below in self.judging.links.made_by(grant.id):
             self._push(below.rank, below.id)
@@ -139,7 +139,7 @@ class Anew:
             self._touch(key, above=rank)
 
     def _resettled(self, key: LaneKey, rank: int) -> Iterator[Act]:
-        """The acts of this rank beyond the fork that may count now and did not, or the reverse."""
+        """Yield the entries of this rank after the fork whose validity may have changed."""
         judging = self.judging
         lane = judging.lanes[key]
         fork_seq = lane.fork_seq
@@ -160,7 +160,7 @@ class Anew:
     def _between(
         self, key: LaneKey, lane: Lane, was: Choice, now: Choice, rank: int
     ) -> Iterator[bytes]:
-        """Ids on either path that only one of the two choices reaches. Cost: O(these + branch)."""
+        """Yield the ids that only one of the two resolutions reaches. Cost: O(ids + branch)."""
         assert lane.fork_seq is not None
         common = _common(lane, was, now, lane.fork_seq - 1)
         low, high = common, 0
@@ -178,10 +178,11 @@ def find_ends(
     judging: Judging, leaves: Iterable[bytes], settled: Iterable[LaneKey]
 ) -> dict[LaneKey, tuple[int, int]]:
     """
-    The data lanes that end elsewhere, now that something else is known of these grants.
+    Return the data lanes whose end moved because these grants changed.
 
-    With the seqs of the sooner and the later end: what else stands there counts as before. Also
-    lanes of which entries were adopted, or that have adopted ones and are *settled* anew.
+    Each comes with the seqs of the earlier and the later end; entries outside that range keep their
+    verdict. Also includes lanes with newly adopted entries, and lanes with adopted entries whose
+    fork was *settled* again.
     """
     by_author: dict[NodeKey, dict[bytes, bool | None]] = {}
     for act in map(judging.links.acts.__getitem__, leaves):
@@ -204,14 +205,14 @@ def find_ends(
             low, high = judging.adoptions.span(author)
             judging.ends.refresh(author, lane, low + 1, high)
             judging.reaches.clear()
-            # It may end anywhere from the first of them on.
+            # The lane may now end anywhere from the first adopted entry on.
             low = min(low, found.get((author, LANE_DATA), (low, 0))[0])
             found[author, LANE_DATA] = low, lane.height
     return found
 
 
 def _common(lane: Lane, was: Choice, now: Choice, below: int) -> int:
-    """A seq up to which the two paths are one; *below* the fork they are in any case."""
+    """Return a seq up to which both paths agree; they always do *below* the fork."""
     one, two = was.path, now.path
     if one is None or two is None:
         return below

@@ -69,9 +69,9 @@ __all__ = [
 @frozen
 class Cut:
     """
-    A revocation or a seal, by the entry's kind: what counts of *target*'s acts, and nothing after.
+    A revocation or seal, depending on the entry's kind: the cutoffs for the grant *target*.
 
-    *rows* stand beside those of the pins *base_pins*; an author that neither names is cut at 0.
+    *rows* supplement the rows of the pins *base_pins*. An author named in neither is cut off at 0.
     """
 
     target: bytes
@@ -103,13 +103,13 @@ def _cut(value: tuple[Value, ...]) -> Cut:
 
 
 def decode_cut(body: bytes) -> Cut:
-    """Read the body of kind 2 (revoke) or 4 (seal)."""
+    """Decode a body of kind 2 (revoke) or 4 (seal)."""
     return _cut(open_body(body, 5, "cut"))
 
 
 @frozen
 class Adoption:
-    """Entries first_seq to last_seq of *author*'s data lane, on the branch that *tip* ends."""
+    """Entries first_seq to last_seq of *author*'s data lane, on the branch ending at *tip*."""
 
     author: NodeKey
     first_seq: int
@@ -119,7 +119,7 @@ class Adoption:
 
 @frozen
 class Adopt:
-    """Ranges whose ops the adopter's own chain authorises anew; ascending by (author, first)."""
+    """Ranges to validate under the adopter's chain, ascending by (author, first_seq)."""
 
     ranges: tuple[Adoption, ...]
 
@@ -147,7 +147,7 @@ def _adopt(value: Value) -> Adopt:
 
 
 def decode_adopt(body: bytes) -> Adopt:
-    """Read the body of kind 5."""
+    """Decode a body of kind 5."""
     return _adopt(open_body(body, None, "adopt"))
 
 
@@ -177,7 +177,7 @@ def _rotate(value: tuple[Value, ...]) -> Rotate:
 
 
 def decode_rotate(body: bytes) -> Rotate:
-    """Read the body of kind 6."""
+    """Decode a body of kind 6."""
     return _rotate(open_body(body, 4, "rotate"))
 
 
@@ -192,13 +192,13 @@ class Rules:
 
 
 def decode_rules(body: bytes) -> Rules:
-    """Read the body of kind 7."""
+    """Decode a body of kind 7."""
     return Rules(unsigned(open_body(body, 1, "rules")[0], "rules version"))
 
 
 @frozen
 class Quorum:
-    """An authority act that several roots sign; with m > 1 it alone has rank 0."""
+    """An authority entry signed by several root keys. If m > 1, only these have rank 0."""
 
     inner_kind: int
     inner_body: bytes
@@ -231,13 +231,13 @@ def _quorum(value: tuple[Value, ...]) -> Quorum:
 
 
 def decode_quorum(body: bytes) -> Quorum:
-    """Read the body of kind 8; the inner body is not looked into."""
+    """Decode a body of kind 8, leaving the inner body undecoded."""
     return _quorum(open_body(body, 3, "quorum"))
 
 
 @frozen
 class Checkpoint:
-    """A state that the issuer vouches for at the tips *rows*, folded by version *fold*."""
+    """A state that the issuer vouches for at the tips *rows*, computed by version *fold*."""
 
     rows: tuple[PinRow, ...]
     state_hash: bytes
@@ -258,7 +258,7 @@ def _checkpoint(value: tuple[Value, ...]) -> Checkpoint:
 
 
 def decode_checkpoint(body: bytes) -> Checkpoint:
-    """Read the body of kind 9."""
+    """Decode a body of kind 9."""
     return _checkpoint(open_body(body, 3, "checkpoint"))
 
 
@@ -266,7 +266,7 @@ ReservedBody: TypeAlias = Cut | Adopt | Rotate | Rules | Quorum | Checkpoint
 
 
 def decode_reserved(kind: int, body: bytes) -> ReservedBody:
-    """Read a body of any of the kinds of this module. Raises FormError for another kind, too."""
+    """Decode a body of any kind in this module. Raises FormError, also for other kinds."""
     decode = _DECODERS.get(kind)
     if decode is None:
         raise FormError(f"kind {kind} has no reserved body")

@@ -1,9 +1,9 @@
 """
-Successions: who decides about a task after the voters that it names, as these have signed.
+Successions: signed handovers of a task from one group of voters to the next.
 
-Voters leave, or move to other machines. More than half of those who decide about a task sign that
-others do from now on, and let nobody have it any more. It gets another lot by that, so that the
-same voters may come back later, and the decisions of its new voters count on from theirs.
+Voters leave or move to other machines. A majority of a task's voters then signs a handover to new
+voters, and issues no further permits. The handover gives the task a new lot, so the same voters can
+return later. The new voters continue the numbering of decisions.
 
 Source: docs/internals/formats/log.md §Permits.
 """
@@ -21,27 +21,27 @@ from capability.keys import PUBLIC_BYTES
 from capability.permit import VOTERS_MAX, Voters, allowed, read_signatures
 from crdt.classes import frozen
 
-#: How often the voters of one task can change; later they stay.
+#: How often the voters of one task can change. Later successions are ignored.
 SUCCESSIONS_MAX: Final = 64
-#: Tasks whose voters are remembered after a look. A guess: those that are looked at.
+#: Size of the cache of tasks' voters; an estimate of the number of tasks in use.
 _SEATS_MAX: Final = 4_096
 
 
 @frozen
 class Succession:
-    """Decision *index* about a task: *keys* decide about it from then on."""
+    """Decision *index* about a task, which makes *keys* its voters."""
 
     index: int
     keys: tuple[NodeKey, ...]
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """As the task's own field holds it."""
+        """Return the bytes stored in the task's field."""
         return close_body((self.index, self.keys, self.signatures), "succession")
 
     @classmethod
     def decode(cls, data: bytes) -> Succession:
-        """Read what `encode` wrote. Raises FormError."""
+        """Decode the output of `encode`. Raises FormError."""
         index, keys, pairs = open_body(data, 3, "succession")
         return cls(
             unsigned(index, "succession index", least=1),
@@ -51,7 +51,7 @@ class Succession:
 
 
 def read_voters(value: Value) -> tuple[NodeKey, ...]:
-    """The keys of a group of voters. Raises FormError."""
+    """Decode the keys of a group of voters. Raises FormError."""
     listed = array(value, "voters", least=1, most=VOTERS_MAX)
     keys = tuple(NodeKey(fixed(key, PUBLIC_BYTES, "voter")) for key in listed)
     ascending(keys, "voters")
@@ -59,7 +59,7 @@ def read_voters(value: Value) -> tuple[NodeKey, ...]:
 
 
 def statement(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
-    """What each voter signs: *keys* decide about the task of this *lot* after decision *index*."""
+    """Return the bytes that voters sign: *keys* take over *lot* after decision *index*."""
     return DOMAIN_SUCCESSION + _change(lot, index, keys)
 
 
@@ -69,26 +69,26 @@ def _change(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
 
 @frozen
 class Seat:
-    """Who decides about a task, and how many decisions there may have been before theirs."""
+    """One group of a task's voters, and the highest decision index of its predecessors."""
 
     voters: bytes
     base: int = 0
 
     @property
     def lot(self) -> bytes:
-        """By which they know the task."""
+        """The id under which these voters know the task."""
         return self.voters[:WORKNODE_BYTES]
 
     @property
     def keys(self) -> tuple[NodeKey, ...]:
-        """Whose they are; none if nobody was named in the right form."""
+        """The voters' keys; empty if the task's list of voters is malformed."""
         try:
             return Voters.decode(self.voters).keys
         except FormError:
             return ()
 
     def allows(self, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
-        """The number of the attempt that they let *holder* make; None if they have not."""
+        """Return the attempt number that *permit* grants *holder*, or None if it is invalid."""
         index = allowed(self.voters, permit, holder, session)
         return None if index is None else self.base + index
 
@@ -96,20 +96,20 @@ class Seat:
 @lru_cache(maxsize=_SEATS_MAX)
 def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
     """
-    All who have decided about a task, one after the other; the last ones do so now. Never raises.
+    Return a task's successive groups of voters, ending with the current one. Never raises.
 
     Args:
-        voters: Those whom it named when it was created.
-        successions: What stands beside them, whoever has written it.
+        voters: The voters named when the task was created.
+        successions: The stored successions, from any author.
 
-    Cost: 55 µs for each signature, once.
+    Cost: 55 µs per signature, then cached.
     """
     found, left = [Seat(voters)], {*successions}
     while left and len(found) <= SUCCESSIONS_MAX:
         signed = {data: seat for data in left if (seat := _next(found[-1], data)) is not None}
         if not signed:
             break
-        # Honest voters have signed one alone.
+        # Honest voters sign only one succession.
         data = min(signed)
         found.append(signed[data])
         left.remove(data)
@@ -117,7 +117,7 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 
 
 def _next(seat: Seat, data: bytes) -> Seat | None:
-    """Who follows those of *seat*, if *data* is their word for it."""
+    """Return the successors of *seat*, if *data* is a succession that it signed."""
     try:
         group, found = Voters.decode(seat.voters), Succession.decode(data)
     except FormError:

@@ -1,14 +1,13 @@
 """
-The ticket: one pasteable word that admits a new node to a mesh, and the proof that it is held.
+Tickets: the pasteable text that admits a new node, and the proof of possessing one.
 
-    text    "wnjoin" ‖ base32 (lower case, no padding) of value ‖ 4 check bytes
-    value   [1, mesh, inviter, grant, seed, exp_ms, [[host, port]…], name, [entry…]]
+    text   "wnjoin" ‖ base32 (lower case, no padding) of value ‖ 4 check bytes
+    value  [1, mesh, inviter, grant, seed, exp_ms, [[host, port]…], name, [entry…]]
 
-A ticket is a bearer secret: whoever has the seed may issue what the join grant allows. It carries
-the chain from the genesis to that grant, so that any member can admit the bearer, even one that
-has not heard of the grant. Nothing in it is believed before `verify_ticket` has checked it.
-
-No message and no repr here shows the seed.
+A ticket is a bearer secret: anyone with the seed can issue what the join grant allows. It carries
+the chain from the genesis to that grant, so any member can admit the bearer, even one that has not
+received the grant. Its contents are untrusted until `verify_ticket` has checked them. No message or
+repr in this module reveals the seed.
 
 Source: docs/internals/formats/log.md §Ticket.
 """
@@ -62,17 +61,17 @@ _CHECK_BYTES: Final = 4
 _HANDSHAKE_HASH_BYTES: Final = 32
 _TEXT_MAX: Final = len(TICKET_PREFIX) + (8 * (TICKET_BYTES_MAX + _CHECK_BYTES) + 4) // 5
 _FOREIGN: Final = re.compile(r"[^a-z2-7]")
-_AGAIN: Final = "paste the whole text that `mesh invite` printed"
-_ANEW: Final = "ask whoever invited you for a new one"
+_PASTE_AGAIN: Final = "paste the whole text that `mesh invite` printed"
+_ASK_FOR_NEW: Final = "ask your inviter for a new ticket"
 
 
 @frozen
 class Ticket:
     """
-    What an invitation hands over.
+    The contents of an invitation.
 
-    `exp_ms` and `addresses` are hints that nothing signs; what binds is in the join *grant*.
-    *chain* are encoded entries: genesis, the links of the *inviter*, the join grant.
+    `exp_ms` and `addresses` are unsigned hints; only the join *grant* is binding. *chain* holds
+    encoded entries: the genesis, the links of the *inviter*, and the join grant.
     """
 
     mesh: bytes
@@ -85,7 +84,7 @@ class Ticket:
     chain: tuple[bytes, ...] = field(repr=False)
 
     def encode(self) -> str:
-        """The text to hand over. Raises TicketError if a field is out of its bounds."""
+        """Return the ticket's text. Raises TicketError if a field exceeds its limit."""
         value = (
             _VERSION,
             self.mesh,
@@ -102,7 +101,7 @@ class Ticket:
         if len(data) > TICKET_BYTES_MAX:
             raise TicketError(
                 f"the ticket would have {len(data)} bytes, at most {TICKET_BYTES_MAX}; "
-                "invite from a member nearer to the root, or with fewer scopes"
+                "invite from a member closer to the founder, or with fewer scopes"
             )
         coded = base64.b32encode(data + digest(DOMAIN_TICKET, data, _CHECK_BYTES))
         return TICKET_PREFIX + coded.decode().rstrip("=").lower()
@@ -114,23 +113,21 @@ class Ticket:
 
 def decode_ticket(words: str) -> Ticket:
     """
-    Read a ticket; blanks, line breaks and capitals do not matter. Nothing is verified yet.
+    Decode a ticket without verifying it, ignoring whitespace and case.
 
     Raises:
-        TicketError: What is wrong with the text, and what to do.
+        TicketError: The text is invalid. The message says why and what to do.
     """
     data = _data(_letters(words))
     try:
         value = decode(data, size_max=TICKET_BYTES_MAX, depth_max=3)
     except CodecError:
-        raise TicketError(
-            f"the ticket's check digits are right, its inside is not; {_ANEW}"
-        ) from None
+        raise TicketError(f"the ticket's contents are invalid; {_ASK_FOR_NEW}") from None
     if not isinstance(value, tuple) or not value or type(value[0]) is not int:
-        raise TicketError(f"the ticket's check digits are right, its inside is not; {_ANEW}")
+        raise TicketError(f"the ticket's contents are invalid; {_ASK_FOR_NEW}")
     if value[0] != _VERSION:
         raise TicketError(
-            f"the ticket is of version {value[0]}, this program reads version {_VERSION}; "
+            f"the ticket has version {value[0]}, but this program reads version {_VERSION}; "
             "upgrade the older of the two programs"
         )
     return _ticket(value)
@@ -138,21 +135,23 @@ def decode_ticket(words: str) -> Ticket:
 
 def _letters(words: str) -> str:
     if len(words) > 2 * _TEXT_MAX:
-        raise TicketError(f"the ticket is too long: {len(words)} characters; {_AGAIN} and no more")
+        raise TicketError(
+            f"the ticket is too long: {len(words)} characters; {_PASTE_AGAIN} and no more"
+        )
     letters = "".join(words.split()).lower()
     if not letters:
-        raise TicketError(f"the ticket is empty; {_AGAIN}")
+        raise TicketError(f"the ticket is empty; {_PASTE_AGAIN}")
     if not letters.startswith(TICKET_PREFIX):
-        raise TicketError(f"this is no ticket, since it does not begin with wnjoin; {_AGAIN}")
+        raise TicketError(f"not a ticket: it does not begin with wnjoin; {_PASTE_AGAIN}")
     if len(letters) > _TEXT_MAX:
         raise TicketError(
-            f"the ticket is too long: {len(letters)} characters; {_AGAIN} and no more"
+            f"the ticket is too long: {len(letters)} characters; {_PASTE_AGAIN} and no more"
         )
     foreign = _FOREIGN.search(letters)
     if foreign is not None:
         raise TicketError(
             f"the ticket is mistyped: {foreign[0]!r} at character {foreign.start() + 1} never "
-            f"occurs in one (only a to z and 2 to 7); {_AGAIN}"
+            f"occurs in one (only a to z and 2 to 7); {_PASTE_AGAIN}"
         )
     return letters[len(TICKET_PREFIX) :]
 
@@ -161,12 +160,14 @@ def _data(letters: str) -> bytes:
     try:
         whole = base64.b32decode(letters.upper() + "=" * (-len(letters) % 8))
     except binascii.Error:
-        raise TicketError(f"the ticket is cut short or has a letter too many; {_AGAIN}") from None
+        raise TicketError(
+            f"the ticket is truncated or has an extra letter; {_PASTE_AGAIN}"
+        ) from None
     data, check = whole[:-_CHECK_BYTES], whole[-_CHECK_BYTES:]
-    # base32 leaves up to four bits over; a last letter that differs in them is mistyped, too.
+    # base32 leaves up to four spare bits. A last letter that differs in them is also a typo.
     spelled = base64.b32encode(whole).decode().rstrip("=").lower()
     if spelled != letters or check != digest(DOMAIN_TICKET, data, _CHECK_BYTES):
-        raise TicketError(f"the ticket is mistyped or cut short: its check digits differ; {_AGAIN}")
+        raise TicketError(f"the ticket is mistyped or truncated (wrong checksum); {_PASTE_AGAIN}")
     return data
 
 
@@ -174,9 +175,9 @@ def _ticket(value: tuple[Value, ...]) -> Ticket:
     try:
         return _fields(value)
     except FormError as error:
-        # The part after the colon may show the seed, and so may the traceback's first half.
+        # The text after the colon may contain the seed, and so may the chained traceback.
         what = str(error).split(":", 1)[0]
-        raise TicketError(f"the ticket's inside is not in order ({what}); {_ANEW}") from None
+        raise TicketError(f"the ticket's contents are invalid ({what}); {_ASK_FOR_NEW}") from None
 
 
 def _fields(value: tuple[Value, ...]) -> Ticket:
@@ -206,14 +207,14 @@ def _fields(value: tuple[Value, ...]) -> Ticket:
 @frozen
 class TicketFacts:
     """
-    What a verified ticket shows to be true, as far as its own bytes can: who issued what.
+    The facts that a verified ticket proves by itself: who issued what.
 
-    Whether a link has been revoked, or widens its parent, is for the ledger of whoever admits.
+    The admitting node's ledger decides whether a link was revoked or widens its parent.
 
     Attributes:
-        entries: The chain, decoded: genesis, links, join grant.
-        exp_ms: No member's grant may be issued at or after this instant.
-        uses: How many members the join key may admit; None if the grant does not say.
+        entries: The decoded chain: genesis, links, join grant.
+        exp_ms: No member grant may be issued at or after this time.
+        uses: How many members the join key may admit; None if unlimited.
     """
 
     genesis: Genesis
@@ -226,12 +227,12 @@ class TicketFacts:
 
 def verify_ticket(ticket: Ticket, *, by: Verify = verify) -> TicketFacts:
     """
-    Check that the ticket's chain leads from its mesh's genesis to a join grant for its seed.
+    Check that the ticket's chain leads from the genesis to a join grant for its seed.
 
-    Cost: 55 µs for each entry.
+    Cost: 55 µs per entry.
 
     Raises:
-        TicketError: The chain is of another mesh, has a gap, or does not end at this seed.
+        TicketError: The chain belongs to another mesh, has a gap, or does not end at this seed.
         SignatureRefused: An entry of the chain is not signed by its author.
     """
     try:
@@ -239,7 +240,7 @@ def verify_ticket(ticket: Ticket, *, by: Verify = verify) -> TicketFacts:
         genesis = _check_genesis(ticket, entries[0], by)
         grants = [decode_grant(entry.body) for entry in entries[1:]]
     except FormError:
-        raise TicketError(f"the ticket's chain is damaged; {_ANEW}") from None
+        raise TicketError(f"the ticket's chain is damaged; {_ASK_FOR_NEW}") from None
     _check_links(ticket, entries, grants, genesis, by)
     grant = grants[-1]
     before = _unsigned_or_none(grant.caveat(CAVEAT_ISSUE_BEFORE))
@@ -257,15 +258,19 @@ def _check_genesis(ticket: Ticket, first: Entry, by: Verify) -> Genesis:
     header = first.header
     in_place = header.seq == 1 and header.prev == ZERO_ID and header.leaf == b""
     if header.kind != KIND_GENESIS or not in_place or first.id != ticket.mesh:
-        raise TicketError(f"the ticket's chain does not begin with its mesh's genesis; {_ANEW}")
+        raise TicketError(
+            f"the ticket's chain does not begin with its mesh's genesis; {_ASK_FOR_NEW}"
+        )
     verify_entry(first, ticket.mesh, by=by)
     genesis = decode_genesis(first.body)
     if header.author not in genesis.roots:
-        raise TicketError(f"the ticket's mesh was not made by one of its root keys; {_ANEW}")
+        raise TicketError(
+            f"the ticket's mesh was not created by one of its root keys; {_ASK_FOR_NEW}"
+        )
     if genesis.m > 1:
         raise TicketError(
-            f"the ticket's mesh asks {genesis.m} root keys to sign together, which this version "
-            "does not do; upgrade"
+            f"the ticket's mesh requires {genesis.m} root signatures, which this version "
+            "does not support; upgrade worknode-mesh"
         )
     return genesis
 
@@ -282,14 +287,14 @@ def _check_links(
         header = entry.header
         is_theirs = header.author == author if leaf else genesis.is_root(header.author)
         if header.kind != KIND_GRANT or header.leaf != leaf or not is_theirs:
-            raise TicketError(f"the ticket's chain has a gap; {_ANEW}")
+            raise TicketError(f"the ticket's chain has a gap; {_ASK_FOR_NEW}")
         verify_entry(entry, ticket.mesh, by=by)
         leaf, author = entry.id, grant.audience
     last = entries[-1]
     if last.id != ticket.grant or last.header.author != ticket.inviter:
-        raise TicketError(f"the ticket's chain does not end at its inviter's grant; {_ANEW}")
+        raise TicketError(f"the ticket's chain does not end at its inviter's grant; {_ASK_FOR_NEW}")
     if grants[-1].akind != JOIN or grants[-1].audience != ticket.signer().public:
-        raise TicketError(f"the ticket's grant is not for the key that it carries; {_ANEW}")
+        raise TicketError(f"the ticket's grant does not match its key; {_ASK_FOR_NEW}")
 
 
 def _unsigned_or_none(value: Value) -> int | None:
@@ -297,7 +302,7 @@ def _unsigned_or_none(value: Value) -> int | None:
 
 
 def _proof(mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey) -> bytes:
-    # All three have one size each, so that no two triples give the same bytes.
+    # All three have a fixed size, so the concatenation is unambiguous.
     assert len(mesh_id) == ID_BYTES
     assert len(handshake_hash) == _HANDSHAKE_HASH_BYTES
     assert len(node_key) == PUBLIC_BYTES
@@ -307,7 +312,7 @@ def _proof(mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey) -> bytes:
 def join_proof(
     signer: Signer, *, mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey
 ) -> bytes:
-    """The join key's signature that *node_key*, on this very channel, holds the ticket."""
+    """Return the join key's signature that *node_key* has the ticket on this channel."""
     return signer.sign(_proof(mesh_id, handshake_hash, node_key))
 
 

@@ -1,9 +1,9 @@
 """
-The values that fields, set elements, log items and events hold: one grammar, no floats.
+The grammar of values in fields, sets, logs and events. There are no floats.
 
-    value   nil | bool | i | str | bin | [tag, …]
-    tags    [0, v…] list · [1, [key str, v]…] pairs · [2, b16] node · [3, str] decimal
-            [4, i] instant in ms since 1970 · [5, b32, size u, media str] attachment
+    value  nil | bool | i | str | bin | [tag, …]
+    tags   [0, v…] list · [1, [key str, v]…] pairs · [2, b16] node · [3, str] decimal
+           [4, i] instant in ms since 1970 · [5, b32, size u, media str] attachment
 
 Source: docs/internals/formats/log.md §Values.
 """
@@ -37,18 +37,18 @@ TAG_INSTANT: Final = 4
 TAG_ATTACHMENT: Final = 5
 
 _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})
-# One number has one spelling: no plus, no leading or trailing zeros, no exponent, no minus zero.
+# Decimals are canonical: no plus sign, leading or trailing zeros, exponent or negative zero.
 _DECIMAL: Final = re.compile(r"(?!-0\Z)-?(0|[1-9][0-9]*)(\.[0-9]*[1-9])?\Z")
 
 
 def check_value(value: Value) -> None:
     """
-    Refuse what is not a value, or nests deeper than `VALUE_DEPTH_MAX`.
+    Check that *value* follows the grammar and nests at most `VALUE_DEPTH_MAX` deep.
 
-    The bounds of integers and the validity of text are the codec's.
+    The codec checks integer ranges and text encoding.
 
     Raises:
-        FormError: What is wrong, and where the grammar expected what.
+        FormError: The message names the invalid part and what was expected.
     """
     _check(value, VALUE_DEPTH_MAX)
 
@@ -91,7 +91,7 @@ def _check_leaf(tag: int, value: tuple[Value, ...]) -> None:
     elif tag == TAG_DECIMAL:
         digits = text(record(value, 2, "value decimal")[1], "decimal", most=DECIMAL_BYTES_MAX)
         if _DECIMAL.match(digits) is None:
-            raise FormError(f"value: {digits!r} is not a decimal in its one spelling")
+            raise FormError(f"value: {digits!r} is not a canonical decimal")
     elif tag == TAG_INSTANT:
         if type(record(value, 2, "value instant")[1]) is not int:
             raise FormError(f"value: instant {value[1]!r:.80} is not an integer of ms")

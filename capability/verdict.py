@@ -1,4 +1,4 @@
-"""What a replica says of an entry that it holds, and under which name each refusal shows."""
+"""Verdicts: the results of validating a stored entry, and their reasons."""
 
 from __future__ import annotations
 
@@ -23,7 +23,11 @@ __all__ = ["Reason", "Verdict", "caveat_reason"]
 
 
 class Verdict(IntEnum):
-    """COUNTS and VOID may change with what is held; UNDECIDED waits for a link that is not."""
+    """
+    An entry is valid (COUNTS), invalid (VOID), or waits for a missing link (UNDECIDED).
+
+    COUNTS and VOID can still change when more entries arrive.
+    """
 
     COUNTS = 0
     VOID = 1
@@ -31,7 +35,7 @@ class Verdict(IntEnum):
 
 
 class Reason(StrEnum):
-    """Why a verdict is what it is; for people and for the audit, never for another verdict."""
+    """The reason for a verdict, for users and the audit log. No other verdict depends on it."""
 
     COUNTS = "counts"
     ADOPTED = "adopted"
@@ -87,5 +91,5 @@ _OF_CAVEAT: Final = {
 
 
 def caveat_reason(key: int) -> Reason:
-    """The name of a refusal by the caveat *key*."""
+    """Return the reason for a denial by the caveat *key*."""
     return _OF_CAVEAT.get(key, Reason.CAVEAT_UNKNOWN)

@@ -1,14 +1,14 @@
 """
-Who is above whom in a forest whose nodes get other parents, however deep it is.
+Ancestor queries in a forest whose nodes can move, independent of its depth.
 
-A link-cut tree: the nodes of a path stand in a splay tree, upper ones to the left, and whatever
-is asked about brings its whole way up into one such tree. That costs some tens of steps in place
-of the depth, but more than a short walk: so only nodes that were asked about are held, and those
-above them.
+This is a link-cut tree. The nodes of a path are kept in a splay tree, ancestors to the left, and a
+query gathers a node's whole path to the root into one splay tree. That takes a few dozen steps
+regardless of depth, which is more than a short walk. So only queried nodes and their ancestors are
+stored.
 
 Source: Sleator, Tarjan: Self-adjusting binary search trees, JACM 1985, section 6 (link-cut trees),
     https://www.cs.cmu.edu/~sleator/papers/self-adjusting.pdf.
-Differs: no other node is ever made the root; edges are taken over when somebody asks.
+Differs: there is no re-rooting, and edges are loaded lazily by queries.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Id = TypeVar("Id", bound=bytes)
 
 
 class _Node:
-    """A node of a splay tree; at the top of one *up* is what stands above the whole path."""
+    """A splay tree node. At the tree's root, *up* is the parent of the whole path."""
 
     __slots__ = ("left", "right", "up")
 
@@ -35,26 +35,26 @@ class _Node:
 
 
 class Ancestry(Generic[Id]):
-    """What was asked about of a forest, of which *parent* gives the edges."""
+    """An index of the queried part of a forest whose edges *parent* supplies."""
 
     __slots__ = ("_moved", "_nodes", "_parent")
 
     def __init__(self, parent: Callable[[Id], Id | None]) -> None:
         self._parent = parent
-        # With a node all that is above it is held.
+        # If a node is stored, so are all its ancestors.
         self._nodes: dict[Id, _Node] = {}
         self._moved: set[Id] = set()
 
     def moved(self, node: Id) -> None:
-        """*node* may have another parent now. Cost: O(1)."""
+        """Record that the parent of *node* may have changed. Cost: O(1)."""
         if node in self._nodes:
             self._moved.add(node)
 
     def reaches(self, node: Id, target: Id) -> bool:
         """
-        Whether *target* is *node* or above it.
+        Whether *target* is *node* or one of its ancestors.
 
-        Cost: O(log nodes) on average, for this and for each that has moved or is new on the way.
+        Cost: amortized O(log nodes), for the query and for each moved or new node on the path.
         """
         self._catch_up()
         low = self._hold(node)
@@ -62,13 +62,13 @@ class Ancestry(Generic[Id]):
         if high is None or high is low:
             return high is low
         _expose(low)
-        # On the way up from the one it takes its place at the top of their tree.
+        # If it is an ancestor, it replaces the node as the root of their splay tree.
         _splay(high)
         return low.up is not None
 
     def _catch_up(self) -> None:
         moved, self._moved = self._moved, set()
-        # All are taken off first: half of the old edges and half of the new may make a circle.
+        # Cut all old edges first: a mix of old and new edges could form a cycle.
         for node in moved:
             held = self._nodes[node]
             _expose(held)
@@ -83,7 +83,7 @@ class Ancestry(Generic[Id]):
                 held.up = self._hold(above)
 
     def _hold(self, node: Id) -> _Node:
-        """The node of the splay trees, made with all that is missing above it."""
+        """Return the splay node of *node*, creating it and any missing ancestors."""
         nodes = self._nodes
         found = nodes.get(node)
         if found is not None:
@@ -107,7 +107,7 @@ def _is_top(node: _Node) -> bool:
 
 
 def _rotate(node: _Node) -> None:
-    """Let *node* and what is above it in its splay tree change places."""
+    """Rotate *node* above its parent in the splay tree."""
     up = node.up
     assert up is not None
     top = up.up
@@ -128,7 +128,7 @@ def _rotate(node: _Node) -> None:
 
 
 def _splay(node: _Node) -> None:
-    """Bring *node* to the top of its splay tree."""
+    """Move *node* to the root of its splay tree."""
     while not _is_top(node):
         up = node.up
         assert up is not None
@@ -140,12 +140,12 @@ def _splay(node: _Node) -> None:
 
 
 def _expose(node: _Node) -> None:
-    """Let one splay tree hold just the way up from *node*, which comes to its top."""
+    """Make the path from *node* to the root one splay tree, rooted at *node*."""
     below: _Node | None = None
     at: _Node | None = node
     while at is not None:
         _splay(at)
-        # What hung below keeps its way up, and is no longer of this path.
+        # The detached part keeps its parent pointer but leaves this path.
         at.right = below
         below, at = at, at.up
     _splay(node)

@@ -1,12 +1,12 @@
 """
-Dots and causal contexts: names for events, and the set of those that a state has seen.
+Dots and causal contexts: unique ids of events, and the set of events a state has seen.
 
-A context keeps the contiguous dots of a replica as one number and the others, which arrived ahead
-of a gap, in a cloud. The form is canonical: equal sets of dots are equal contexts.
+A context stores each replica's contiguous dots as one number. Dots that arrived ahead of a gap go
+into a *cloud*. The representation is canonical: equal sets of dots are equal contexts.
 
-Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018, causal
-    delta-CRDTs (causal context and its compression), https://arxiv.org/abs/1603.01529.
-Differs: one sorted pass compacts; the authors' C++ repeats until nothing changes.
+Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018, causal delta-CRDTs
+    (causal context and its compression), https://arxiv.org/abs/1603.01529.
+Differs: one sorted pass compacts the cloud; the authors' C++ repeats until nothing changes.
 """
 
 from collections.abc import Mapping
@@ -30,7 +30,7 @@ class Dot:
 
 @frozen
 class CausalContext:
-    """A set of dots. Make one with `of`, `join` or `CausalContext()`; the fields are read-only."""
+    """An immutable set of dots. Create one with `of`, `join` or `CausalContext()`."""
 
     vector: Mapping[bytes, int] = field(factory=dict)
     cloud: frozenset[Dot] = frozenset()
@@ -51,7 +51,7 @@ class CausalContext:
         return bool(self.vector or self.cloud)
 
     def next_dot(self, replica: bytes) -> Dot:
-        """The dot of the next event of *replica*, which must be the only one to ask for it."""
+        """Return the next dot of *replica*. Only that replica may use it."""
         seen = self.vector.get(replica, 0)
         ahead = (dot.counter for dot in self.cloud if dot.replica == replica)
         return Dot(replica, max(ahead, default=seen) + 1)
@@ -66,7 +66,7 @@ class CausalContext:
 
     def leq(self, other: "CausalContext") -> bool:
         """Whether every dot here is in *other*. Cost: O(replicas + cloud)."""
-        # A canonical context that holds 1 .. n has them in its vector, so clouds need no look.
+        # A canonical context stores 1 .. n in its vector, so the other cloud can be ignored.
         return all(
             counter <= other.vector.get(replica, 0) for replica, counter in self.vector.items()
         ) and all(dot in other for dot in self.cloud)
@@ -83,7 +83,7 @@ class CausalContext:
 
 
 def _compacted(vector: dict[bytes, int], dots: "Iterable[Dot]") -> CausalContext:
-    # Ascending order makes one pass enough: a dot that closes a gap comes before those beyond it.
+    # In ascending order one pass suffices: a dot that closes a gap precedes those after it.
     cloud = []
     for dot in sorted(dots):
         seen = vector.get(dot.replica, 0)

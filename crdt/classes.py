@@ -1,9 +1,9 @@
 """
-Classes by attrs that are made in less time.
+Faster construction of attrs classes.
 
-A node loads some four hundred of them as it starts. attrs compiles a `__repr__` for each, which is
-looked at in a log or a debugger, if ever, and `__eq__` and `__hash__`, which few of them need: here
-none of these is compiled.
+A node defines about four hundred of them at start-up. For each, attrs compiles `__repr__`, which is
+used only in logs and debuggers, and `__eq__` and `__hash__`, which few classes need. This module
+uses generic methods instead of compiling them.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ __all__ = ["define", "field", "frozen"]
 
 @recursive_repr()
 def _described(self: Any) -> str:
-    """As attrs describes it."""
+    """Return the same repr as attrs would."""
     shown = []
     for each in attrs.fields(type(self)):
         if each.repr is not False:
@@ -31,7 +31,7 @@ def _described(self: Any) -> str:
 
 
 def _compared_by_fields(cls: Any, *, is_frozen: bool) -> Any:
-    """As attrs compares and hashes it."""
+    """Give *cls* the same equality and hashing as attrs would."""
     values = attrgetter("__class__.__name__", *(each.name for each in attrs.fields(cls) if each.eq))
 
     def is_equal(self: object, other: object) -> Any:

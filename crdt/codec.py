@@ -1,14 +1,14 @@
 """
-The one byte form of plain values: positional canonical MessagePack, bounded.
+The canonical encoding of plain values: a size-limited subset of MessagePack.
 
 `decode(b)` succeeds exactly when `encode(decode(b)) == b`, so equal values have equal bytes and
-a hash of the bytes is a hash of the value. There are no floats, maps, extensions or timestamps:
-each of them has more than one way to say the same thing.
+equal hashes. Floats, maps, extensions and timestamps are excluded, because each has several
+encodings of the same value.
 
-Memory on hostile input is O(len(data)). The C unpacker allocates every array at its declared
-length when it meets the header, so a kilobyte of nested headers could claim gigabytes. Therefore
-the declared lengths are summed first; only if that sum is suspicious are the headers walked in
-Python (`_walk_headers`), which is exact and slower.
+Decoding untrusted input takes O(len(data)) memory. The C unpacker allocates an array at its
+declared length as soon as it reads the header, so a kilobyte of nested headers could claim
+gigabytes. The declared lengths are therefore summed first. Only if the sum is suspicious are the
+headers walked in Python (`_walk_headers`), which is exact but slower.
 
 Source: MessagePack specification, https://github.com/msgpack/msgpack/blob/master/spec.md
 """
@@ -48,27 +48,27 @@ INT_MIN: Final = -(2**63) + 1
 #: Deepest nesting of an encoded value.
 DEPTH_MAX: Final = 16
 
-# The C unpacker may allocate array slots for this many times len(data) before it meets the end.
-# A guess: honest data has fewer slots than bytes, the rest is for hashes that look like headers.
+# How many array slots per input byte the C unpacker may allocate. An estimate: valid data has fewer
+# slots than bytes, and the margin allows for hashes that look like headers.
 _SLOTS_PER_BYTE_MAX: Final = 4
-# So few bytes claim 170 KB at worst, which is no more than the unpacker's stack of short arrays.
+# Input this short claims at most 170 KB, no more than the unpacker's stack of short arrays.
 _UNCOUNTED_BYTES_MAX: Final = 256
 
-#: What a header can declare.
+#: The greatest length that a header can declare.
 _LENGTH_MAX: Final = 2**32 - 1
-# The unpacker nests 1,024 deep at most, so arrays of such a length claim 41 MB at worst.
+# The unpacker nests at most 1,024 deep, so arrays of this length claim at most 41 MB.
 _UNCOUNTED_LENGTH_MAX: Final = 5_000
 
 _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})
 _PLAIN: Final = _SCALARS | {tuple, list}
 _NO_INTS: Final = frozenset({type(None), bool, str, bytes, tuple, list})
-#: First byte and bytes of length of arrays that have more than 15 elements.
+#: The first byte and the size of the length field, for arrays of more than 15 elements.
 _LONG_ARRAYS: Final = ((b"\xdc", 2), (b"\xdd", 4))
-# What only a float64, an int >= 2**63 or the int -2**63 can begin with; hashes may contain it too.
+# The prefixes of a float64, an int >= 2**63 and the int -2**63. Hashes may also contain them.
 _UNFIT: Final = re.compile(rb"\xcb|\xcf[\x80-\xff]|\xd3\x80")
 
-# One packer for the process: making one costs five times as much as packing a small op. Only the
-# compiled one lets no other thread in before it is done; `packb` makes a new one each time.
+# One shared packer, because creating one costs five times as much as packing a small op. Only the
+# compiled packer is safe to share between threads; otherwise `packb` creates one per call.
 _IS_COMPILED: Final = msgpack.Packer.__module__ != "msgpack.fallback"
 _pack: "Final[Callable[[object], bytes]]" = (
     msgpack.Packer(autoreset=True, use_bin_type=True).pack if _IS_COMPILED else msgpack.packb
@@ -95,7 +95,7 @@ def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
 
 
 def encode_bytes(*parts: bytes) -> bytes:
-    """The canonical bytes of a tuple of binaries, whose types the caller vouches for."""
+    """Encode a tuple of byte strings without checking their types."""
     return _pack_checked(parts)
 
 
@@ -103,17 +103,17 @@ def decode(
     data: bytes, *, size_max: int, depth_max: int = DEPTH_MAX, length_max: int = _LENGTH_MAX
 ) -> Value:
     """
-    The value of which *data* is the canonical encoding; arrays become tuples.
+    Decode the canonical encoding of a value. Arrays become tuples.
 
     Args:
         data: Untrusted bytes.
         size_max: Greatest accepted len(data), in bytes.
         depth_max: Greatest nesting of arrays.
-        length_max: Elements of the longest array that the caller takes. Where that is small many
-            hashes cost less, since what looks like a long array's header among them is no danger.
+        length_max: Greatest accepted array length. A small value speeds up data with many
+            hashes, because bytes that look like long array headers are then harmless.
 
     Raises:
-        CodecError: Anything else than the canonical bytes of one value within the bounds.
+        CodecError: *data* is not the canonical encoding of one value within the limits.
     """
     value = unpack(data, size_max=size_max, depth_max=depth_max, length_max=length_max)
     check(value, data, depth_max=depth_max)
@@ -124,10 +124,10 @@ def unpack(
     data: bytes, *, size_max: int, depth_max: int = DEPTH_MAX, length_max: int = _LENGTH_MAX
 ) -> Value:
     """
-    `decode` but for `check`, for a caller who proves the same of a body's columns by itself.
+    Like `decode` without `check`, for callers that validate the value themselves.
 
     Raises:
-        CodecError: Not the canonical bytes of one value of at most *size_max* bytes.
+        CodecError: *data* is not the canonical encoding of one value of at most *size_max* bytes.
     """
     size = len(data)
     if size > size_max:
@@ -143,40 +143,38 @@ def unpack(
 
 def borrowed(data: bytes, *, depth_max: int) -> Value:
     """
-    `own` of what another node has encoded for itself: it cannot fill the memory, and is not signed.
+    Like `own`, for another node's unsigned internal data: memory use is limited.
 
     Raises:
-        CodecError: They are no MessagePack, or claim more than they have.
+        CodecError: *data* is not MessagePack, or declares more elements than it contains.
     """
     _walk_headers(data, depth_max)
     return _unpack(data)
 
 
 def encode_own(value: object) -> bytes:
-    """`encode` of what this program has made itself: types and ranges are not checked."""
-    # By a packer of its own, since the shared one would keep a buffer of this size for ever.
+    """Encode a trusted value without checking types and ranges."""
+    # Use a new packer, since the shared one would keep a buffer of this size permanently.
     data: bytes = msgpack.packb(value)
     return data
 
 
 def own(data: bytes) -> Value:
     """
-    The value that this program has encoded itself as *data*, which a checksum has told.
+    Decode trusted data that this program encoded and a checksum has verified.
 
     Raises:
-        CodecError: They are no MessagePack.
+        CodecError: *data* is not MessagePack.
     """
     return _unpack(data)
 
 
 def first(data: bytes) -> Value:
     """
-    The first item of the array that *data* are, which this program has encoded itself.
-
-    Nothing else of them is looked at, and nothing is checked.
+    Decode only the first item of a trusted array, without any checks.
 
     Raises:
-        CodecError: They are no array, or no MessagePack.
+        CodecError: *data* is not a MessagePack array.
     """
     unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=len(data))
     try:
@@ -184,16 +182,16 @@ def first(data: bytes) -> Value:
         unpacker.read_array_header()
         value: Value = unpacker.unpack()
     except Exception as error:
-        raise CodecError(f"{len(data)} bytes are no array: {type(error).__name__}") from error
+        raise CodecError(f"{len(data)} bytes are not an array: {type(error).__name__}") from error
     return value
 
 
 def check(value: Value, data: bytes, *, depth_max: int = DEPTH_MAX) -> None:
     """
-    Refuse what `unpack` lets through: floats, ints out of range, too deep a nesting.
+    Reject what `unpack` allows: floats, ints out of range, and excessive nesting.
 
     Raises:
-        CodecError: *value*, of which *data* are the bytes, is not of the format.
+        CodecError: *value*, which was unpacked from *data*, is outside the format.
     """
     unfit = _UNFIT.search(data) is not None
     if unfit or type(value) is tuple:
@@ -227,18 +225,18 @@ def _unpack(data: bytes, *, length_max: int = _LENGTH_MAX) -> Value:
     except CodecError:
         raise
     except Exception as error:
-        # Besides its own classes the C unpacker lets ValueError, UnicodeDecodeError,
-        # OverflowError and RecursionError through; every one of them is the bytes' fault.
+        # Besides its own exceptions the C unpacker raises ValueError, UnicodeDecodeError,
+        # OverflowError and RecursionError. All of them mean invalid input.
         reason = f"{type(error).__name__}: {error}"[:200]
         raise CodecError(f"{len(data)} bytes are not MessagePack: {reason}") from error
     return value
 
 
 def _check(value: object, depth_max: int, *, ranges: bool) -> None:
-    # Level by level, and each level by the set of its types: C loops, no recursion. Ints are
-    # looked at only if the packed bytes hold a prefix that an int out of range would have.
+    # Check level by level, using each level's set of types: C loops and no recursion. Ints are
+    # checked only if the packed bytes contain the prefix of an out-of-range int.
     level: Sequence[object]
-    # Nearly every value is a tuple: a level of this one thing alone would say nothing of it.
+    # Nearly every value is a tuple, so skip the level that would contain only that tuple.
     level, levels = (value, depth_max) if type(value) is tuple else ((value,), depth_max + 1)
     for _ in range(levels):
         kinds = set(map(type, level))
@@ -258,7 +256,7 @@ def _check(value: object, depth_max: int, *, ranges: bool) -> None:
 
 
 def _check_kinds(level: "Sequence[object]") -> None:
-    # Enumerations and named tuples are welcome; the unpacker's ExtType is a named tuple too.
+    # Enumerations and named tuples are allowed, except ExtType, which is also a named tuple.
     for item in level:
         if isinstance(item, msgpack.ExtType) or not (
             item is None or isinstance(item, (int, str, bytes, tuple, list))
@@ -273,10 +271,10 @@ def _check_ranges(level: "Sequence[object]") -> None:
 
 
 def _claims_beyond(data: bytes, slots: int) -> bool:
-    # Counts every byte that could be a long array's header, also inside strings, hence an upper
-    # bound. Arrays of up to 15 need no counting: the unpacker's own stack bounds them. By `find`,
-    # since a regular expression looks at each byte and this is the loop of every decode; and no
-    # further than needed, since in a large frame of hashes every 128th byte looks like a header.
+    # Count every byte that could be a long array's header, even inside strings, for an upper bound.
+    # The unpacker's own stack limits arrays of up to 15 elements. `find` is faster than a regular
+    # expression, and every decode runs this loop. Stop early, because in a large frame of hashes
+    # every 128th byte looks like a header.
     size = len(data)
     for header, width in _LONG_ARRAYS:
         at = data.find(header)
@@ -308,10 +306,10 @@ _HEADS: Final = _heads()
 
 
 def _walk_headers(data: bytes, depth_max: int) -> None:
-    """Prove that every array of *data* has the elements that it declares, building nothing."""
+    """Check that every array has the elements that it declares, without building it."""
     at = 0
     size = len(data)
-    # For each open array, how many elements it still wants. At most depth_max + 1 long.
+    # The number of elements that each open array still needs. At most depth_max + 1 long.
     wanted = [1]
     while wanted:
         if wanted[-1] == 0:

@@ -1,12 +1,11 @@
 """
-Counters: a sum of signed increments that can be reset, and the classic pair of totals.
+Counters: a resettable sum of signed increments, and the classic PN counter.
 
 Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018 (PN counter),
-    https://arxiv.org/abs/1603.01529; Shapiro et al., INRIA RR-7506, 2011,
-    section 3.1.
-Differs: `Counter` gives every increment its own dot, where the authors' C++ `ccounter` folds a
-    replica's increments into its newest dot. Folding would let a reset that saw the old total
-    remove nothing of the new one.
+    https://arxiv.org/abs/1603.01529; Shapiro et al., INRIA RR-7506, 2011, section 3.1.
+Differs: `Counter` gives every increment its own dot, whereas the authors' C++ `ccounter` merges a
+    replica's increments into its newest dot. After such a merge, a reset that saw the old total
+    would remove nothing from the new one.
 """
 
 from collections.abc import Mapping
@@ -47,14 +46,14 @@ class Counter(CausalLattice[DotFun]):
         return Counter(DotFun({dot: encode(amount)}), CausalContext.of((dot,)))
 
     def reset(self) -> "Counter":
-        """Take back every increment seen here; concurrent ones still count."""
+        """Remove every increment seen here; concurrent increments survive."""
         return Counter(DotFun(), CausalContext.of(self.store.dots()))
 
 
 @frozen
 class PNCounter:
     """
-    For each replica the sum of its increments and the sum of its decrements; both only grow.
+    A counter that keeps each replica's growing totals of increments and decrements.
 
     Memory: O(replicas that ever counted). It cannot be reset. No entry is (0, 0).
     """
@@ -63,7 +62,7 @@ class PNCounter:
 
     @property
     def value(self) -> int:
-        """Increments less decrements, over all replicas."""
+        """Increments minus decrements, over all replicas."""
         return sum(up - down for up, down in self.totals.values())
 
     def increment(self, *, replica: bytes, amount: int) -> "PNCounter":
@@ -76,7 +75,7 @@ class PNCounter:
         return PNCounter()
 
     def bottom(self) -> "PNCounter":
-        """Nobody has counted."""
+        """The counter without increments."""
         return PNCounter()
 
     def join(self, other: "PNCounter") -> "PNCounter":

@@ -1,17 +1,16 @@
 """
-Dot stores: sets and maps tagged with the dots of the events that put things there.
+Dot stores: sets and maps whose contents are tagged with the dots that added them.
 
-Beside a causal context a store needs no tombstones: a dot that a context covers and its store
-lacks was removed. That one sentence is every join here.
+Together with a causal context, a store needs no tombstones: a dot that is in the context but not in
+the store was removed. Every join in this module applies that rule. Values and keys are stored in
+their canonical encoding (`crdt.codec`), because replicas agree on byte equality, whereas in Python
+`1 == True`.
 
-Values and keys are held in their canonical encoding (`crdt.codec`), because equality of bytes is
-the equality that replicas agree on; in Python `1 == True`.
-
-Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018, causal
-    delta-CRDTs (dot stores and their joins), https://arxiv.org/abs/1603.01529. Decomposition: Enes,
-    Almeida, Baquero, Leitao, ICDE 2019, appendix, https://arxiv.org/abs/1803.02750.
-Differs: a DotFun maps to encoded values under their byte order instead of to any lattice. One
-    event writes one value, so a choice is only needed when an author gave a dot twice.
+Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018, causal delta-CRDTs
+    (dot stores and their joins), https://arxiv.org/abs/1603.01529. Decomposition: Enes, Almeida,
+    Baquero, Leitao, ICDE 2019, appendix, https://arxiv.org/abs/1803.02750.
+Differs: a DotFun maps to encoded values in byte order instead of to any lattice. One event writes
+    one value, so the order matters only if an author reuses a dot.
 """
 
 from collections.abc import Mapping
@@ -29,7 +28,7 @@ __all__ = ["CausalLattice", "DotFun", "DotMap", "DotSet", "DotStore"]
 
 
 class DotStore(Protocol):
-    """What a causal type keeps beside its context. A store without dots is falsy."""
+    """The contents of a causal type, apart from its context. An empty store is falsy."""
 
     def __bool__(self) -> bool: ...
 
@@ -37,21 +36,21 @@ class DotStore(Protocol):
         """The store without dots."""
 
     def dots(self) -> "Iterator[Dot]":
-        """Every live dot; a dot may come more than once if it lives under several keys."""
+        """Yield every live dot; a dot stored under several keys is repeated."""
 
     def join(self, other: Self, context: CausalContext, other_context: CausalContext) -> Self:
         """The store of the join of (self, context) and (other, other_context)."""
 
     def leq(self, other: Self, context: CausalContext) -> bool:
-        """Whether *other* keeps no dot of *context* that is removed here, nor a lesser value."""
+        """Whether *other* has no dot that was removed here, and no smaller value."""
 
     def only(self, dots: "Container[Dot]") -> Self:
-        """The part of this store that lives by *dots*."""
+        """Return the part of this store that is tagged with *dots*."""
 
 
 @frozen
 class DotSet:
-    """Live dots and nothing else: a presence."""
+    """A set of live dots without values, which represents presence."""
 
     members: frozenset[Dot] = frozenset()
 
@@ -136,7 +135,7 @@ S = TypeVar("S", bound=DotStore)
 
 @frozen
 class DotMap(Generic[S]):
-    """Encoded keys, each with a store that has dots; a key whose store loses them all is gone."""
+    """A map from encoded keys to non-empty stores. A key disappears with its last dot."""
 
     stores: Mapping[bytes, S] = field(factory=dict)
 
@@ -155,7 +154,7 @@ class DotMap(Generic[S]):
     def join(
         self, other: "DotMap[S]", context: CausalContext, other_context: CausalContext
     ) -> "DotMap[S]":
-        """Key by key, under the same two contexts."""
+        """Join the stores key by key, using the same two contexts."""
         stores = {}
         for key in sorted(self.stores.keys() | other.stores.keys()):
             mine, theirs = self.stores.get(key), other.stores.get(key)
@@ -176,16 +175,16 @@ class DotMap(Generic[S]):
         )
 
     def only(self, dots: "Container[Dot]") -> "DotMap[S]":
-        """Each store restricted to *dots*; keys that this empties are left out."""
+        """Restrict each store to *dots*, dropping the keys that become empty."""
         kept = ((key, store.only(dots)) for key, store in self.stores.items())
         return DotMap({key: store for key, store in kept if store})
 
 
 class CausalLattice(Generic[S]):
     """
-    The lattice that every (dot store, causal context) pair is; the causal types share it.
+    The lattice operations on a (dot store, causal context) pair, for all causal types.
 
-    It has no state of its own: an attrs class beside it declares `store` and `context`.
+    This mixin has no state. Each subclass is an attrs class that declares `store` and `context`.
     """
 
     __slots__ = ()
@@ -199,11 +198,11 @@ class CausalLattice(Generic[S]):
         return evolve(self, store=store, context=context)  # type: ignore[misc]
 
     def bottom(self) -> Self:
-        """Nothing seen, nothing live."""
+        """The empty state."""
         return self.holding(self.store.bottom(), CausalContext())
 
     def join(self, other: Self) -> Self:
-        """What is live on one side and not removed on the other."""
+        """Keep the dots that are live on one side and not removed on the other."""
         return self.holding(
             self.store.join(other.store, self.context, other.context),
             self.context.join(other.context),
@@ -220,10 +219,10 @@ class CausalLattice(Generic[S]):
 
     def delta_since(self, remote: Self) -> Self:
         """
-        The least state that brings *remote* up to its join with this state.
+        Return the least delta that brings *remote* up to date with this state.
 
-        The same as `crdt.lattice.delta`, at the cost of O(live dots of both + dots missing)
-        instead of one comparison of states per dot ever seen.
+        Equivalent to `crdt.lattice.delta`, but costs O(live dots of both + missing dots) instead of
+        one state comparison per dot ever seen.
         """
         alive = frozenset(self.store.dots())
         dots = frozenset(self.context.difference(remote.context)) | frozenset(

@@ -1,4 +1,4 @@
-"""Values that lattices hold as canonical bytes, read back."""
+"""Decoding of the values that lattices store as canonical bytes."""
 
 from typing import TYPE_CHECKING
 
@@ -11,10 +11,10 @@ __all__ = ["decoded", "sorted_values"]
 
 
 def decoded(data: bytes) -> Value:
-    """The value that this process encoded as *data*."""
+    """Decode a value that this process encoded."""
     return decode(data, size_max=len(data))
 
 
 def sorted_values(encodings: "Iterable[bytes]") -> tuple[Value, ...]:
-    """The distinct values of *encodings*, in the order of their bytes: a total order of values."""
+    """Return the distinct values of *encodings*, sorted by their bytes."""
     return tuple(decoded(data) for data in sorted(set(encodings)))

@@ -1,19 +1,19 @@
-"""Everything that crdt raises on purpose."""
+"""Exceptions of the crdt package."""
 
 __all__ = ["BirthConflictError", "CodecError", "CrdtError", "StampError"]
 
 
 class CrdtError(Exception):
-    """Root of this package's errors. Whatever raised it left its object unchanged."""
+    """Base class of this package's exceptions. The object that raised one is unchanged."""
 
 
 class CodecError(CrdtError):
-    """A value or bytes outside the canonical, bounded form. Nothing was decoded."""
+    """A value or its encoding is not canonical or exceeds a limit."""
 
 
 class StampError(CrdtError):
-    """A stamp outside 0 .. 2**63 - 1. The clock did not move."""
+    """A timestamp is outside 0 .. 2**63 - 1. The clock did not advance."""
 
 
 class BirthConflictError(CrdtError):
-    """A birth edge that no hash could produce: a second parent, or a cycle of births."""
+    """A birth edge gives a node a second parent or forms a cycle, which hashed ids cannot."""

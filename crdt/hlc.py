@@ -1,25 +1,24 @@
 """
-Hybrid logical clock: stamps that order causes before effects and stay near wall time.
+Hybrid logical clock: timestamps that respect causality and stay close to wall time.
 
-A stamp is a plain int, `milliseconds << 16 | counter`, below 2**63, so that comparing ints is
-comparing stamps. Adding one carries from the counter into the milliseconds, which is why 65,536
-ticks in one millisecond need no special case. Ties between authors are the caller's to break.
+A timestamp (*stamp*) is a plain int below 2**63, `milliseconds << 16 | counter`, so stamps compare
+as ints. The counter carries into the milliseconds, so 65,536 ticks in one millisecond need no
+special case. The caller breaks ties between authors.
 
-**Restart.** A stamp must never be given out twice, even if the wall clock was set back while the
-node was down. Two ways, both ending in `restore`:
+**Restarts.** A stamp must never be issued twice, even if the wall clock was set back while the node
+was down. There are two ways to ensure this, and both end with `restore`:
 
-- The node persists every stamp before anyone sees what it stamps, and restores the greatest one
-  of its own. Stamps that were not persisted were not seen, so their repetition harms nobody.
-- Where stamps are shown before they are durable, it persists `reserve(...)` first, ticks while
-  `covered(...)` holds, reserves anew in time, and restores the last reservation.
+- Persist every stamp before publishing it, and restore the greatest. Unpersisted stamps were never
+  seen, so repeating them is harmless.
+- If stamps are published before they are durable, persist `reserve(...)` first, tick while
+  `covered(...)` is true, renew the reservation in time, and restore the last one.
 
-Source: Kulkarni, Demirbas, Madappa, Avva, Leone: Logical Physical Clocks and Consistent
-    Snapshots in Globally Distributed Databases, 2014, section 3,
-    https://cse.buffalo.edu/tech-reports/2014-04.pdf.
-    The reservation is CockroachDB's persisted upper bound of wall time,
-    `server.clock.persist_upper_bound_interval`.
-Differs: `observe` joins without ticking, since the next `tick` adds the one that the paper adds at
-    receipt; 48 + 16 bits of a millisecond count instead of an NTP stamp.
+Source: Kulkarni, Demirbas, Madappa, Avva, Leone: Logical Physical Clocks and Consistent Snapshots
+    in Globally Distributed Databases, 2014, section 3,
+    https://cse.buffalo.edu/tech-reports/2014-04.pdf. The reservation is CockroachDB's persisted
+    upper bound of wall time, `server.clock.persist_upper_bound_interval`.
+Differs: `observe` does not tick, since the next `tick` adds the one that the paper adds on receipt;
+    48 + 16 bits of a millisecond count instead of an NTP timestamp.
 """
 
 from typing import Final
@@ -32,7 +31,7 @@ __all__ = ["COUNTER_BITS", "STAMP_MAX", "Clock", "counter", "milliseconds", "pac
 COUNTER_BITS: Final = 16
 #: Timestamps within one millisecond; an overflow carries into the next millisecond.
 COUNTER_MAX: Final = (1 << COUNTER_BITS) - 1
-# Signed 64-bit columns and the codec both end here: the year 6429.
+# The limit of both the codec and signed 64-bit columns; reached in the year 6429.
 STAMP_MAX: Final = 2**63 - 1
 
 
@@ -61,17 +60,17 @@ def counter(stamp: int) -> int:
 
 @define
 class Clock:
-    """The stamps of one author. It never reads a clock: wall time is an argument."""
+    """One author's source of timestamps. Wall time is an argument; it reads no clock."""
 
     last: int = 0
     reserved: int = 0
 
     def tick(self, wall_ms: int) -> int:
         """
-        A fresh stamp, greater than every stamp ticked, observed or restored before.
+        Return a new stamp, greater than every stamp ticked, observed or restored before.
 
         Raises:
-            StampError: Stamps are used up, as after observing one near 2**63.
+            StampError: No stamps are left, for example after observing one near 2**63.
         """
         stamp = max(self.last + 1, wall_ms << COUNTER_BITS)
         if stamp > STAMP_MAX:
@@ -81,10 +80,9 @@ class Clock:
 
     def observe(self, stamp: int) -> None:
         """
-        Take note of another author's *stamp*, so that later ticks exceed it.
+        Record another author's *stamp*, so that later ticks exceed it.
 
-        The caller must not pass a stamp that lies beyond its allowed skew: one wrong clock would
-        drag every other with it.
+        Do not pass a stamp beyond the allowed skew, or one wrong clock will advance all the others.
 
         Raises:
             StampError: *stamp* is not in 0 .. 2**63 - 1.
@@ -95,9 +93,9 @@ class Clock:
 
     def reserve(self, wall_ms: int, *, ahead_ms: int) -> int:
         """
-        A bound to persist before `covered` is trusted: the ticks of the next *ahead_ms*.
+        Return an upper bound on the next *ahead_ms* of ticks; persist it before use.
 
-        Longer reservations cost fewer writes; after a restart stamps run ahead of the wall clock
+        Longer reservations need fewer writes. After a restart, stamps run ahead of the wall clock
         by at most *ahead_ms*.
 
         Raises:

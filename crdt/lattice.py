@@ -1,13 +1,13 @@
 """
-What every convergent type is: a join-semilattice with a bottom and join-irreducible parts.
+The lattice protocol: a join-semilattice with a bottom and join-irreducible parts.
 
-A replica's state only ever grows: `state = state.join(delta)`. Mutators are pure and return such a
-delta. Deltas joined are a delta-group, and joining one twice, late or in another order is the same
-as once, so that a network may lose, repeat and reorder.
+A replica's state only grows: `state = state.join(delta)`. Mutators are pure and return such a
+delta. Deltas can be joined into a group, and joining one twice, late or out of order gives the same
+result, so the network may duplicate and reorder them, and lost ones can be resent.
 
-Source: Shapiro, Preguica, Baquero, Zawirski: Conflict-free Replicated Data Types, SSS 2011;
-    Enes, Almeida, Baquero, Leitao: Efficient Synchronization of State-based CRDTs, ICDE 2019,
-    join decompositions and optimal deltas, https://arxiv.org/abs/1803.02750.
+Source: Shapiro, Preguica, Baquero, Zawirski: Conflict-free Replicated Data Types, SSS 2011; Enes,
+    Almeida, Baquero, Leitao: Efficient Synchronization of State-based CRDTs, ICDE 2019, join
+    decompositions and optimal deltas, https://arxiv.org/abs/1803.02750.
 """
 
 from typing import TYPE_CHECKING, Protocol, Self, TypeVar
@@ -19,16 +19,16 @@ __all__ = ["Lattice", "delta", "join_all"]
 
 
 class Lattice(Protocol):
-    """The algebra that one law suite tests for every type in this package."""
+    """The operations of a lattice. One test suite checks their laws for every type."""
 
     def bottom(self) -> Self:
-        """The least state of this type: what a replica begins with."""
+        """Return the least state of this type, with which a replica starts."""
 
     def join(self, other: Self) -> Self:
-        """The least state that holds all that both hold."""
+        """Return the least state that includes both states."""
 
     def leq(self, other: Self) -> bool:
-        """Whether *other* holds all that this state holds: `self.join(other) == other`."""
+        """Whether *other* includes this state: `self.join(other) == other`."""
 
     def decompose(self) -> "Iterable[Self]":
         """
@@ -51,9 +51,9 @@ def join_all(states: "Iterable[L]", bottom: L) -> L:
 
 def delta(a: L, b: L) -> L:
     """
-    The least state that, joined to *b*, gives `a.join(b)`.
+    Return the least state whose join with *b* is `a.join(b)`.
 
-    Cost: O(parts of a) comparisons and joins, which is right for small states and is the
-    definition that the `delta_since` of the larger types is tested against.
+    Cost: O(parts of a) comparisons and joins, which suits small states. The `delta_since` methods
+    of the larger types are tested against this definition.
     """
     return join_all((part for part in a.decompose() if not part.leq(b)), a.bottom())

@@ -1,8 +1,8 @@
 """
-The append log: values in the order of their stamps, from which nothing is removed.
+The append-only log: values in timestamp order.
 
-It is a grow-only set of uniquely named appends, read in a total order that respects causes because
-stamps do (`crdt.hlc`). An append that arrives late takes its place in the middle.
+It is a grow-only set of uniquely identified appends, read in a total order that respects causality
+because timestamps do (`crdt.hlc`). An append that arrives late is inserted in the middle.
 
 Source: Shapiro, Preguica, Baquero, Zawirski: A comprehensive study of Convergent and Commutative
     Replicated Data Types, INRIA RR-7506, 2011, section 3.3.1 (grow-only set).
@@ -35,9 +35,9 @@ class AppendLog:
 
     def append(self, *, replica: bytes, stamp: int, value: Value) -> "AppendLog":
         """
-        Put *value* where *stamp* says: last, if the stamp is fresh.
+        Insert *value* at *stamp*, which is at the end if the stamp is new.
 
-        Cost: O(appends), for the dot; appends of one replica with equal stamps keep their order.
+        One replica's appends with equal stamps keep their order. Cost: O(appends), to find the dot.
         """
         mine = (dot.counter for dot in self.appends if dot.replica == replica)
         return AppendLog({Dot(replica, max(mine, default=0) + 1): (stamp, encode(value))})
@@ -47,7 +47,7 @@ class AppendLog:
         return AppendLog()
 
     def join(self, other: "AppendLog") -> "AppendLog":
-        """The union; the greater of two appends that a faulty author made under one dot."""
+        """The union. If a faulty author reused a dot, the greater append wins."""
         appends = dict(self.appends)
         for dot, append in other.appends.items():
             appends[dot] = max(append, appends.get(dot, append))

@@ -1,9 +1,9 @@
 """
-Maps: one that only grows, to any lattice; one to causal values of one type, with observed removal.
+Maps: a grow-only map of any lattice, and an observed-remove map of a causal type.
 
 Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018 (ORMap),
-    https://arxiv.org/abs/1603.01529; Enes, Almeida, Baquero, Leitao, ICDE 2019 (GMap, the
-    function from keys to a lattice), https://arxiv.org/abs/1803.02750.
+    https://arxiv.org/abs/1603.01529; Enes, Almeida, Baquero, Leitao, ICDE 2019 (GMap, the function
+    from keys to a lattice), https://arxiv.org/abs/1803.02750.
 """
 
 from collections.abc import Mapping
@@ -23,13 +23,13 @@ __all__ = ["GMap", "ORMap"]
 
 L = TypeVar("L", bound=Lattice)
 
-# The dot store of V follows from V, which Python's types cannot say; hence Any for the store.
+# V determines its dot store, but Python's types cannot express that, so the store is Any.
 V = TypeVar("V", bound=CausalLattice[Any])
 
 
 @frozen
 class GMap(Generic[L]):
-    """A map from encoded keys to states of one lattice; no key has bottom, and none ever leaves."""
+    """A grow-only map from encoded keys to states of one lattice. Bottom is never stored."""
 
     empty: L
     """The bottom of the values' type: `GMap(LWWRegister())` maps to registers."""
@@ -51,8 +51,8 @@ class GMap(Generic[L]):
         Change the value at *key*: `fields.apply("k", lambda cell: cell.write(...))`.
 
         Args:
-            key: Made if it is not there and the delta is not bottom.
-            mutator: Takes the value, returns the delta that one of its mutators gave.
+            key: Created if it is missing and the delta is not bottom.
+            mutator: Takes the current value and returns a delta.
         """
         change = mutator(self.get(key))
         return self._of({} if change.leq(self.empty) else {encode(key): change})
@@ -62,17 +62,17 @@ class GMap(Generic[L]):
         return self._of({})
 
     def join(self, other: "GMap[L]") -> "GMap[L]":
-        """Key by key."""
+        """Join the values key by key."""
         less, more = sorted((self.cells, other.cells), key=len)
         cells = dict(more)
         for key, value in less.items():
             mine = cells.get(key, value)
-            # Replicas of one process often share a value; it is its own join.
+            # Replicas in one process often share a value, which needs no join.
             cells[key] = value if mine is value else mine.join(value)
         return self._of(cells)
 
     def leq(self, other: "GMap[L]") -> bool:
-        """Whether every value is there at most as great as in *other*."""
+        """Whether every value is included in the corresponding value of *other*."""
         return all(
             (theirs := other.cells.get(key)) is value or (theirs is not None and value.leq(theirs))
             for key, value in self.cells.items()
@@ -85,7 +85,7 @@ class GMap(Generic[L]):
                 yield self._of({key: part})
 
     def delta_since(self, remote: "GMap[L]") -> "GMap[L]":
-        """The least state that brings *remote* up to its join with this. Cost: O(keys here)."""
+        """Return the least delta that brings *remote* up to date. Cost: O(keys here)."""
         cells = {}
         for key, value in self.cells.items():
             theirs = remote.cells.get(key)
@@ -102,10 +102,10 @@ class GMap(Generic[L]):
 @frozen
 class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
     """
-    A map whose values share its context, so that a removed key leaves nothing behind.
+    A map whose values share its context, so a removed key leaves no tombstone.
 
-    A removal takes out what it saw under the key; concurrent writes below the key survive it, and
-    with them the key. Values may be maps.
+    A removal deletes the writes that it has seen under the key. Concurrent writes survive and keep
+    the key alive. Values may themselves be maps.
     """
 
     empty: V
@@ -121,7 +121,7 @@ class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
         return encode(key) in self.store.stores
 
     def get(self, key: Value) -> V:
-        """The value at *key*, bottom in content if there is none."""
+        """The value at *key*, which is empty if the key is missing."""
         store = self.store.stores.get(encode(key))
         return self.empty.holding(self.empty.store if store is None else store, self.context)
 
@@ -130,19 +130,19 @@ class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
         Change the value at *key*: `tags.apply("k", lambda tag: tag.add(replica=r, value=v))`.
 
         Args:
-            key: Made if it is not there.
-            mutator: Takes the value, returns the delta that one of its mutators gave.
+            key: Created if it is missing.
+            mutator: Takes the current value and returns a delta.
         """
         change = mutator(self.get(key))
         store = DotMap({encode(key): change.store} if change.store else {})
         return self.holding(store, change.context)
 
     def remove(self, key: Value) -> "ORMap[V]":
-        """Take out what is seen under *key*; bottom if it is not there."""
+        """Remove the writes seen under *key*; return bottom if it is missing."""
         store = self.store.stores.get(encode(key))
         seen = CausalContext() if store is None else CausalContext.of(store.dots())
         return self.holding(DotMap(), seen)
 
     def clear(self) -> "ORMap[V]":
-        """Take out everything seen here."""
+        """Remove everything seen here."""
         return self.holding(DotMap(), CausalContext.of(self.store.dots()))

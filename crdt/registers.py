@@ -1,11 +1,11 @@
 """
-Registers: one that keeps the last write, and one that keeps every write not overwritten.
+Registers: last-writer-wins, and multi-value, which keeps all concurrent writes.
 
 Source: Shapiro, Preguica, Baquero, Zawirski: A comprehensive study of Convergent and Commutative
     Replicated Data Types, INRIA RR-7506, 2011, section 3.2; the multi-value register with dots:
     Almeida, Shoker, Baquero, JPDC 2018, https://arxiv.org/abs/1603.01529.
-Differs: no two writes of the last-writer-wins register are incomparable: stamp, then replica, then
-    encoded value decide, so that even a replica that repeats a stamp cannot break convergence.
+Differs: last-writer-wins writes are totally ordered by stamp, replica and encoded value, so even a
+    replica that repeats a stamp cannot break convergence.
 """
 
 from typing import TYPE_CHECKING
@@ -25,9 +25,9 @@ __all__ = ["LWWRegister", "MVRegister"]
 @frozen(order=True)
 class LWWRegister:
     """
-    The write with the greatest (stamp, replica, encoded value). A chain: every state is a write.
+    A register that keeps the write with the greatest (stamp, replica, encoded value).
 
-    Stamp 0 is the register that was never written.
+    The states are totally ordered. Stamp 0 means that the register was never written.
     """
 
     stamp: int = 0
@@ -40,7 +40,7 @@ class LWWRegister:
         return decoded(self.encoded) if self.stamp else None
 
     def write(self, *, replica: bytes, stamp: int, value: Value) -> "LWWRegister":
-        """The write of *value* at *stamp*; without effect on a register with a later one."""
+        """Write *value* at *stamp*. A register with a later write ignores it."""
         assert stamp > 0, stamp
         return LWWRegister(stamp, replica, encode(value))
 
@@ -50,7 +50,7 @@ class LWWRegister:
 
     def join(self, other: "LWWRegister") -> "LWWRegister":
         """The later write."""
-        # Stamps nearly always decide, at a tenth of the cost of comparing all three.
+        # The stamps nearly always differ, and comparing only them is ten times faster.
         if self.stamp != other.stamp:
             return self if self.stamp > other.stamp else other
         return max(self, other)
@@ -60,20 +60,20 @@ class LWWRegister:
         return self.stamp < other.stamp or (self.stamp == other.stamp and self <= other)
 
     def decompose(self) -> "Iterator[LWWRegister]":
-        """Itself: in a chain every state but bottom is irreducible."""
+        """Yield the state itself: in a total order, every state but bottom is irreducible."""
         if self.stamp:
             yield self
 
 
 @frozen
 class MVRegister(CausalLattice[DotFun]):
-    """All writes that no other write has seen: one in peace, several after concurrent writes."""
+    """A register that keeps every write not yet overwritten: several if they are concurrent."""
 
     store: DotFun = field(factory=DotFun)
     context: CausalContext = field(factory=CausalContext)
 
     def values(self) -> tuple[Value, ...]:
-        """The values of the surviving writes, by encoding; equal ones once."""
+        """The distinct values of the surviving writes, sorted by encoding."""
         return sorted_values(self.store.cells.values())
 
     def write(self, *, replica: bytes, value: Value) -> "MVRegister":

@@ -1,8 +1,8 @@
 """
-Sets: one that only grows, and one from which what was seen can be removed.
+Sets: a grow-only set and an add-wins (observed-remove) set.
 
-Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018 (GSet,
-    AWSet), https://arxiv.org/abs/1603.01529.
+Source: Almeida, Shoker, Baquero: Delta state replicated data types, JPDC 2018 (GSet, AWSet),
+    https://arxiv.org/abs/1603.01529.
 """
 
 from typing import TYPE_CHECKING
@@ -21,7 +21,7 @@ __all__ = ["AWSet", "GSet"]
 
 @frozen
 class GSet:
-    """A set of values, held encoded, from which nothing is ever removed."""
+    """A grow-only set of encoded values."""
 
     members: frozenset[bytes] = frozenset()
 
@@ -33,11 +33,7 @@ class GSet:
         return sorted_values(self.members)
 
     def add(self, value: Value) -> "GSet":
-        """
-        Put *value* in.
-
-        The delta names it even if it is there already, so that it needs no other delta.
-        """
+        """Add *value*. The delta contains it even if it is present, so it stands alone."""
         return GSet(frozenset((encode(value),)))
 
     def bottom(self) -> "GSet":
@@ -65,10 +61,10 @@ class GSet:
 @frozen
 class AWSet(CausalLattice[DotMap[DotSet]]):
     """
-    A set in which an add wins over a remove that did not see it.
+    A set in which an add wins over a concurrent remove.
 
-    Each value lives by the dots of its adds; an add replaces those it saw, so that a value that is
-    added again and again keeps one dot per concurrent adder.
+    Each value is tagged with the dots of its adds. An add replaces the adds that it has seen, so a
+    value that is added repeatedly keeps one dot per concurrent writer.
     """
 
     store: DotMap[DotSet] = field(factory=DotMap)
@@ -82,7 +78,7 @@ class AWSet(CausalLattice[DotMap[DotSet]]):
         return sorted_values(self.store.stores)
 
     def add(self, *, replica: bytes, value: Value) -> "AWSet":
-        """Put *value* in, surviving every remove that does not see this add."""
+        """Add *value*. It survives every remove that has not seen this add."""
         key = encode(value)
         dot = self.context.next_dot(replica)
         return AWSet(
@@ -90,11 +86,11 @@ class AWSet(CausalLattice[DotMap[DotSet]]):
         )
 
     def remove(self, *, value: Value) -> "AWSet":
-        """Take out every add of *value* seen here; bottom if it is not there."""
+        """Remove every add of *value* seen here; return bottom if it is absent."""
         return AWSet(DotMap(), CausalContext.of(self._seen(encode(value))))
 
     def clear(self) -> "AWSet":
-        """Take out everything seen here."""
+        """Remove everything seen here."""
         return AWSet(DotMap(), CausalContext.of(self.store.dots()))
 
     def _seen(self, key: bytes) -> frozenset[Dot]:

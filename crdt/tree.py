@@ -1,23 +1,23 @@
 """
-The movable tree: concurrent moves of subtrees, without cycles and without duplicated nodes.
+The movable tree: concurrent moves of subtrees, without cycles or duplicated nodes.
 
-Moves are totally ordered by key and the tree is what replaying them in that order gives; a move
-that would put a node under itself or under its own descendant is skipped, but stays in the log,
-since a move that arrives later with a smaller key may make it legal. To insert a move that is not
-the greatest, the greater ones are undone and redone; a batch is undone and redone once.
+Moves are totally ordered by key, and the tree is the result of replaying them in that order. A move
+that would put a node under itself or a descendant is skipped. It stays in the log, because a late
+move with a smaller key may make it legal. To insert a move that is not the greatest, the greater
+moves are undone and redone, once per batch.
 
-Creation is not a move. A node has a *birth edge*, which stands before every move; ids commit to
-the birth parent, so birth edges are acyclic and never change. They may become known in any order,
-also after moves that they bear upon: those moves are then done anew.
+Creation is not a move. A node's *birth edge* to its original parent precedes every move. Ids commit
+to that parent, so birth edges are acyclic and never change. They may arrive in any order, even
+after moves that they affect; those moves are then redone.
 
-`MovableTree` is a mutable machine: replicas that were told the same births and moves, in any order
-and any batches, answer every question alike.
+`MovableTree` is mutable. Replicas that have received the same births and moves, in any order and
+any batches, have the same tree.
 
 Source: Kleppmann, Mulligan, Gomes, Beresford: A highly-available move operation for replicated
     trees, IEEE TPDS 2021, section 3, https://martin.kleppmann.com/papers/move-op.pdf.
-    That creates may skip the log is proved in `Move_Create.thy` of its artifact.
-Differs: batches; births that arrive late (the proof wants them first, so the result is computed as
-    if they had been); retraction of births and moves, whose authority a mesh may withdraw.
+    `Move_Create.thy` in its artifact proves that creates may skip the log.
+Differs: batches; late births (the proof needs them first, so the result is computed as if they had
+    been); retraction of births and moves, whose authority a mesh may revoke.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ Id = TypeVar("Id", bound=bytes)
 
 @frozen
 class Move(Generic[Id]):
-    """*child* goes under *parent*, at the place among its siblings that *meta* says."""
+    """Moves *child* under *parent*; *meta* gives its position among its siblings."""
 
     key: MoveKey
     child: Id
@@ -54,31 +54,31 @@ class Move(Generic[Id]):
 
 _NOBODY: Final[AbstractSet[Never]] = frozenset()
 _key: Final = attrgetter("key")
-# Stands in the undo record of a move that was skipped; its key and nodes mean nothing.
+# The undo record of a skipped move. Its key and nodes are meaningless.
 _SKIPPED: Final[Move[Any]] = Move((), b"", b"", b"")
-#: Steps up that are walked before `Ancestry` is asked, which costs as much. Measured.
+#: How many parents to walk before using `Ancestry`; the measured break-even point.
 _NEAR: Final = 64
 
 
 @define(eq=False)
 class MovableTree(Generic[Id]):
     """
-    Births, a log of moves in the order of their keys, and the tree they amount to.
+    Birth edges, a log of moves sorted by key, and the resulting tree.
 
-    Costs: a birth of a leaf O(1); a move with the greatest key O(depth), and O(log births) where
-    it is deep; a batch so much for each move with a greater key than its least. Memory: O(births +
-    moves).
+    Costs: O(1) for the birth of a leaf. O(depth) for a move with the greatest key, or O(log births)
+    in a deep tree. A batch costs that much for each move from its smallest key on. Memory: O(births
+    + moves).
     """
 
     _births: dict[Id, Id] = field(factory=dict, init=False)
-    # The effective move of every child that has one; the others are at their birth place.
+    # The effective move of each moved child; the others are under their birth parent.
     _effective: dict[Id, Move[Id]] = field(factory=dict, init=False)
-    # Every node that a birth or move ever named as parent has an entry here, maybe an empty one.
+    # Has an entry, possibly empty, for every node that a birth or move ever named as parent.
     _children: dict[Id, set[Id]] = field(factory=dict, init=False)
     _log: list[Move[Id]] = field(factory=list, init=False)
-    # Parallel to _log: the effective move it replaced, None for the birth place, or _SKIPPED.
+    # Parallel to _log: the effective move that it replaced, None for the birth edge, or _SKIPPED.
     _replaced: list[Move[Id] | None] = field(factory=list, init=False)
-    # For `displaced`: what was effective at its last call for each child that was touched since.
+    # For `displaced`: each touched child's effective move at the time of the last call.
     _before: dict[Id, Move[Id] | None] = field(factory=dict, init=False)
     _ancestry: Ancestry[Id] = field(init=False)
 
@@ -87,22 +87,22 @@ class MovableTree(Generic[Id]):
 
     def birth(self, child: Id, parent: Id) -> tuple[Id, ...]:
         """
-        Make known where *child* was created, as if it had been known before every move.
+        Record where *child* was created, as if that had been known before every move.
 
         Returns:
-            The nodes whose place changed, ascending.
+            The nodes whose position changed, ascending.
 
         Raises:
-            BirthConflictError: *child* was born elsewhere, or is a birth ancestor of *parent*.
+            BirthConflictError: *child* has another birth edge, or this one would form a cycle.
         """
         return self.births(((child, parent),))
 
     def births(self, edges: Iterable[tuple[Id, Id]]) -> tuple[Id, ...]:
         """
-        `birth` for every (child, parent), with at most one redo of the log.
+        Call `birth` for every (child, parent), redoing the log at most once.
 
         Raises:
-            BirthConflictError: As for `birth`; no edge of the batch was taken.
+            BirthConflictError: As for `birth`. No edge of the batch was added.
         """
         fresh: dict[Id, Id] = {}
         suspects: dict[Id, Id] = {}
@@ -110,7 +110,7 @@ class MovableTree(Generic[Id]):
             for child, parent in edges:
                 self._add_birth(child, parent, fresh, suspects)
         except BirthConflictError:
-            # What stays are empty sets of children, which answer like missing ones.
+            # Only empty sets of children remain, which behave like missing ones.
             for child in fresh:
                 del self._births[child]
             raise
@@ -122,7 +122,7 @@ class MovableTree(Generic[Id]):
         return tuple(sorted(changed))
 
     def restore(self, families: Iterable[tuple[Id, Sequence[Id]]]) -> None:
-        """`births` for an empty tree, of parents with children: each child once, in no circle."""
+        """Fill an empty tree from (parent, children) pairs without duplicates or cycles."""
         assert not self._births and not self._log, "a tree is restored before anything else"
         for parent, children in families:
             born = dict.fromkeys(children, parent)
@@ -131,13 +131,13 @@ class MovableTree(Generic[Id]):
 
     def forget(self, children: Iterable[Id]) -> tuple[Id, ...]:
         """
-        Unlearn where these were born, as if it had never been known; unknown ones are ignored.
+        Remove these nodes' birth edges as if never added; unknown nodes are ignored.
 
         Returns:
-            The nodes whose place changed, ascending. Cost: O(these + moves that may bear on it).
+            The nodes whose position changed, ascending. Cost: O(nodes + affected moves).
         """
         gone = {child for child in children if child in self._births}
-        # Taken away in the reverse order of a batch of births, of which this undoes the effect.
+        # This undoes a batch of births, so the steps run in reverse order.
         suspects: dict[Id, Id] = {}
         for child in gone:
             if child in self._children:
@@ -152,7 +152,7 @@ class MovableTree(Generic[Id]):
         return tuple(sorted(changed))
 
     def born_below(self, tops: Iterable[Id]) -> set[Id]:
-        """*tops* and every node born below one of them. Cost: O(these + moved nodes)."""
+        """Return *tops* and every node created below them. Cost: O(result + moved nodes)."""
         away: dict[Id, list[Id]] = {}
         for child in self._effective:
             if (parent := self._births.get(child)) is not None:
@@ -169,9 +169,9 @@ class MovableTree(Generic[Id]):
 
     def apply(self, moves: Iterable[Move[Id]]) -> tuple[Id, ...]:
         """
-        Put *moves* into the log and redo what comes after the least of them.
+        Insert *moves* into the log and redo the moves from the smallest new key on.
 
-        A move whose key is in the log already is ignored.
+        A move whose key is already in the log is ignored.
 
         Returns:
             The nodes whose (parent, meta) changed, ascending.
@@ -193,7 +193,7 @@ class MovableTree(Generic[Id]):
 
     def retract(self, keys: Iterable[MoveKey]) -> tuple[Id, ...]:
         """
-        Take moves out of the log, as if they had never been in it; unknown keys are ignored.
+        Remove moves from the log as if never applied; unknown keys are ignored.
 
         Returns:
             The nodes whose (parent, meta) changed, ascending.
@@ -207,39 +207,39 @@ class MovableTree(Generic[Id]):
         return self._settle(before)
 
     def parent(self, child: Id) -> Id | None:
-        """Where *child* is now; None for a root and for a node of which nothing is known."""
+        """Return the current parent of *child*; None for a root or an unknown node."""
         move = self._effective.get(child)
         return move.parent if move is not None else self._births.get(child)
 
     def position(self, child: Id) -> bytes | None:
-        """The meta of the move that put *child* where it is; None at its birth place."""
+        """Return the meta of the effective move of *child*, or None if it has none."""
         move = self._effective.get(child)
         return None if move is None else move.meta
 
     def effective_move_key(self, child: Id) -> MoveKey | None:
-        """The key of the move that put *child* where it is; None at its birth place."""
+        """Return the key of the effective move of *child*, or None if it has none."""
         move = self._effective.get(child)
         return None if move is None else move.key
 
     def children(self, parent: Id) -> tuple[Id, ...]:
         """
-        The nodes now under *parent*, ascending by id.
+        Return the current children of *parent*, ascending by id.
 
-        Not by position: the position of a node at its birth place is its creation's business.
+        They are not sorted by position, because the tree does not know an unmoved node's position.
         """
         return tuple(sorted(self._children.get(parent, ())))
 
     def family(self, parent: Id) -> AbstractSet[Id]:
-        """`children` in no order, as they are and will be: to look at, and not to be kept."""
+        """Return a live, unordered view of the children. Do not keep or modify it."""
         return self._children.get(parent, _NOBODY)
 
     def is_ancestor(self, ancestor: Id, node: Id) -> bool:
-        """Whether *ancestor* is above *node*; nothing is above itself. Cost: O(depth)."""
+        """Whether *ancestor* is a proper ancestor of *node*. Cost: O(depth)."""
         above = self.parent(node)
         return above is not None and self._reaches(above, ancestor)
 
     def displaced(self) -> set[Id]:
-        """The children for which another move is effective than at the last call, or none."""
+        """Return the children whose effective move has changed since the last call."""
         before, self._before = self._before, {}
         now = self.effective_move_key
         return {child for child, old in before.items() if now(child) != (old and old.key)}
@@ -260,12 +260,12 @@ class MovableTree(Generic[Id]):
         if known is not None:
             if known != parent:
                 raise BirthConflictError(
-                    f"{child.hex()} was born under {known.hex()}, not {parent.hex()}"
+                    f"{child.hex()} was created under {known.hex()}, not {parent.hex()}"
                 )
             return
         self._children.setdefault(parent, set())
-        # Nothing that nobody ever named as a parent can be on the way from a move's target to the
-        # root, whence its birth edge bears on no move; nor does it close a cycle.
+        # A node that was never named as a parent is on no path from a move's target to the root, so
+        # its birth edge affects no move and cannot close a cycle.
         if child in self._children and self._climb(parent, suspects) == child:
             raise BirthConflictError(f"{child.hex()} is a birth ancestor of {parent.hex()}")
         self._births[child] = parent
@@ -273,8 +273,8 @@ class MovableTree(Generic[Id]):
         fresh[child] = parent
 
     def _climb(self, node: Id, seen: dict[Id, Id]) -> Id:
-        # The end of the way up from *node* by birth edges. What is on it is noted in *seen*, with
-        # the end: ways of one batch share most of their length, and each part is gone once.
+        # Return the top of the path of birth edges from *node*. *seen* caches the top for each node
+        # on the path: paths in one batch overlap, and each part is walked only once.
         way = []
         while True:
             above = seen.get(node, node)
@@ -290,9 +290,9 @@ class MovableTree(Generic[Id]):
         return node
 
     def _redo_moves_of(self, suspects: dict[Id, Id]) -> tuple[Id, ...]:
-        # A new birth edge lengthens ways to the root by the lineage of its parent, and a move is
-        # judged anew if its child is on the added part. Until the first move of a node of that
-        # lineage the added part is that lineage, so no earlier move can be concerned.
+        # A new birth edge extends paths to the root by its parent's lineage, and a move must be
+        # redone if its child is on the added part. Until a node of that lineage first moves, the
+        # added part is exactly that lineage, so no earlier move is affected.
         if not suspects:
             return ()
         for start, move in enumerate(self._log):
@@ -322,12 +322,12 @@ class MovableTree(Generic[Id]):
                 return False
             move = effective.get(at)
             at = move.parent if move is not None else births.get(at)
-        # Anybody may create chains as deep as they like, and move things to their ends.
+        # Any member can create arbitrarily deep chains and move nodes to their ends.
         return at is not None and self._ancestry.reaches(at, target)
 
     def _undo(self, start: int, before: dict[Id, Move[Id] | None]) -> list[Move[Id]]:
-        # Returns the moves from *start* on, taken out of the log; notes in *before* what was
-        # effective for every child that it touches.
+        # Remove and return the moves from *start* on. Record in *before* the previous effective
+        # move of every affected child.
         effective = self._effective
         tail = self._log[start:]
         for move, replaced in zip(reversed(tail), reversed(self._replaced[start:]), strict=True):
@@ -362,7 +362,7 @@ class MovableTree(Generic[Id]):
         self._log += moves
 
     def _settle(self, before: dict[Id, Move[Id] | None]) -> tuple[Id, ...]:
-        # Brings the children index up to the tree, once per touched node and not per undo.
+        # Update the children index once per touched node instead of once per undo.
         changed = []
         for child, old in before.items():
             new = self._effective.get(child)

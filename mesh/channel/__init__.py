@@ -1,7 +1,13 @@
 """
-The secure channel between two nodes: Noise XX, frames, and the binding to a node's identity.
+The secure channel between two nodes: Noise XX, framing, and node identity.
 
-Pure and synchronous: no sockets, no clock, no randomness; see `mesh.channel.channel`.
+A connection starts with a three-message handshake (`noise`) that gives each direction its own key.
+Inside it, each side proves which node it is by signing its channel key with its node key
+(`identity`). After that, messages travel as encrypted, length-prefixed `frames`. `pairing` lets two
+machines without a ticket authenticate a channel by comparing a short code.
+
+The package is pure and synchronous: it has no sockets, clock or randomness. `channel.Channel` takes
+received bytes and returns `events` and bytes to send, and the caller does the I/O.
 """
 
 from mesh.channel.channel import (

@@ -1,14 +1,15 @@
 """
-The secure channel of one connection, as a machine: bytes in, events and bytes out.
+The state machine of one secure connection: bytes in, events and bytes out.
 
-It does no I/O, has no clock and draws no keys. The driver hands over what the socket read, acts on
-the events, and writes what `take_output` returns; time limits are the driver's.
+It does no I/O, reads no clock and generates no keys. The driver passes in what the socket read,
+handles the events, writes what `take_output` returns, and enforces timeouts.
 
-States: handshake → open → closed, and from anywhere → failed, from which there is no way back.
-Bounds: input holds less than one frame and one partial message; output holds `OUTPUT_BYTES_MAX`,
-plus what the channel adds by itself (one close frame, `PONGS_WAITING_MAX` pongs, and 1.2 KiB of
-handshake). Before the peer is authenticated, frames of other than the expected size are refused by
-their length alone, before they are buffered.
+States: handshake → open → closed. Any state can lead to failed, which is final.
+
+Limits: the input buffer holds less than one frame and one partial message. The output buffer holds
+`OUTPUT_BYTES_MAX` plus the channel's own traffic (one close frame, `PONGS_WAITING_MAX` pongs, and
+1.2 KiB of handshake). Until the peer is authenticated, a frame of unexpected size is rejected from
+its length alone, before it is buffered.
 """
 
 from collections import deque
@@ -44,11 +45,11 @@ from mesh.channel.frames import (
 )
 from mesh.channel.noise import KEY_BYTES, TAG_BYTES, HandshakeState
 
-# What each side may send inside the handshake: room for an identity, none for a flood.
+# The payload of a handshake message: enough for an identity, too little for a flood.
 PAYLOAD_BYTES_MAX: Final = 512
-# Guess: a few of the largest messages.
+# An estimate: a few of the largest messages.
 OUTPUT_BYTES_MAX: Final = 4 << 20
-# Guess. Answering only the newest pings is what RFC 6455, section 5.5.3, allows WebSockets to do.
+# An estimate. WebSockets may also answer only the newest pings (RFC 6455, section 5.5.3).
 PONGS_WAITING_MAX: Final = 16
 
 _SEALED_KEY_BYTES: Final = KEY_BYTES + TAG_BYTES
@@ -65,16 +66,16 @@ _HANDSHAKE_BYTES_MAX: Final = (
 
 
 class _Phase(Enum):
-    HANDSHAKE = "in its handshake"
+    HANDSHAKE = "still in the handshake"
     OPEN = "open"
     CLOSING = "closed by this side"
     CLOSED = "closed by the peer"
-    FAILED = "dead after an error"
+    FAILED = "unusable after an error"
 
 
 @define(eq=False)
 class Channel:
-    """One side of a connection; make it with `initiator` or `responder`."""
+    """One side of a connection. Create it with `initiator` or `responder`."""
 
     _handshake: HandshakeState | None = field(repr=False)
     _payload: bytes = field(repr=False)
@@ -99,14 +100,14 @@ class Channel:
         rekey_frames: int = REKEY_FRAMES,
     ) -> Self:
         """
-        The side that dialled; its first message is ready to be taken.
+        Create the dialling side. Its first message is immediately in the output.
 
         Args:
-            prologue: What both sides must agree on; see `prologue` in `mesh.channel.identity`.
-            static_key: X25519 private key, 32 bytes, fresh for each process.
-            ephemeral_key: X25519 private key, 32 bytes, never used for a second connection.
-            payload: Sent to the peer inside the handshake, encrypted; ≤ `PAYLOAD_BYTES_MAX`.
-            rekey_frames: For tests. It is part of the protocol, and both sides must have the same.
+            prologue: Data that both sides must agree on; see `mesh.channel.identity.prologue`.
+            static_key: X25519 private key, 32 bytes, new for each process.
+            ephemeral_key: X25519 private key, 32 bytes, never reused for another connection.
+            payload: Sent encrypted inside the handshake; at most `PAYLOAD_BYTES_MAX`.
+            rekey_frames: For tests. It is part of the protocol, so both sides must agree.
         """
         handshake = HandshakeState.start(
             is_initiator=True,
@@ -126,7 +127,7 @@ class Channel:
         payload: bytes,
         rekey_frames: int = REKEY_FRAMES,
     ) -> Self:
-        """The side that accepted; arguments as for `initiator`."""
+        """Create the accepting side. The arguments are those of `initiator`."""
         handshake = HandshakeState.start(
             is_initiator=False,
             prologue=prologue,
@@ -151,25 +152,25 @@ class Channel:
 
     @property
     def output_bytes(self) -> int:
-        """What waits for `take_output`, pongs aside; for back-pressure."""
+        """The size of the pending output, excluding pongs; used for back-pressure."""
         return self._output_bytes
 
     @property
     def has_output(self) -> bool:
-        """Whether `take_output` would give anything, pongs included."""
+        """Whether `take_output` would return anything, including pongs."""
         return bool(self._output or self._pongs)
 
     def receive(self, data: bytes) -> list[ChannelEvent]:
         """
-        Take bytes from the stream, cut anywhere.
+        Process bytes from the stream, which may be split anywhere.
 
         Returns:
-            What they completed, in order. After `Closed`, whatever comes is ignored; take the
-            output once more, for it ends with the answer, and drop the connection.
+            The completed events, in order. Input after `Closed` is ignored: write the output
+            once more, since it ends with the reply, and then drop the connection.
 
         Raises:
-            HandshakeFailed: Before the handshake was done.
-            FrameError: After it.
+            HandshakeFailed: Invalid input during the handshake.
+            FrameError: Invalid input after the handshake.
             ChannelUnusable: The channel failed earlier.
         """
         self._refuse_if_failed()
@@ -190,14 +191,13 @@ class Channel:
 
     def end_of_stream(self) -> None:
         """
-        The stream has ended; is that what the peer wanted?
+        Report the end of the stream, and check that the peer closed it cleanly.
 
-        Returns normally only if the peer's close had arrived. A driver that called `close` itself
-        and does not care for what the peer still had to say may ignore the error.
+        A driver that called `close` itself and needs no further messages may ignore the error.
 
         Raises:
-            HandshakeFailed: It ended within the handshake.
-            FrameError: It ended without an authenticated close: cut off by somebody, or a crash.
+            HandshakeFailed: The stream ended during the handshake.
+            FrameError: It ended without an authenticated close, after an attack or a crash.
             ChannelUnusable: The channel failed earlier.
         """
         self._refuse_if_failed()
@@ -211,12 +211,12 @@ class Channel:
 
     def send(self, message: bytes) -> None:
         """
-        Queue one message, whole.
+        Queue one complete message.
 
         Raises:
             ChannelUnusable: The channel is not open.
-            MessageTooLarge: Over `MESSAGE_BYTES_MAX`.
-            OutputFull: Over `OUTPUT_BYTES_MAX` together with what waits already.
+            MessageTooLarge: The message exceeds `MESSAGE_BYTES_MAX`.
+            OutputFull: The pending output would exceed `OUTPUT_BYTES_MAX`.
         """
         if len(message) > MESSAGE_BYTES_MAX:
             raise MessageTooLarge(f"message of {len(message)} bytes, limit {MESSAGE_BYTES_MAX}")
@@ -226,27 +226,27 @@ class Channel:
 
     def ping(self, token: bytes) -> None:
         """
-        Queue a ping; the peer echoes *token*, of `PING_TOKEN_BYTES`, in a `Pong`.
+        Queue a ping. The peer echoes *token* (`PING_TOKEN_BYTES` long) in a `Pong`.
 
         Raises:
             ChannelUnusable: The channel is not open.
-            OutputFull: The peer does not read; then a ping would say nothing new.
+            OutputFull: The peer is not reading, so a ping would reveal nothing new.
         """
         assert len(token) == PING_TOKEN_BYTES, f"ping token of {len(token)} bytes"
         self._queue(self._open_sealer(len(token)).seal(Flag.PING, token))
 
     def close(self, reason: str) -> None:
         """
-        Queue an authenticated end after all that waits; nothing can be sent after it.
+        Queue an authenticated close after the pending output; nothing can follow it.
 
-        Messages of the peer still arrive, until `Closed` with its answer, which a channel gives by
-        itself. Does nothing if either side has closed the channel.
+        The peer's messages keep arriving until its automatic reply produces `Closed`. Does nothing
+        if either side has already closed the channel.
 
         Raises:
-            ChannelUnusable: The handshake is not done, or the channel failed; drop the connection.
-            MessageTooLarge: The reason is over `CLOSE_REASON_BYTES_MAX` in UTF-8.
+            ChannelUnusable: The handshake is incomplete or failed; drop the connection.
+            MessageTooLarge: The reason exceeds `CLOSE_REASON_BYTES_MAX` in UTF-8.
         """
-        # A reason is for people; an odd surrogate in it must not keep a channel from closing.
+        # The reason is informational; a lone surrogate in it must not prevent closing.
         text = reason.encode("utf-8", errors="replace")
         if len(text) > CLOSE_REASON_BYTES_MAX:
             raise MessageTooLarge(
@@ -261,7 +261,7 @@ class Channel:
 
     def take_output(self) -> bytes:
         """
-        The bytes to write to the stream, all that wait; empty if none do.
+        Remove and return all pending output, which may be empty.
 
         Raises:
             ChannelUnusable: The channel failed; nothing more may be sent.
@@ -301,8 +301,8 @@ class Channel:
             if step < 2:
                 self._queue(frame(handshake.write_message(self._payload)))
         except NoiseError as error:
-            # The answer to our first message is the first that depends on the mesh.
-            hint = "the peer is of another mesh or no node at all; " if step == 1 else ""
+            # The reply to our first message is the first that depends on the mesh id.
+            hint = "the peer is in another mesh or is not a node; " if step == 1 else ""
             raise HandshakeFailed(f"{hint}handshake message {step + 1} refused: {error}") from error
         if step == 0:
             return None
@@ -310,7 +310,7 @@ class Channel:
         self._sealer = FrameSealer(sending, self._rekey_frames)
         self._opener = FrameOpener(receiving, self._rekey_frames)
         self._phase = _Phase.OPEN
-        # From here on nobody, this process included, can decrypt the handshake again.
+        # Drop the handshake keys, so that not even this process can decrypt it again.
         self._handshake = None
         return HandshakeDone(handshake.remote_static, payload, handshake.handshake_hash)
 
@@ -335,7 +335,7 @@ class Channel:
                 assert_never(flag)
 
     def _on_close(self, reason: str) -> Closed:
-        # The answer tells the side that closed first that nothing of ours was cut off on the way.
+        # The reply tells the side that closed first that none of our output was lost.
         if self._phase is _Phase.OPEN:
             self._queue(self._require_open().seal(Flag.CLOSE, b""))
         self._phase = _Phase.CLOSED
@@ -344,7 +344,7 @@ class Channel:
         return Closed(reason)
 
     def _fail(self) -> None:
-        """Drop everything, keys and bytes, so that nothing can be done with them by mistake."""
+        """Discard all keys and buffers, so that they cannot be used by accident."""
         self._phase = _Phase.FAILED
         self._handshake = self._sealer = self._opener = None
         self._input.clear()
@@ -375,7 +375,7 @@ class Channel:
         self._output_bytes += len(wire)
 
     def _queue_pongs(self) -> None:
-        # Sealed only now, so that a peer that pings without reading cannot make the output grow.
+        # Pongs are encrypted only now, so a peer that pings without reading cannot grow the output.
         while self._pongs:
             assert self._sealer is not None
             self._queue(self._sealer.seal(Flag.PONG, self._pongs.popleft()))

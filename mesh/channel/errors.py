@@ -1,9 +1,9 @@
 """
-What can go wrong in a channel, split by blame.
+Channel exceptions, grouped by which side is at fault.
 
-Bytes from a peer raise only `HandshakeFailed` or `FrameError`; both end the channel. A mistake or a
-limit on our own side raises `ChannelUnusable`, `MessageTooLarge` or `OutputFull`; these three are
-definite: nothing was queued, and the channel is as it was.
+Input from a peer raises only `HandshakeFailed` or `FrameError`, and both end the channel. A local
+bug or limit raises `ChannelUnusable`, `MessageTooLarge` or `OutputFull`. After these three, nothing
+was queued and the channel is unchanged.
 """
 
 from mesh.channel.events import ChannelEvent
@@ -11,12 +11,12 @@ from mesh.channel.events import ChannelEvent
 
 class ChannelError(Exception):
     """
-    Root of this package's errors.
+    Base class of this package's exceptions.
 
     Attributes:
-        events: What `Channel.receive` had authenticated before the failure, in order. They are here
-            because a chunk may carry good frames before the bad one, and how a byte stream happens
-            to be cut must not decide what is delivered.
+        events: The events that `Channel.receive` authenticated before the failure, in order. A
+            chunk may contain valid frames before the invalid one, and delivery must not depend
+            on how the stream was split.
     """
 
     def __init__(self, message: str) -> None:
@@ -25,19 +25,19 @@ class ChannelError(Exception):
 
 
 class HandshakeFailed(ChannelError):
-    """The peer is not who it should be, is in another mesh, or does not speak this protocol."""
+    """The peer has the wrong identity, belongs to another mesh, or uses another protocol."""
 
 
 class OtherNode(HandshakeFailed):
-    """Everything is in order, but for who answers: another node of the mesh than was called."""
+    """The handshake succeeded, but with a different member than the one that was dialled."""
 
 
 class OwnNode(HandshakeFailed):
-    """Who answers is this very process: its address was told to it as somebody else's."""
+    """The node dialled itself, because its own address was listed as a peer's."""
 
 
 class FrameError(ChannelError):
-    """A frame has a bad length, tag or form, or the stream ended without an authenticated close."""
+    """A frame is invalid, or the stream ended without an authenticated close."""
 
 
 class NoiseError(ChannelError):
@@ -49,8 +49,8 @@ class ChannelUnusable(ChannelError):
 
 
 class MessageTooLarge(ChannelError):
-    """A message or a close reason is over its limit; it can never be sent."""
+    """A message or close reason exceeds its limit and can never be sent."""
 
 
 class OutputFull(ChannelError):
-    """Too much waits to be written; take the output, let the peer read, and send again."""
+    """Too much output is pending. Write it, wait for the peer to read, and retry."""

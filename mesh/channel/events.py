@@ -1,4 +1,4 @@
-"""What a channel reports to its caller, as values."""
+"""The events that a channel reports to its caller."""
 
 from crdt.classes import frozen
 
@@ -6,15 +6,15 @@ from crdt.classes import frozen
 @frozen
 class HandshakeDone:
     """
-    The peer has proved that it holds *remote_static*; nothing says yet whose key that is.
+    The peer has proved that it owns *remote_static*; its identity is still unverified.
 
-    Check *payload* with `verify_identity` before anything else, and before `Channel.take_output`:
-    then a dialler that finds the wrong peer has not told it who called.
+    Check *payload* with `verify_identity` before anything else, including `Channel.take_output`. A
+    dialler that reaches the wrong peer then does not reveal its own identity.
 
     Attributes:
-        remote_static: The peer's X25519 public key of this connection, 32 bytes.
-        payload: What the peer sent inside the handshake, at most `PAYLOAD_BYTES_MAX`.
-        handshake_hash: 32 bytes, equal on both sides, different for each connection; sign it to
+        remote_static: The peer's X25519 public key for this connection, 32 bytes.
+        payload: The peer's handshake payload, at most `PAYLOAD_BYTES_MAX`.
+        handshake_hash: 32 bytes, equal on both sides and unique to the connection. Sign it to
             bind a statement to this channel.
     """
 
@@ -25,7 +25,7 @@ class HandshakeDone:
 
 @frozen
 class Message:
-    """One whole message, authenticated, in the order of sending."""
+    """One complete, authenticated message. Messages arrive in the order sent."""
 
     data: bytes
 
@@ -40,10 +40,10 @@ class Pong:
 @frozen
 class Closed:
     """
-    The peer ended the channel, and every message that it sent before has been delivered.
+    The peer closed the channel, and all its earlier messages have been delivered.
 
     Attributes:
-        reason: The peer's words, for people. Any text: escape it before it reaches a terminal.
+        reason: Untrusted text from the peer. Escape it before printing it to a terminal.
     """
 
     reason: str

@@ -1,19 +1,19 @@
 """
-Frames: how messages become ciphertexts on a byte stream, and back.
+Framing: splitting messages into encrypted frames on a byte stream, and reassembling them.
 
-On the wire a frame is a length (u16, big-endian) and that many bytes, in the handshake too. After
-the handshake those bytes are a ciphertext, whose plaintext is one flag byte and a chunk:
+On the wire, a frame is a length (u16, big-endian) followed by that many bytes, also during the
+handshake. After the handshake those bytes are a ciphertext of one flag byte and a chunk:
 
-    0 LAST   the end of a message, which may be all of it       3 PONG   the echo, 8 bytes
-    1 MORE   a part of a message that goes on, never empty      4 CLOSE  reason, UTF-8 ≤ 200 bytes
+    0 LAST   the last or only part of a message     3 PONG   the echo, 8 bytes
+    1 MORE   an earlier part, never empty           4 CLOSE  reason, UTF-8 ≤ 200 bytes
     2 PING   8 bytes to be echoed
 
-PING and PONG may stand between the parts of a message; CLOSE may not. Each direction has its own
-cipher, counts its own frames of every kind, and rekeys after each `REKEY_FRAMES` of them, so both
-sides change keys at the same frame and nothing about it goes over the wire.
+PING and PONG may appear between the parts of a message; CLOSE may not. Each direction has its own
+cipher and rekeys after every `REKEY_FRAMES` frames of any kind, so both sides change keys at the
+same frame without signalling.
 
-Differs: rekeying by the hour, which some protocols add, is left out. It would need a clock and
-    a frame to announce it; a driver that wants it dials again and gets wholly fresh keys.
+Differs: there is no time-based rekeying, which would need a clock and a frame to announce it. A
+    driver that wants new keys can reconnect.
 """
 
 from collections.abc import Iterator
@@ -30,16 +30,16 @@ FRAME_BYTES_MAX: Final = NOISE_MESSAGE_BYTES_MAX
 # A transport frame holds at least its flag.
 FRAME_BYTES_MIN: Final = TAG_BYTES + 1
 CHUNK_BYTES_MAX: Final = FRAME_BYTES_MAX - FRAME_BYTES_MIN
-# Guess: four of the largest entries.
+# An estimate: four of the largest entries.
 MESSAGE_BYTES_MAX: Final = 1 << 20
 PING_TOKEN_BYTES: Final = 8
 CLOSE_REASON_BYTES_MAX: Final = 200
-# Guess, far below what ChaCha20-Poly1305 stands: at 64 KiB a frame it is 64 GiB under one key.
+# Far below the limit of ChaCha20-Poly1305: at 64 KiB per frame, 64 GiB under one key.
 REKEY_FRAMES: Final = 1 << 20
 
 
 class Flag(IntEnum):
-    """What a transport frame is."""
+    """The type of a transport frame."""
 
     LAST = 0
     MORE = 1
@@ -52,12 +52,12 @@ _FLAGS: Final = tuple(Flag)
 
 
 def frame(content: bytes) -> bytes:
-    """*content* with its length before it."""
+    """Return *content* with a length prefix."""
     return len(content).to_bytes(LENGTH_BYTES, "big") + content
 
 
 def chunks(message: bytes) -> Iterator[tuple[Flag, bytes]]:
-    """The parts in which *message* is sent: all but the last are full."""
+    """Split *message* into chunks; all but the last have the maximum size."""
     last = max(len(message) - 1, 0) // CHUNK_BYTES_MAX * CHUNK_BYTES_MAX
     for start in range(0, last, CHUNK_BYTES_MAX):
         yield Flag.MORE, message[start : start + CHUNK_BYTES_MAX]
@@ -65,29 +65,29 @@ def chunks(message: bytes) -> Iterator[tuple[Flag, bytes]]:
 
 
 def framed_bytes(message_bytes: int) -> int:
-    """What a message of that size takes on the wire."""
+    """Return the size on the wire of a message of this length."""
     frames = max(-(-message_bytes // CHUNK_BYTES_MAX), 1)
     return message_bytes + frames * (LENGTH_BYTES + FRAME_BYTES_MIN)
 
 
 @define(eq=False)
 class FrameBuffer:
-    """Bytes that wait for the rest of their frame: less than one frame once all `pop`s are done."""
+    """A buffer of received bytes. After all `pop` calls it holds less than one frame."""
 
     _data: bytearray = field(factory=bytearray, repr=False)
 
     def push(self, data: bytes) -> None:
-        """Add what came from the stream."""
+        """Append bytes from the stream."""
         self._data += data
 
     def length(self) -> int | None:
-        """The length that the next frame states, as soon as it is known."""
+        """Return the declared length of the next frame, or None if it has not arrived."""
         if len(self._data) < LENGTH_BYTES:
             return None
         return int.from_bytes(self._data[:LENGTH_BYTES], "big")
 
     def pop(self) -> bytes | None:
-        """The next frame without its length, or nothing while it is incomplete."""
+        """Remove and return the next frame's content, or None if it is incomplete."""
         length = self.length()
         if length is None or len(self._data) < LENGTH_BYTES + length:
             return None
@@ -99,7 +99,7 @@ class FrameBuffer:
         return content
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Discard the buffered bytes."""
         self._data.clear()
 
     def __len__(self) -> int:
@@ -108,13 +108,13 @@ class FrameBuffer:
 
 @define(eq=False)
 class FrameSealer:
-    """Makes the frames of one direction."""
+    """Encrypts the frames of one direction."""
 
     _cipher: CipherState
     _rekey_frames: int
 
     def seal(self, flag: Flag, chunk: bytes) -> bytes:
-        """The frame as it goes over the wire."""
+        """Return the encrypted frame with its length prefix."""
         assert len(chunk) <= CHUNK_BYTES_MAX, f"chunk of {len(chunk)} bytes"
         content = self._cipher.encrypt(b"", bytes((flag,)) + chunk)
         if self._cipher.nonce % self._rekey_frames == 0:
@@ -124,17 +124,17 @@ class FrameSealer:
 
 @define(eq=False)
 class FrameOpener:
-    """Reads the frames of one direction, and refuses any that is not the next one."""
+    """Decrypts the frames of one direction, which must arrive in order."""
 
     _cipher: CipherState
     _rekey_frames: int
 
     def open(self, content: bytes) -> tuple[Flag, bytes]:
         """
-        The flag and chunk of a frame.
+        Decrypt a frame into its flag and chunk.
 
         Raises:
-            FrameError: It is forged, changed, repeated or out of order, or its flag is unknown.
+            FrameError: It is forged, modified, replayed or out of order, or has an unknown flag.
         """
         try:
             plaintext = self._cipher.decrypt(b"", content)
@@ -149,32 +149,32 @@ class FrameOpener:
 
 @define(eq=False)
 class MessageAssembler:
-    """Puts the parts of a message together; holds at most `MESSAGE_BYTES_MAX`."""
+    """Reassembles a message of at most `MESSAGE_BYTES_MAX` from its chunks."""
 
     _parts: bytearray = field(factory=bytearray, repr=False)
 
     @property
     def is_inside(self) -> bool:
-        """Whether a message has begun and not ended."""
+        """Whether a message is partially received."""
         return bool(self._parts)
 
     def add(self, flag: Flag, chunk: bytes) -> bytes | None:
         """
-        Take one data chunk.
+        Add one data chunk.
 
         Returns:
-            The whole message, if this was its last part.
+            The complete message, if this was its last chunk.
 
         Raises:
-            FrameError: The message is over its limit, or a part that goes on is empty.
+            FrameError: The message exceeds its limit, or a chunk before the last is empty.
         """
         size = len(self._parts) + len(chunk)
         if size > MESSAGE_BYTES_MAX:
             raise FrameError(f"message of {size} bytes or more, limit {MESSAGE_BYTES_MAX}")
         if flag is Flag.MORE:
-            # Empty parts would let a peer keep us busy for ever inside one message.
+            # Empty chunks would let a peer prolong one message indefinitely.
             if not chunk:
-                raise FrameError("an empty part of a message that goes on")
+                raise FrameError("empty part before the end of a message")
             self._parts += chunk
             return None
         if not self._parts:

@@ -1,13 +1,13 @@
 """
-Whose channel is it: binding the long-lived node key to the channel's key.
+Peer identity: binding the long-lived node key to the channel's key.
 
-The Noise static key is made for each process and never stored. The node key (Ed25519) signs it,
-with the mesh id, and the signature travels encrypted inside the handshake. The two keys are never
-the same key in two shapes, so no proof about one depends on uses of the other.
+The Noise static key is generated per process and never stored. The node key (Ed25519) signs it
+together with the mesh id, and the signature travels encrypted inside the handshake. The two keys
+are independent, so the security of one does not depend on how the other is used.
 
 Source: Yusef Napora, "noise-libp2p: Secure Channel Handshake", 2019, "Static Key Authentication",
     https://github.com/libp2p/specs/blob/master/noise/README.md
-Differs: the mesh id is signed too, so a node in two meshes cannot have its proof carried across.
+Differs: the mesh id is signed too, so a node's proof cannot be replayed in another mesh.
 """
 
 from collections.abc import Callable
@@ -31,7 +31,7 @@ SIGNATURE_BYTES: Final = 64
 
 
 def prologue(mesh_id: bytes) -> bytes:
-    """What both sides of a channel must agree on: the protocol and the mesh."""
+    """Return the Noise prologue, which makes both sides agree on the protocol and mesh."""
     assert len(mesh_id) == MESH_ID_BYTES, f"mesh id of {len(mesh_id)} bytes"
     return PROTOCOL_PROLOGUE + mesh_id
 
@@ -44,7 +44,7 @@ def identity_payload(
     static_public: bytes,
 ) -> bytes:
     """
-    What a node sends inside the handshake.
+    Build the handshake payload that proves this node's identity.
 
     Args:
         node_key: The node's Ed25519 public key, 32 bytes.
@@ -53,7 +53,7 @@ def identity_payload(
         static_public: The channel's own X25519 public key, 32 bytes.
 
     Returns:
-        `[node_key, signature]`, encoded. It holds for as long as the static key is in use.
+        The encoded `[node_key, signature]`, valid for as long as the static key is in use.
     """
     assert len(node_key) == NODE_KEY_BYTES, f"node key of {len(node_key)} bytes"
     signature = sign(_signed_bytes(mesh_id, static_public))
@@ -63,7 +63,7 @@ def identity_payload(
 
 def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> NodeKey:
     """
-    Read the peer's payload.
+    Verify the peer's handshake payload.
 
     Args:
         payload: `HandshakeDone.payload`.
@@ -71,12 +71,11 @@ def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> 
         static_public: `HandshakeDone.remote_static`.
 
     Returns:
-        The public key of the node at the other end. Whether that node may be in the mesh, and
-        whether it is the one that was dialled, is for the caller to judge.
+        The peer's node key. The caller must check that it is a member and the node it dialled.
 
     Raises:
-        HandshakeFailed: The payload is malformed, or the signature is not by that key over this
-            static key in this mesh.
+        HandshakeFailed: The payload is malformed, or its key did not sign this static key for
+            this mesh.
     """
     try:
         value = decode(payload, size_max=PAYLOAD_BYTES_MAX, depth_max=1)
@@ -97,7 +96,7 @@ def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> 
 
 
 def _signed_bytes(mesh_id: bytes, static_public: bytes) -> bytes:
-    # Both have a fixed size, so the parts cannot be shifted against each other.
+    # Both have a fixed size, so the concatenation is unambiguous.
     assert len(mesh_id) == MESH_ID_BYTES, f"mesh id of {len(mesh_id)} bytes"
     assert len(static_public) == KEY_BYTES, f"static key of {len(static_public)} bytes"
     return NOISE_STATIC_DOMAIN + mesh_id + static_public

@@ -1,18 +1,20 @@
 """
-The Noise state machine for one suite, `Noise_XX_25519_ChaChaPoly_SHA256`, and no other.
+The Noise state machine for a single suite, `Noise_XX_25519_ChaChaPoly_SHA256`.
 
-One suite means that there is nothing to negotiate and nothing to downgrade. No primitive is made
-here: X25519 and ChaCha20-Poly1305 are libsodium's, SHA-256 and HMAC are the standard library's.
+With one suite there is no negotiation and no downgrade attack. No primitive is implemented here:
+X25519 and ChaCha20-Poly1305 come from libsodium, SHA-256 and HMAC from the standard library.
 
-    XX:  -> e          <- e, ee, s, es          -> s, se
+    XX:
+      -> e
+      <- e, ee, s, es
+      -> s, se
 
-After a `NoiseError` a state is spoiled and must be dropped, as the paper says.
+After a `NoiseError` the state must be discarded, as the specification requires.
 
 Source: Trevor Perrin, "The Noise Protocol Framework", revision 34, 2018, sections 5 and 7,
     https://noiseprotocol.org/noise_rev34.html
-Differs: a DH result of zero is refused. Section 12.1 allows it but advises against it, as variance
-    between implementations; libsodium does so by itself, and a peer that sends such a key is no
-    peer.
+Differs: an all-zero DH result is rejected. Section 12.1 allows but discourages this, because
+    implementations then differ. libsodium always does it, and no honest peer sends such a key.
 """
 
 import hashlib
@@ -76,7 +78,7 @@ class CipherState:
 
     @property
     def nonce(self) -> int:
-        """Messages handled under this state so far; rekeying does not reset it."""
+        """The number of messages processed so far; rekeying does not reset it."""
         return self._nonce
 
     def encrypt(self, associated: bytes, plaintext: bytes) -> bytes:
@@ -115,7 +117,7 @@ class CipherState:
         return opened
 
     def rekey(self) -> None:
-        """Replace the key by a one-way function of itself; the nonce goes on (section 4.2)."""
+        """Replace the key with a one-way function of itself, keeping the nonce (section 4.2)."""
         assert self._key is not None, "rekey before a key exists"
         self._key = crypto_aead_chacha20poly1305_ietf_encrypt(
             bytes(KEY_BYTES), b"", _REKEY_NONCE, self._key
@@ -137,7 +139,7 @@ class SymmetricState:
 
     @property
     def handshake_hash(self) -> bytes:
-        """The hash of all that was sent so far, 32 bytes."""
+        """The hash of the transcript so far, 32 bytes."""
         return self._hash
 
     def mix_hash(self, data: bytes) -> None:
@@ -195,13 +197,13 @@ class HandshakeState:
         cls, *, is_initiator: bool, prologue: bytes, static_key: bytes, ephemeral_key: bytes
     ) -> Self:
         """
-        The state before the first message.
+        Return the state before the first message.
 
         Args:
             is_initiator: Whether this side writes the first message.
-            prologue: What both sides must already agree on; a difference fails the handshake.
+            prologue: Data that both sides must agree on; a difference fails the handshake.
             static_key: X25519 private key, 32 bytes.
-            ephemeral_key: X25519 private key, 32 bytes. Use each one for one handshake only.
+            ephemeral_key: X25519 private key, 32 bytes. Use it for one handshake only.
         """
         assert len(static_key) == KEY_BYTES, f"static key has {len(static_key)} bytes"
         assert len(ephemeral_key) == KEY_BYTES, f"ephemeral key has {len(ephemeral_key)} bytes"
@@ -211,16 +213,16 @@ class HandshakeState:
 
     @property
     def handshake_hash(self) -> bytes:
-        """Names this connection once `step` is 3; equal on both sides."""
+        """The connection's unique id once `step` is 3; equal on both sides."""
         return self._symmetric.handshake_hash
 
     @property
     def my_turn(self) -> bool:
-        """Whether the next message is to be written here; means nothing after the handshake."""
+        """Whether this side writes the next message; meaningless after the handshake."""
         return self._is_initiator == (self.step % 2 == 0)
 
     def write_message(self, payload: bytes) -> bytes:
-        """The next message, carrying *payload*; in message 1 that is in the clear."""
+        """Return the next message with *payload*, which is unencrypted in message 1."""
         message = b""
         for token in self._next_tokens(writing=True):
             match token:
@@ -239,13 +241,10 @@ class HandshakeState:
 
     def read_message(self, message: bytes) -> bytes:
         """
-        Take the peer's next message.
-
-        Returns:
-            Its payload.
+        Process the peer's next message and return its payload.
 
         Raises:
-            NoiseError: Too short or long, a small-order key, or a wrong tag. Drop this state.
+            NoiseError: Wrong length, a small-order key, or a wrong tag. Discard this state.
         """
         if len(message) > NOISE_MESSAGE_BYTES_MAX:
             raise NoiseError(f"message of {len(message)} bytes, limit {NOISE_MESSAGE_BYTES_MAX}")

@@ -1,20 +1,20 @@
 """
-Two machines that know nothing of each other, and two people who compare a short code.
+Pairing: authenticating a channel between strangers by comparing a short code.
 
-The channel alone does not say who is at its other end: somebody between the two could have one with
-each. Both therefore show a code made from the channel and of a random number of each side. The
-member commits to its number before it sees the other, so whoever stands between them gets one guess
-in a million for each attempt, and each attempt shows a person a code that is wrong.
+The channel alone does not identify the other end: an attacker in the middle could open one to each
+side. Both sides therefore display a code derived from the channel and a nonce from each. The member
+commits to its nonce before it sees the other, so an attacker has a one-in-a-million chance per
+attempt, and each failed attempt shows a user a wrong code.
 
     member   → [1, commitment b32, mesh's name, member's name]
     newcomer → [2, nonce b32]
-    member   → [3, nonce b32]          both show the code; people compare
-    member   → [4, ticket]             once its person has agreed
-    newcomer → [5]                     once its own has, too
+    member   → [3, nonce b32]            both display the code; the users compare it
+    member   → [4, ticket]               after its user has confirmed
+    newcomer → [5]                       after its user has confirmed too
 
 Source: Serge Vaudenay, "Secure Communications over Insecure Channels Based on Short Authenticated
     Strings", CRYPTO 2005, section 4.
-Differs: what is authenticated is the handshake's hash, and not a message.
+Differs: the handshake hash is authenticated instead of a message.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.channel.errors import HandshakeFailed
 
-#: Stands where the id of a mesh does: a newcomer knows none yet.
+#: Used in place of the mesh id, which a newcomer does not know yet.
 PAIRING_ID: Final = hashlib.blake2b(b"worknode-mesh/v1/pairing\0", digest_size=32).digest()
 #: Long enough to be unguessable.
 PAIRING_NONCE_BYTES: Final = 32
-#: A ticket is the longest that is said.
+#: The longest pairing message, which carries a ticket.
 PAIRING_BYTES_MAX: Final = 32 * 1024
 _COMMITMENT: Final = b"worknode-mesh/v1/pairing-commitment\0"
 _CODE: Final = b"worknode-mesh/v1/pairing-code\0"
@@ -53,18 +53,18 @@ _FORMS: Final[dict[int, tuple[type, ...]]] = {
 
 
 def commitment(handshake_hash: bytes, nonce: bytes) -> bytes:
-    """What the member says first: its nonce, so that it cannot be changed, nor be known yet."""
+    """Return the member's commitment, which fixes its nonce without revealing it."""
     return hashlib.blake2b(_COMMITMENT + handshake_hash + nonce, digest_size=32).digest()
 
 
 def check_commitment(said: bytes, handshake_hash: bytes, nonce: bytes) -> None:
-    """Raises HandshakeFailed if the member has chosen its nonce after it had seen the other."""
+    """Raise HandshakeFailed unless the member's nonce matches its commitment."""
     if not hmac.compare_digest(said, commitment(handshake_hash, nonce)):
-        raise HandshakeFailed("somebody has changed what was said: this is not to be trusted")
+        raise HandshakeFailed("the pairing was tampered with; do not trust this peer")
 
 
 def short_code(handshake_hash: bytes, member: bytes, newcomer: bytes) -> str:
-    """The code that both people see if nobody stands between them: `123 456`."""
+    """Return the code, such as `123 456`, that both users see if there is no attacker."""
     data = _CODE + handshake_hash + member + newcomer
     number = int.from_bytes(hashlib.blake2b(data, digest_size=16).digest(), "big")
     digits = f"{number % 10**_DIGITS:0{_DIGITS}}"
@@ -72,21 +72,21 @@ def short_code(handshake_hash: bytes, member: bytes, newcomer: bytes) -> str:
 
 
 def say(kind: int, *parts: object) -> bytes:
-    """One message of a pairing."""
+    """Encode one pairing message."""
     return encode((kind, *parts))
 
 
 def hear(data: bytes, kind: int) -> Sequence[object]:
-    """The parts of the message that must come now. Raises HandshakeFailed if it is another."""
+    """Decode the parts of a message. Raises HandshakeFailed unless it is of *kind*."""
     try:
         value = decode(data, size_max=PAIRING_BYTES_MAX, depth_max=1)
     except CodecError as error:
-        raise HandshakeFailed(f"not a message of a pairing: {error}") from error
+        raise HandshakeFailed(f"not a pairing message: {error}") from error
     if not isinstance(value, tuple) or value[:1] != (kind,):
-        raise HandshakeFailed("another message than was expected")
+        raise HandshakeFailed("unexpected pairing message")
     parts, forms = value[1:], _FORMS[kind]
     if [type(part) for part in parts] != list(forms):
-        raise HandshakeFailed("a message of a pairing has not its form")
+        raise HandshakeFailed("malformed pairing message")
     if any(isinstance(part, bytes) and len(part) != PAIRING_NONCE_BYTES for part in parts):
-        raise HandshakeFailed("a number of a pairing has not its size")
+        raise HandshakeFailed("a pairing nonce or commitment has the wrong size")
     return parts

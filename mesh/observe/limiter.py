@@ -1,4 +1,4 @@
-"""A bound on how often the same line is written: a hostile peer must not fill the disk with it."""
+"""Rate limiting of log events, so that a hostile peer cannot fill the disk."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from attrs import evolve
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 
-#: Lines of one name in one period; guess: enough to see a pattern.
+#: Lines per event name and period; an estimate of what shows a pattern.
 LINES_PER_PERIOD_MAX: Final = 20
 PERIOD_S: Final = 60.0
-#: Names that are counted at once; names come from this program's own text, so they are few.
+#: Event names tracked at once. They are constants in this program, so there are few.
 NAMES_MAX: Final = 256
 
 
@@ -25,14 +25,14 @@ class _Count:
 
 @define(eq=False)
 class LogLimiter:
-    """Lets the first lines of each name through in every period, and counts the others."""
+    """Passes the first lines of each event in every period, and counts the rest."""
 
     lines_max: int = LINES_PER_PERIOD_MAX
     period_s: float = PERIOD_S
     _counts: OrderedDict[str, _Count] = field(factory=OrderedDict)
 
     def pass_on(self, line: Log, *, now_s: float) -> Log | None:
-        """*line*, with the number of those swallowed in the last period, or None."""
+        """Return *line* with the last period's suppressed count, or None to suppress it."""
         count = self._counts.get(line.event)
         swallowed = 0
         if count is None or now_s - count.since_s >= self.period_s:

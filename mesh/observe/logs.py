@@ -1,8 +1,8 @@
 """
-The node's log: one JSON line per `Log` effect, in a file that cannot grow without end.
+The node's log: one JSON line per `Log` effect, in a rotating file.
 
-No secret may reach it. Fields whose name says that they hold one are replaced, and bytes, which
-every key and seed is, are cut to a prefix that names them and no more.
+The log must not contain secrets. Fields whose name suggests a secret are replaced, and byte
+strings, which include all keys and seeds, are truncated to an identifying prefix.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from typing import Final
 from crdt.classes import define, field
 from mesh.core.effects import Log
 
-#: One file of the log; with the one before it kept, the log takes twice this.
+#: The size of one log file. The previous file is kept, so the log takes twice this.
 LOG_BYTES_MAX: Final = 8 * 1024 * 1024
-#: A text field's length: a peer's words may be in it.
+#: The length of a text field, which may contain text from a peer.
 FIELD_CHARACTERS_MAX: Final = 500
 #: Bytes are shown as this many hex digits, enough to tell keys apart.
 BYTES_HEX_DIGITS: Final = 16
-#: An id in full is cut to the same prefix, so that it has one form in every node's log.
+#: Full hex ids are truncated to the same prefix, so an id looks the same in every log.
 _ID_DIGITS: Final = frozenset({32, 64})
 _HEX: Final = frozenset("0123456789abcdef")
 SECRET_WORDS: Final = ("secret", "seed", "password", "passphrase", "private", "ticket", "token")
@@ -33,7 +33,7 @@ SECRET_WORDS: Final = ("secret", "seed", "password", "passphrase", "private", "t
 
 @define(eq=False)
 class RotatingFile:
-    """Appends lines; when the file is full it becomes NAME.1, and the NAME.1 before it goes."""
+    """An append-only file that is renamed to NAME.1 when full, replacing the previous one."""
 
     path: Path
     bytes_max: int = LOG_BYTES_MAX
@@ -42,7 +42,7 @@ class RotatingFile:
     _bytes: int = 0
 
     def write(self, line: str) -> None:
-        """Add *line*. A full disk loses it and is counted, since a log must not stop a node."""
+        """Append *line*. On a full disk, count it as lost: logging must not stop a node."""
         data = line.encode("utf-8", errors="backslashreplace") + b"\n"
         try:
             if self._descriptor is None or self._bytes + len(data) > self.bytes_max:
@@ -64,7 +64,7 @@ class RotatingFile:
         self._bytes = size
 
     def close(self) -> None:
-        """Give the file back; a later line opens it again."""
+        """Close the file; the next line reopens it."""
         if self._descriptor is not None:
             with contextlib.suppress(OSError):
                 os.close(self._descriptor)
@@ -72,7 +72,7 @@ class RotatingFile:
 
 
 def safe(name: str, value: object) -> object:
-    """*value* as the log may show it."""
+    """Return *value* with secrets removed and long data truncated."""
     if any(word in name.lower() for word in SECRET_WORDS):
         return "(hidden)"
     if isinstance(value, bytes | bytearray | memoryview):
@@ -89,32 +89,32 @@ def safe(name: str, value: object) -> object:
 
 @define(eq=False)
 class NodeLog:
-    """Writes `Log` effects; one for each node, so that two nodes in a process do not mix."""
+    """Writes `Log` effects. Each node has its own, even if several share a process."""
 
     file: RotatingFile
     least: int = logging.INFO
-    #: Stand in every line: whose it is, when the logs of several nodes are read together.
+    #: Ids added to every line, to identify the node when several logs are merged.
     ids: Mapping[str, bytes] = field(factory=dict)
 
     @classmethod
     def at(
         cls, path: Path, *, level: str = "info", ids: Mapping[str, bytes] | None = None
     ) -> NodeLog:
-        """A log in the file *path*, which is made when the first line is written."""
+        """Return a log that writes to *path*, creating the file with the first line."""
         return cls(RotatingFile(path), least=_number(level), ids=ids or {})
 
     def __call__(self, line: Log) -> None:
-        """Write *line* unless it is below the least level."""
+        """Write *line* unless it is below the minimum level."""
         if _number(line.level) < self.least:
             return
-        # A line's own names win: a field may not pass itself off as another event or node.
-        said = {**dict(line.fields), "level": line.level, **self.ids}
-        shown = {name: safe(name, value) for name, value in said.items()}
+        # The standard keys win, so a field cannot impersonate another event or node.
+        record = {**dict(line.fields), "level": line.level, **self.ids}
+        shown = {name: safe(name, value) for name, value in record.items()}
         at = datetime.now(UTC).isoformat(timespec="microseconds")[:-6] + "Z"
         self.file.write(json.dumps(shown | {"at": at, "event": line.event}, ensure_ascii=False))
 
     def close(self) -> None:
-        """Give the file back."""
+        """Close the file."""
         self.file.close()
 
 

@@ -1,7 +1,7 @@
 """
-Command lines as others may see them, without what looks like a secret.
+Redaction of likely secrets in command lines that other members can see.
 
-A guess, which rather hides too much: a secret belongs into the environment, whose values are never
+The heuristics prefer to hide too much. Secrets belong in the environment, whose values are never
 shown.
 """
 
@@ -14,21 +14,21 @@ from typing import Final
 from mesh.observe.logs import SECRET_WORDS
 
 HIDDEN: Final = "(hidden)"
-#: What is shown of one word: it may be a whole prompt.
+#: The displayed length of one argument, which may be an entire prompt.
 WORD_CHARACTERS_MAX: Final = 200
 _NAMES: Final = "|".join([*SECRET_WORDS, "key", "auth", "credential", "passwd", "pwd", "bearer"])
-#: `--api-key`, whose value is the next word.
+#: An option such as `--api-key`, whose value is the next argument.
 _OPTION: Final = re.compile(rf"--?[\w-]*(?:{_NAMES})[\w-]*", re.IGNORECASE)
 #: `API_KEY=…`, `--token=…`, `Authorization: …`.
 _PAIR: Final = re.compile(rf"([\w-]*(?:{_NAMES})[\w-]*\s*[=:]\s*).+", re.IGNORECASE | re.DOTALL)
 #: `https://user:password@host`.
 _USER: Final = re.compile(r"(?<=://)[^/@\s]+@")
-#: Letters and digits without a break, as in no word of any language.
+#: A long run of mixed letters and digits, which is unlikely to be a word.
 _RANDOM: Final = re.compile(r"\b(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z0-9]{16,}")
 
 
 def redacted(words: Sequence[str]) -> str:
-    """*words* as one line."""
+    """Join the arguments *words* into one redacted line."""
     shown: list[str] = []
     is_value = False
     for word in words:

@@ -1,1 +1,10 @@
-"""Floor 6: TCP connections and the discovery of addresses, whatever may flow over them."""
+"""
+Network transport: TCP connections and address discovery, independent of the protocol.
+
+`tcp` listens, accepts and dials. An incoming connection is unauthenticated until its handshake
+ends, so `rate_limit` limits how many handshakes start and `tcp.HandshakeGate` how many run at once.
+
+`interfaces` lists the addresses at which this machine may be reachable. `discovery` announces them
+by mDNS and finds other members, and `nearby` does the same for a machine that has not joined yet.
+Discovered addresses are only hints: `mesh.channel` authenticates the peer.
+"""

@@ -1,13 +1,13 @@
 """
-Finding members in the same network by mDNS. What it finds is a hint and nothing more.
+Discovery of members on the local network by mDNS. Its results are untrusted hints.
 
-Zeroconf runs in its own thread with its own loop. Everything of it that blocks is called in worker
-threads; what it finds comes back through trio's `run_sync_soon`. Interfaces are always named, so
-no multicast route is needed, and when they change everything is started anew. No network, a
-refused socket or a hostile answer is logged and tried again, and never ends anything.
+Zeroconf runs its own event loop in its own thread. Its blocking calls are made from worker threads,
+and results return through trio's `run_sync_soon`. Interfaces are always named explicitly, so no
+multicast route is needed, and discovery restarts when they change. A missing network, a socket
+error or a hostile response is logged and retried; it never stops the node.
 
-Registering and browsing go on side by side: a peer is found in about 1.2 s, and the probing of a
-registration must not come before it.
+Registration and browsing run concurrently, so that probing for the registration does not delay
+finding a peer, which takes about 1.2 s.
 """
 
 from __future__ import annotations
@@ -35,37 +35,37 @@ if TYPE_CHECKING:
 
 SERVICE: Final = "_worknode-mesh._tcp.local."
 VERSION: Final = b"1"
-#: Addresses that are remembered, so that a repeated announcement is not news. Source: security
-#: review, "≤ 256 cached peers, never trusted".
+#: Addresses remembered in order to ignore repeated announcements.
+#: Source: security review, "≤ 256 cached peers, never trusted".
 FOUND_MAX: Final = 256
-#: Names that wait to be resolved, and addresses that are believed of one name.
-#: Bounded because announcements are unauthenticated.
+#: Names waiting to be resolved, and addresses accepted per name. Both are limited because
+#: announcements are unauthenticated.
 NAMES_WAITING_MAX: Final = 64
 ADDRESSES_PER_NAME_MAX: Final = 8
-#: Newcomers who ask to be let in; of more the latest are known. A guess: a class room.
+#: Join requests that are remembered, newest first. An estimate: one classroom.
 REQUESTS_MAX: Final = 16
 _NAME_BYTES_MAX: Final = 64
-#: How often the machine's addresses are looked at. Detects a laptop moving to another network.
+#: How often the machine's addresses are checked, to detect a move to another network.
 POLL_S: Final = 2.0
-#: Wait after a failure; doubles up to the second.
+#: The delay after a failure, which doubles up to the maximum.
 RETRY_S_MIN: Final = 2.0
 RETRY_S_MAX: Final = 60.0
-#: Names that are asked about at once: one that never answers must not hold up the others.
+#: Names resolved concurrently, so that one that never answers does not block the others.
 RESOLVERS: Final = 4
-#: One question for the details of a name. Limits the delay caused by a name that never resolves.
+#: The timeout for resolving one name.
 RESOLVE_MS_MAX: Final = 3_000
-#: Saying goodbye takes zeroconf about 0.4 s; a node that stops waits no longer than this.
+#: How long a stopping node waits for zeroconf's goodbye, which takes about 0.4 s.
 CLOSE_S_MAX: Final = 2.0
 
 
 def mesh_tag(mesh_id: bytes) -> str:
-    """Eight bytes of a hash, in hex: tells meshes apart without naming them."""
+    """Return an 8-byte hash in hex that distinguishes meshes without revealing their ids."""
     return hashlib.blake2b(mesh_id, digest_size=8).hexdigest()
 
 
 @frozen
 class Request:
-    """Somebody in this network asks to be let in; nothing of it is proved."""
+    """An unauthenticated request to join from a machine on the local network."""
 
     name: str
     address: Address
@@ -73,12 +73,12 @@ class Request:
 
 @frozen
 class Announcement:
-    """What this node tells the network about itself."""
+    """The data that this node announces about itself."""
 
     mesh_id: bytes
     node_key: NodeKey
     addresses: tuple[Address, ...]
-    #: What newcomers choose the mesh by.
+    #: Shown to newcomers so that they can choose a mesh.
     mesh_name: str = ""
 
     @property
@@ -87,10 +87,10 @@ class Announcement:
 
     def interfaces(self, own: Sequence[str]) -> tuple[str, ...]:
         """
-        Where to speak: on loopback if the node listens there only, else on its networks.
+        Return the addresses to announce on: only loopback if the node listens only there.
 
-        By IPv6 only where there is no other: one family is enough to be found.
-        Addresses that the machine does not have (any more) are left out.
+        IPv6 is used only if there is no IPv4, since one family suffices. Addresses that the machine
+        no longer has are omitted.
         """
         hosts = [host for host, _ in self.addresses]
         is_inner = bool(hosts) and all(is_loopback(host) for host in hosts)
@@ -98,7 +98,7 @@ class Announcement:
         return tuple(host for host in here if ":" not in host) or tuple(here)
 
     def info(self, interfaces: Sequence[str]) -> ServiceInfo | None:
-        """The record to register; None while nobody could reach this node."""
+        """Return the record to register, or None if the node is unreachable."""
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms that a node without mDNS saves
 
         here = [(host, port) for host, port in self.addresses if host in interfaces]
@@ -122,7 +122,7 @@ class Announcement:
 
 
 def read(info: ServiceInfo, announcement: Announcement) -> tuple[Address, ...]:
-    """The addresses in somebody's record, if it is of this mesh and not this node's own."""
+    """Return the addresses in a record of another member of this mesh."""
     properties = info.properties
     if properties.get(b"mesh") != mesh_tag(announcement.mesh_id).encode():
         return ()
@@ -132,7 +132,7 @@ def read(info: ServiceInfo, announcement: Announcement) -> tuple[Address, ...]:
 
 
 def read_request(info: ServiceInfo, mesh_id: bytes) -> Request | None:
-    """What a newcomer asks for, if it is this mesh."""
+    """Return the join request in a record, if it is for this mesh."""
     who, addresses = text_in(info, b"who"), addresses_in(info)
     if info.properties.get(b"wants") != mesh_tag(mesh_id).encode() or not who or not addresses:
         return None
@@ -140,20 +140,20 @@ def read_request(info: ServiceInfo, mesh_id: bytes) -> Request | None:
 
 
 def text_in(info: ServiceInfo, key: bytes) -> str:
-    """A name in somebody's record, cut to what a name may have."""
+    """Return a name from a record, restricted to what is allowed in a name."""
     found = info.properties.get(key) or b""
     return found[:_NAME_BYTES_MAX].decode(errors="ignore")
 
 
 def addresses_in(info: ServiceInfo) -> tuple[Address, ...]:
-    """Where somebody says that it listens."""
+    """Return the addresses that a record announces."""
     port = info.port
     if not isinstance(port, int) or not 0 < port < 65_536:
         return ()
     from zeroconf import IPVersion  # noqa: PLC0415 - see `Announcement.info`
 
     every = map(ipaddress.ip_address, info.addresses_by_version(IPVersion.All))
-    # Of one interface alone, and nobody says of which.
+    # A link-local address is useless without its interface, which the record omits.
     hosts = [str(ip) for ip in every if not (ip.version == 6 and ip.is_link_local)]
     return tuple((host, port) for host in hosts[:ADDRESSES_PER_NAME_MAX])
 
@@ -161,12 +161,12 @@ def addresses_in(info: ServiceInfo) -> tuple[Address, ...]:
 @define(eq=False)
 class Discovery:
     """
-    Announces this node and reports others as `Found`.
+    Announces this node and reports other members as `Found`.
 
     Attributes:
         found: Addresses seen, the least recently seen first.
-        requests: Who asks to be let in, by the name of its record, likewise.
-        problem: Why it does not work now, None while it does.
+        requests: Join requests by record name, in the same order.
+        problem: Why discovery is not working, or None if it is.
     """
 
     _describe: Callable[[Sequence[str]], Announcement]
@@ -178,7 +178,7 @@ class Discovery:
     problem: str | None = None
 
     async def run(self) -> None:
-        """Serve until cancelled; starts anew when addresses change and after failures."""
+        """Run until cancelled, restarting after failures and address changes."""
         retry_s = RETRY_S_MIN
         while True:
             started_s = trio.current_time()
@@ -193,7 +193,7 @@ class Discovery:
                 retry_s = min(retry_s * 2, RETRY_S_MAX)
 
     async def _session(self) -> None:
-        """Speak on the present addresses until they change."""
+        """Announce and browse on the current addresses until they change."""
         own = await trio.to_thread.run_sync(self._own_addresses)
         announcement = self._describe(own)
         interfaces = announcement.interfaces(own)
@@ -206,7 +206,7 @@ class Discovery:
         failures: list[Exception] = []
 
         async def guarded(task: Callable[[], Awaitable[None]]) -> None:
-            # Collected by hand: in a group with `Cancelled` a failure would outlive a node's end.
+            # Collect errors here: in a group with `Cancelled`, one would escape a node's shutdown.
             try:
                 await task()
             except Exception as error:  # noqa: BLE001 - raised again below
@@ -240,7 +240,7 @@ class Discovery:
         token = trio.lowlevel.current_trio_token()
 
         def notice(name: str) -> None:
-            # A flood of names loses some of them; they are announced again.
+            # In a flood some names are dropped; they will be announced again.
             try:
                 send.send_nowait(name)
             except (trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError):
@@ -291,7 +291,7 @@ class Discovery:
             self.requests.popitem(last=False)
 
     def _gone(self, name: str) -> None:
-        """Somebody has taken its record back."""
+        """Handle a withdrawn record."""
         self.requests.pop(name, None)
 
     async def _report(self, address: Address) -> None:
@@ -305,7 +305,7 @@ class Discovery:
 def open_on(interfaces: Sequence[str]) -> Zeroconf:
     from zeroconf import IPVersion, Zeroconf  # noqa: PLC0415 - see `Announcement.info`
 
-    # Its warnings about other programs' records would go to standard error.
+    # Otherwise its warnings about other programs' records would go to standard error.
     logging.getLogger("zeroconf").addHandler(logging.NullHandler())
     logging.getLogger("zeroconf").propagate = False
     family = IPVersion.V6Only if ":" in interfaces[0] else IPVersion.V4Only
@@ -331,7 +331,7 @@ def _details(zeroconf: Zeroconf, name: str) -> ServiceInfo | None:
 
 
 def _close(zeroconf: Zeroconf) -> None:
-    # A network that went away lets the goodbye fail; the sockets are closed all the same.
+    # The goodbye fails if the network is gone, but the sockets are still closed.
     with contextlib.suppress(OSError):
         zeroconf.close()
 
@@ -341,8 +341,8 @@ async def _register(zeroconf: Zeroconf, info: ServiceInfo | None) -> None:
         return
 
     def register() -> None:
-        # The name holds the node's key, so nobody else has it, and probing for that would only
-        # refuse a node that was restarted while its old record is in somebody's cache.
+        # The name contains the node's key and is unique. Probing for conflicts would only reject a
+        # restarted node whose old record is still cached somewhere.
         zeroconf.register_service(info, cooperating_responders=True)
 
     await trio.to_thread.run_sync(register, abandon_on_cancel=True)

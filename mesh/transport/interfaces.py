@@ -1,4 +1,4 @@
-"""Which addresses this machine has, the likeliest first; the one place that asks `ifaddr`."""
+"""This machine's addresses, most likely reachable first. The only user of `ifaddr`."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ import ifaddr
 from mesh.core.inputs import Address
 from mesh.transport.tcp import is_loopback
 
-#: Linux lists its routes here; elsewhere the order of the interfaces must do.
+#: Linux's routing tables. Other systems fall back on the order of the interfaces.
 _ROUTES: Final = (Path("/proc/net/route"), Path("/proc/net/ipv6_route"))
 _INTERFACES: Final = Path("/sys/class/net")
-#: What containers and virtual machines hang on. Their hosts all have the same addresses there.
+#: Bridges for containers and virtual machines, which have the same addresses on every host.
 _INNER_NAMES: Final = ("docker", "br-", "virbr", "veth", "cni", "podman", "lxc", "bridge", "vmnet")
 
 
 def own_addresses() -> tuple[str, ...]:
     """
-    The addresses of this machine that others may be told, and its loopback ones.
+    Return the addresses that this machine can advertise, and its loopback addresses.
 
-    Those of interfaces with a default route come first and those of bridges for containers last;
-    of each interface one of either family comes before its further ones. Addresses that mean
-    something on one link only (`fe80::`) are left out. Cost: a few ms; nothing is looked up.
+    Interfaces with a default route come first, and container bridges last. For each interface, one
+    address of each family precedes its other addresses. Link-local addresses (`fe80::`) are
+    omitted. Cost: a few ms, with no DNS lookups.
     """
     outward = _with_default_route()
     ranked: list[tuple[tuple[int, int, int], str]] = []
@@ -38,7 +38,7 @@ def own_addresses() -> tuple[str, ...]:
                 continue
             ranked.append(((place, seen[ip.is_IPv4], position), host))
             seen[ip.is_IPv4] += 1
-    # A stable sort: of equals the system's order stays.
+    # The sort is stable, so ties keep the system's order.
     return tuple(dict.fromkeys(host for _, host in sorted(ranked, key=lambda each: each[0])))
 
 
@@ -61,10 +61,10 @@ def _is_inner(name: str) -> bool:
 
 def reachable_at(bound: Sequence[Address], own: Sequence[str]) -> tuple[Address, ...]:
     """
-    Where others can dial what listens at *bound*, in the order of *own*.
+    Return the addresses at which peers can reach *bound*, in the order of *own*.
 
-    A socket bound to every interface is reachable at each of the machine's own addresses of its
-    family, but not at loopback ones, unless the machine has no others.
+    A wildcard socket is reachable at each of the machine's addresses in its family. Loopback
+    addresses are included only if there are no others.
     """
     named = [(host, port) for host, port in bound if not _is_anywhere(host)]
     anywhere = [(host, port) for host, port in bound if _is_anywhere(host)]
@@ -85,5 +85,5 @@ def _is_anywhere(host: str) -> bool:
 
 
 def nearest_first(addresses: Sequence[Address], host: str) -> tuple[Address, ...]:
-    """The same with those at *host* in front: where a connection ends, its peer gets through."""
+    """Move the addresses on *host*, which a peer has already reached, to the front."""
     return tuple(sorted(addresses, key=lambda address: address[0] != host))

@@ -1,8 +1,8 @@
 """
-What a machine that is in no mesh yet finds in its network, and how it asks to be let in.
+Discovery for a machine that has not joined yet: listing meshes and requesting to join.
 
-By mDNS, like `mesh.transport.discovery`, and like there nothing of it is proved: who answers, and
-whether it is that mesh, two people find out (`mesh.node.pairing`).
+Like `mesh.transport.discovery`, this uses unauthenticated mDNS. Two users then verify the peer and
+the mesh by comparing a code (`mesh.node.pairing`).
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from mesh.transport.tcp import is_loopback
 if TYPE_CHECKING:
     from zeroconf import ServiceInfo, Zeroconf
 
-#: Meshes of one network that are listed. A guess: a company's offices.
+#: Meshes listed per network. An estimate: a company's offices.
 MESHES_MAX: Final = 32
 _DETAILS_MS: Final = 1_500
 
 
 @frozen
 class Nearby:
-    """A mesh of which members were heard; `tag` is a hash of its id."""
+    """A mesh whose members were discovered; `tag` is a hash of its id."""
 
     tag: str
     name: str
@@ -38,7 +38,7 @@ class Nearby:
 
 @define(eq=False)
 class Network:
-    """One look around; make it with `look`."""
+    """One scan of the local network. Create it with `look`."""
 
     zeroconf: Zeroconf
     own: tuple[str, ...]
@@ -46,14 +46,14 @@ class Network:
     _lock: threading.Lock = field(factory=threading.Lock)
 
     def hear(self, name: str) -> None:
-        """Ask for the details of a name that somebody has announced."""
+        """Resolve an announced name."""
         info = self.zeroconf.get_service_info(SERVICE, name, _DETAILS_MS)
         if info is not None:
             with self._lock:
                 self._heard[name] = info
 
     def meshes(self) -> list[Nearby]:
-        """Those that were heard until now, by name."""
+        """Return the meshes discovered so far, sorted by name."""
         found: dict[str, Nearby] = {}
         with self._lock:
             records = list(self._heard.values())
@@ -65,7 +65,7 @@ class Network:
         return sorted(found.values(), key=lambda each: (each.name, each.tag))[:MESHES_MAX]
 
     def ask(self, tag: str, who: str, port: int) -> None:
-        """Tell the members of a mesh that *who* waits at *port* to be let in."""
+        """Announce to a mesh's members that *who* is waiting at *port* to join."""
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms
 
         word = os.urandom(8).hex()
@@ -83,7 +83,7 @@ class Network:
 @contextmanager
 def look(own: Sequence[str] | None = None) -> Iterator[Network]:
     """
-    Listen for members, and take back what was asked at the end.
+    Browse for members, and withdraw any join request on exit.
 
     Raises:
         OSError: This machine has no network.
@@ -92,14 +92,14 @@ def look(own: Sequence[str] | None = None) -> Iterator[Network]:
 
     known = own_addresses() if own is None else tuple(own)
     hosts = tuple(host for host in known if not is_loopback(host)) or tuple(known)
-    # One family is enough to be found, as members speak by IPv4 where they have it.
+    # One family suffices, because members announce on IPv4 if they have it.
     hosts = tuple(host for host in hosts if ":" not in host) or hosts
     zeroconf = open_on(hosts)
     network = Network(zeroconf, hosts)
 
     def changed(name: str, state_change: ServiceStateChange, **_: object) -> None:
         if state_change is not ServiceStateChange.Removed:
-            # Its details are asked for by another thread: this one has to hear the answer.
+            # Resolve in another thread, because this one must receive the response.
             threading.Thread(target=network.hear, args=(name,), daemon=True).start()
 
     browser = ServiceBrowser(zeroconf, SERVICE, handlers=[changed])

@@ -1,14 +1,15 @@
 """
-How fast strangers may ask for handshakes: a token bucket for all, and one for each address.
+Handshake rate limits: one global token bucket, and one per address.
 
-A handshake costs this node some 0.2 ms of computing before it knows who calls. `HandshakeGate`
-bounds how many are under way; this bounds how many begin. A connection for which there is no token
-is closed before a byte of it is read; an honest node dials again, 0.5 s to 5 s later.
+A handshake costs about 0.2 ms of CPU before the caller is identified. `HandshakeGate` limits how
+many are in progress; this module limits how many start. A connection without a token is closed
+before anything is read from it. An honest node redials 0.5 s to 5 s later.
 
-The table of addresses never forgets anything that matters: an address is entered only when it is
-let in, and by the time that enough others were to push it out, its bucket is full again.
+Evicting an address from the table loses nothing: addresses are added only when admitted, and by the
+time enough others have been admitted to evict one, its bucket is full again.
 
-Source: token bucket as in RFC 2697; the rates are those of the security design, bursts are a guess.
+Source: token bucket as in RFC 2697; the rates are from the security design, the bursts are
+    estimates.
 """
 
 from __future__ import annotations
@@ -20,22 +21,22 @@ from typing import Final
 from crdt.classes import define, field
 from mesh.transport.tcp import is_loopback
 
-#: Handshakes in a second, and at once after a pause: all together, from one host, and from this
-#: machine. Many nodes on this machine are no attack, but they leave half of it to the others.
+#: Handshake rates per second and burst sizes: in total, per host, and for this machine. Many local
+#: nodes are not an attack, but they may use only half of the total.
 HANDSHAKE_RATE_MAX: Final = 200
 HANDSHAKE_BURST_MAX: Final = 200
 HANDSHAKE_RATE_PER_HOST_MAX: Final = 10
 HANDSHAKE_BURST_PER_HOST_MAX: Final = 20
 HANDSHAKE_RATE_LOOPBACK_MAX: Final = 100
 HANDSHAKE_BURST_LOOPBACK_MAX: Final = 100
-#: Hosts whose bucket is remembered. At most burst + rate × 2 s = 600 others are let in while a
-#: bucket of 20 fills up at 10 a second; with more room than that nothing is gained by filling it.
+#: Hosts whose bucket is remembered. At most burst + rate × 2 s = 600 others are admitted while a
+#: bucket of 20 refills at 10 per second, so an attacker gains nothing by filling a larger table.
 HANDSHAKE_HOSTS_MAX: Final = 1_024
 
 
 @define
 class TokenBucket:
-    """So many at once, and so many a second from then on; it begins full. Times in s ascend."""
+    """A token bucket that starts full. Times are in seconds and must not decrease."""
 
     rate: float
     burst: float
@@ -46,7 +47,7 @@ class TokenBucket:
         self._tokens = self.burst
 
     def has_one(self, now_s: float) -> bool:
-        """Whether a token may be taken now."""
+        """Whether a token is available."""
         if now_s > self._told_s:
             gained = (now_s - self._told_s) * self.rate
             self._tokens = min(self.burst, self._tokens + gained)
@@ -54,7 +55,7 @@ class TokenBucket:
         return self._tokens >= 1
 
     def take(self) -> None:
-        """Take the token that `has_one` has found."""
+        """Take a token after `has_one` returned True."""
         assert self._tokens >= 1, "no token was left"
         self._tokens -= 1
 
@@ -65,7 +66,7 @@ def _overall() -> TokenBucket:
 
 @define(eq=False)
 class HandshakePace:
-    """Says of each connection that was accepted whether it may begin a handshake."""
+    """Decides whether an accepted connection may start a handshake."""
 
     now_s: Callable[[], float]
     refused: int = 0
@@ -76,9 +77,9 @@ class HandshakePace:
         return len(self._hosts)
 
     def admits(self, host: str) -> bool:
-        """Take a token for *host*, or count a refusal, which costs nobody a token. Cost: O(1)."""
+        """Take a token for *host*, or count a refusal, which uses no tokens. Cost: O(1)."""
         now_s = self.now_s()
-        # All of 127.0.0.0/8 is one machine: this one.
+        # All of 127.0.0.0/8 is this one machine.
         name = "loopback" if is_loopback(host) else host
         bucket = self._hosts.get(name) or _bucket_of(name)
         if not bucket.has_one(now_s) or not self._all.has_one(now_s):

@@ -1,9 +1,9 @@
 """
-TCP as the links need it: bind, accept within bounds, dial with a time-out.
+TCP for peer connections: listening, accepting within limits, and dialling with a timeout.
 
-Everything before authentication is bounded here: how many connections may be in their handshake,
-in all and from one host. Beyond a bound the oldest of them is dropped rather than the newest
-refused, so that a flood which never finishes its handshakes cannot lock out a peer which does.
+The number of unauthenticated connections is limited, in total and per host. At a limit the oldest
+is dropped instead of the newest being refused, so a flood of unfinished handshakes cannot lock out
+a peer that completes its own.
 """
 
 from __future__ import annotations
@@ -23,56 +23,56 @@ from crdt.classes import define, field
 from mesh.core.errors import Conflict, UsageError
 from mesh.core.inputs import Address
 
-#: Connections whose peer is not authenticated yet, in all, from one host, and from this machine.
-#: Source: the common practice of servers with a bounded accept backlog; numbers are a guess.
+#: Unauthenticated connections in total.
+#: Source: the common practice of servers with a bounded accept backlog; the numbers are estimates.
 HANDSHAKES_MAX: Final = 64
 #: One host cannot use up every handshake slot.
 HANDSHAKES_PER_HOST_MAX: Final = 4
 #: Higher, because many nodes may run on this machine.
 HANDSHAKES_LOOPBACK_MAX: Final = 32
-#: How long a connection may take to open. A host in the same network answers in milliseconds.
+#: The connection timeout. A host on the same network answers in milliseconds.
 DIAL_S_MAX: Final = 3.0
 PORT_MAX: Final = 65_535
-#: The kernel gives a connection up when sent bytes stay unacknowledged for this long. The
-#: heart-beat of the links is faster; this frees what a stuck process would keep.
+#: The kernel drops a connection when sent data stays unacknowledged for this long. The connection
+#: keepalive is faster; this frees connections that a stuck process would keep open.
 USER_TIMEOUT_MS: Final = 30_000
 
 
-#: The host that stands for every interface, whatever its family.
+#: The wildcard host, for every interface in both families.
 EVERYWHERE: Final = "::"
 _EVERYWHERE_IPV4: Final = "0.0.0.0"  # noqa: S104 - asked for by whoever names the above
 _SAME_PORT_TRIES: Final = 8
 
 
 class AddressInUse(Conflict):
-    """Another program listens there already."""
+    """Another program is already listening on the address."""
 
     code = "address_in_use"
     exit_code = 1
 
 
 class AddressUnusable(UsageError):
-    """No interface of this machine has that address, or it is not an address."""
+    """The address is invalid or does not belong to this machine."""
 
     code = "address_unusable"
 
 
 class DialError(Exception):
-    """Nobody answered, or nobody can be reached there now. The message says why."""
+    """The host did not answer or is unreachable. The message gives the cause."""
 
 
 def text_of(address: Address) -> str:
-    """HOST:PORT as people write it; IPv6 hosts in brackets."""
+    """Format an address as HOST:PORT, with IPv6 hosts in brackets."""
     host, port = address
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def parse_address(text: str) -> Address:
     """
-    The address in HOST:PORT; IPv6 hosts stand in brackets.
+    Parse HOST:PORT, with IPv6 hosts in brackets.
 
     Raises:
-        UsageError: It has another form.
+        UsageError: The text is not in that format.
     """
     host, colon, port = text.strip().rpartition(":")
     bracketed = host.startswith("[") and host.endswith("]")
@@ -80,12 +80,14 @@ def parse_address(text: str) -> Address:
         host = host[1:-1]
     is_number = port.isascii() and port.isdigit() and int(port) <= PORT_MAX
     if not colon or not host or not is_number or (":" in host and not bracketed):
-        raise UsageError(f"{text!r} is no address", hint="write HOST:PORT, such as 192.0.2.7:7340")
+        raise UsageError(
+            f"{text!r} is not a valid address", hint="use HOST:PORT, such as 192.0.2.7:7340"
+        )
     return host, int(port)
 
 
 def is_loopback(host: str) -> bool:
-    """Whether *host* is this machine itself; a name counts only if it is `localhost`."""
+    """Whether *host* is a loopback address or the name `localhost`."""
     try:
         ip = ipaddress.ip_address(host.partition("%")[0])
     except ValueError:
@@ -96,15 +98,15 @@ def is_loopback(host: str) -> bool:
 
 async def bind(addresses: Sequence[Address]) -> list[trio.SocketListener]:
     """
-    Listen on all of *addresses*, or on none.
+    Listen on all of *addresses*, or on none if one fails.
 
     Args:
-        addresses: A host that resolves to several addresses gives several listeners; port 0 lets
-            the system choose.
+        addresses: A host that resolves to several addresses gives several listeners. Port 0
+            lets the system choose.
 
     Raises:
-        AddressInUse: One of them is taken.
-        AddressUnusable: One of them is not this machine's, or does not resolve.
+        AddressInUse: An address is taken.
+        AddressUnusable: An address does not belong to this machine or does not resolve.
     """
     listeners: list[trio.SocketListener] = []
     try:
@@ -121,7 +123,7 @@ async def bind(addresses: Sequence[Address]) -> list[trio.SocketListener]:
 
 
 async def _bind_everywhere(address: Address) -> list[trio.SocketListener]:
-    """One port of both families; of one where the machine has no other."""
+    """Listen on the same port in both families, or in the only one available."""
     for attempt in range(_SAME_PORT_TRIES):
         listeners = await _bind_one((_EVERYWHERE_IPV4, address[1]))
         port = bound_addresses(listeners)[0][1]
@@ -129,7 +131,7 @@ async def _bind_everywhere(address: Address) -> list[trio.SocketListener]:
             return listeners + await _bind_one((EVERYWHERE, port))
         except AddressInUse:
             listeners[0].socket.close()
-            # The system chose a port that somebody has in the other family.
+            # The system chose a port that is taken in the other family.
             if address[1] or attempt == _SAME_PORT_TRIES - 1:
                 raise
         except AddressUnusable:
@@ -140,30 +142,30 @@ async def _bind_everywhere(address: Address) -> list[trio.SocketListener]:
 async def _bind_one(address: Address) -> list[trio.SocketListener]:
     host, port = address
     where = text_of(address)
-    # The resolver would take a greater one modulo 65,536.
+    # The resolver would reduce a larger port modulo 65,536.
     if not 0 <= port <= PORT_MAX:
-        raise AddressUnusable(f"cannot listen on {where}: a port is in 0 .. {PORT_MAX}")
+        raise AddressUnusable(f"cannot listen on {where}: the port must be 0 to {PORT_MAX}")
     try:
         return await trio.open_tcp_listeners(port, host=host)
     except socket.gaierror as error:
         raise AddressUnusable(
             f"cannot listen on {where}: the host does not resolve ({error.strerror})",
-            hint="give an address of this machine, such as 127.0.0.1:0 or 0.0.0.0:7340",
+            hint="use an address of this machine, such as 127.0.0.1:0 or 0.0.0.0:7340",
         ) from error
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
             raise AddressInUse(
-                f"cannot listen on {where}: another program listens there already",
-                hint="stop it (`ss -ltnp` names it), or choose another port with --listen",
+                f"cannot listen on {where}: the address is already in use",
+                hint="stop the program that uses it (see `ss -ltnp`), or change --listen",
             ) from error
         raise AddressUnusable(
             f"cannot listen on {where}: {describe(error)}",
-            hint="give an address of this machine and a free port, such as 127.0.0.1:0",
+            hint="use an address of this machine and a free port, such as 127.0.0.1:0",
         ) from error
 
 
 def bound_addresses(listeners: Sequence[trio.SocketListener]) -> list[Address]:
-    """Where the listeners really listen, with the ports that the system chose."""
+    """Return the listeners' actual addresses, including ports that the system chose."""
     names = [listener.socket.getsockname() for listener in listeners]
     return [(str(name[0]), int(name[1])) for name in names]
 
@@ -173,11 +175,11 @@ async def dial(address: Address) -> trio.SocketStream:
     Connect within `DIAL_S_MAX`.
 
     Raises:
-        DialError: Refused, unreachable, unresolvable or too slow. Trying again later is right.
+        DialError: Refused, unreachable, unresolvable or timed out. The caller may retry later.
     """
     host, port = address
     if not 0 < port <= PORT_MAX:
-        raise DialError(f"a port is in 1 .. {PORT_MAX}")
+        raise DialError(f"the port must be 1 to {PORT_MAX}")
     try:
         with trio.fail_after(DIAL_S_MAX):
             stream = await trio.open_tcp_stream(host, port)
@@ -190,18 +192,18 @@ async def dial(address: Address) -> trio.SocketStream:
 
 
 def tune(stream: trio.SocketStream) -> None:
-    """Small messages at once, and a kernel that notices a dead peer. Failure is no harm."""
+    """Send small messages immediately and detect dead peers. Failures are ignored."""
     with contextlib.suppress(OSError):
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        # Linux only; elsewhere the heart-beat alone must do.
+        # Linux only; other systems rely on the connection keepalive.
         option = getattr(socket, "TCP_USER_TIMEOUT", None)
         if option is not None:
             stream.setsockopt(socket.IPPROTO_TCP, option, USER_TIMEOUT_MS)
 
 
 def own_host(stream: trio.abc.Stream) -> str:
-    """This machine's address on a connection; empty if it is gone, or none of a network."""
+    """Return a connection's local host; empty if it is closed or not a network socket."""
     if not isinstance(stream, trio.SocketStream):
         return ""
     try:
@@ -211,7 +213,7 @@ def own_host(stream: trio.abc.Stream) -> str:
 
 
 def peer_address(stream: trio.SocketStream) -> Address:
-    """The other end; an empty host if it is gone already."""
+    """Return the remote address, with an empty host if the connection is closed."""
     try:
         name = stream.socket.getpeername()
     except OSError:
@@ -220,14 +222,14 @@ def peer_address(stream: trio.SocketStream) -> Address:
 
 
 def describe(error: BaseException) -> str:
-    """What the system said, in its own words and without our stack."""
-    # Trio wraps the attempts of a host with several addresses into a group.
+    """Return the operating system's message for an error, without trio's wrapping."""
+    # Trio groups the errors from a host with several addresses.
     while isinstance(error.__cause__, (OSError, BaseExceptionGroup)):
         error = error.__cause__
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, socket.gaierror):
-        # Its number is the resolver's, which macOS counts from 1 as `errno` does.
+        # This is a resolver error code, which on macOS overlaps with `errno` values.
         return error.strerror or "the host does not resolve"
     if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
         return os.strerror(error.errno)
@@ -239,13 +241,13 @@ async def serve(
     handle: Callable[[trio.SocketStream], Awaitable[object]],
     nursery: trio.Nursery,
 ) -> None:
-    """Accept for ever; *handle* runs in *nursery*. A full table of files makes it wait, not end."""
+    """Accept connections forever, running *handle* in *nursery*. Waits if out of files."""
     await trio.serve_listeners(handle, list(listeners), handler_nursery=nursery)
 
 
 @define(eq=False)
 class HandshakeGate:
-    """Counts connections in their handshake, and drops the oldest beyond a bound."""
+    """Counts connections that are in their handshake, and drops the oldest at a limit."""
 
     total_max: int = HANDSHAKES_MAX
     per_host_max: int = HANDSHAKES_PER_HOST_MAX
@@ -258,7 +260,7 @@ class HandshakeGate:
 
     @contextlib.contextmanager
     def enter(self, host: str) -> Iterator[trio.CancelScope]:
-        """The time of one handshake. The scope is cancelled when another needs its place."""
+        """Track one handshake. The scope is cancelled if a newer one needs its slot."""
         self._make_room(host)
         with trio.CancelScope() as scope:
             self._inside[scope] = host
@@ -276,7 +278,7 @@ class HandshakeGate:
             self._drop(next(iter(self._inside)))
 
     def _drop(self, scope: trio.CancelScope) -> None:
-        # Removed at once: its task runs only later, and the count must hold meanwhile.
+        # Remove it now: its task runs later, and the count must be right until then.
         del self._inside[scope]
         self.dropped += 1
         scope.cancel()

@@ -35,7 +35,7 @@ def test_it_comes_back(size: int) -> None:
 def test_nothing_opens_it_but_its_passphrase() -> None:
     with pytest.raises(WrongPassphrase, match="another passphrase"):
         open_(seal(b"text"), b"wrong")
-    with pytest.raises(WrongPassphrase, match="not sealed"):
+    with pytest.raises(WrongPassphrase, match="not encrypted"):
         open_(b"PK text that is no sealed file at all")
 
 

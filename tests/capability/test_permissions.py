@@ -19,7 +19,7 @@ def test_names_and_parse_are_inverse() -> None:
 
 
 def test_an_unknown_word_is_named_with_the_known_ones() -> None:
-    with pytest.raises(ValueError, match="'fly' is no permission; there are: read, comment"):
+    with pytest.raises(ValueError, match="unknown permission 'fly'; choose from: read, comment"):
         parse("read fly")
 
 

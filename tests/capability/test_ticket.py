@@ -191,15 +191,15 @@ def test_the_unused_bits_of_the_last_letter_are_checked() -> None:
         ("", "the ticket is empty; paste the whole text"),
         (" \n", "the ticket is empty"),
         ("hello", "does not begin with wnjoin"),
-        ("wnjoin", "mistyped or cut short"),
+        ("wnjoin", "mistyped or truncated"),
         ("wnjoinabc1", "'1' at character 10 never occurs"),
-        ("wnjoina", "cut short or has a letter too many"),
+        ("wnjoina", "truncated or has an extra letter"),
         ("wnjoin" + "a" * 30_000, "too long: 30006 characters"),
         ("wnjoin" + " " * 100_000, "too long"),
-        (text_of((2, "whatever")), "of version 2, this program reads version 1"),
-        (text_of((1, "whatever")), "not in order"),
-        (text_of("whatever"), "its inside is not"),
-        (text_of(((((1,),),),)), "its inside is not"),
+        (text_of((2, "whatever")), "has version 2, but this program reads version 1"),
+        (text_of((1, "whatever")), "contents are invalid"),
+        (text_of("whatever"), "contents are invalid"),
+        (text_of(((((1,),),),)), "contents are invalid"),
     ],
 )
 def test_what_is_wrong_is_said_with_a_remedy(words: str, says: str) -> None:
@@ -298,7 +298,7 @@ def test_a_mesh_founded_by_no_root_of_its_own_is_refused() -> None:
 def test_a_mesh_of_several_signing_roots_asks_for_an_upgrade() -> None:
     joint = founded(ROOT, STRANGER, m=2)
     link = issued(ROOT, joint.id, grant_to(JOINER, joint.id, akind=JOIN))
-    with pytest.raises(TicketError, match="2 root keys"):
+    with pytest.raises(TicketError, match="2 root signatures"):
         verify_ticket(ticket_of(joint, link, mesh=joint.id, inviter=ROOT.public))
 
 
@@ -328,10 +328,10 @@ def test_a_chain_that_ends_elsewhere_is_refused() -> None:
         verify_ticket(ticket_of(GENESIS, LINK, JOIN_LINK, grant=LINK.id))
     with pytest.raises(TicketError, match="inviter"):
         verify_ticket(ticket_of(GENESIS, LINK, JOIN_LINK, inviter=ROOT.public))
-    with pytest.raises(TicketError, match="not for the key"):
+    with pytest.raises(TicketError, match="does not match its key"):
         verify_ticket(ticket_of(GENESIS, LINK, JOIN_LINK, seed=bytes(32)))
     as_member = issued(INVITER, MESH, grant_to(JOINER, MESH), leaf=LINK.id)
-    with pytest.raises(TicketError, match="not for the key"):
+    with pytest.raises(TicketError, match="does not match its key"):
         verify_ticket(ticket_of(GENESIS, LINK, as_member))
 
 

@@ -268,7 +268,7 @@ def test_odd_surrogate_does_not_keep_a_channel_from_closing() -> None:
 )
 def test_nothing_is_sent_before_the_handshake_is_done(act: Callable[[Channel], None]) -> None:
     left, right = make_initiator(), make_responder()
-    with pytest.raises(ChannelUnusable, match="in its handshake"):
+    with pytest.raises(ChannelUnusable, match="still in the handshake"):
         act(left)
     assert [len(events) for events in exchange(left, right)] == [1, 1]
 

@@ -376,7 +376,7 @@ def test_failed_channel_stays_dead() -> None:
         left.take_output,
         left.end_of_stream,
     ):
-        with pytest.raises(ChannelUnusable, match="dead after an error"):
+        with pytest.raises(ChannelUnusable, match="unusable after an error"):
             act()
     assert not left.can_send and left.output_bytes == 0
 

@@ -28,7 +28,7 @@ def test_who_has_committed_cannot_choose_another_number_afterwards() -> None:
     said = p.commitment(ONE, b"m" * 32)
     p.check_commitment(said, ONE, b"m" * 32)
     for handshake, nonce in ((ONE, b"x" * 32), (OTHER, b"m" * 32)):
-        with pytest.raises(HandshakeFailed, match="not to be trusted"):
+        with pytest.raises(HandshakeFailed, match="do not trust"):
             p.check_commitment(said, handshake, nonce)
 
 
