@@ -23,6 +23,16 @@ from mesh.operations.specs import FAMILIES, OPERATIONS
 from mesh.operations.version import JSON_TYPE, OPERATIONS_PATH, SCHEMA_VERSION, VERSION
 
 PATH: Final = "/v1/openapi.json"
+#: Generated clients name their modules after tags, so these keep the titles of version 0.1.0.
+_RELEASED_TAGS: Final = {
+    "access": "Rights",
+    "escalation": "Calling people",
+    "queries": "Questions",
+    "tokens": "Programs and pages",
+    "voting": "Decisions by a majority",
+    "worknodes": "Worknodes",
+}
+_TAGS: Final = {family.name: _RELEASED_TAGS.get(family.name, family.title) for family in FAMILIES}
 _TEXTS: Final = {"type": "array", "items": {"type": "string"}, "maxItems": ITEMS_MAX}
 _TYPES: Final[dict[str, dict[str, Any]]] = {
     "text": {"type": "string"},
@@ -68,7 +78,7 @@ def routes() -> list[Route]:
 def document() -> dict[str, Any]:
     """The whole document."""
     paths = {
-        f"{OPERATIONS_PATH}{operation.name}": {"post": _operation(operation, family.title)}
+        f"{OPERATIONS_PATH}{operation.name}": {"post": _operation(operation, _TAGS[family.name])}
         for family in FAMILIES
         for operation in family.operations
     }
@@ -82,7 +92,7 @@ def document() -> dict[str, Any]:
         },
         "servers": [{"url": "/"}],
         "security": [{"token": []}],
-        "tags": [{"name": title} for title in dict.fromkeys(family.title for family in FAMILIES)],
+        "tags": [{"name": title} for title in dict.fromkeys(_TAGS.values())],
         "paths": {**paths, "/v1/events": {"get": _EVENTS}, **_FILES},
         "components": {
             "securitySchemes": {
