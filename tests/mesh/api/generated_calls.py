@@ -46,11 +46,12 @@ _TEXTS = {
     "override": "because",
     "reject": "because",
     "kind": "trigger",
+    "status": "completed",
     "content": json.dumps({"id": TARGET, "title": "imported", "status": "closed"}),
 }
 _WORKNODE_WORDS = {"NODE", "WORKNODE", "TASK", "ITEM", "TRIGGER"}
 #: Optional texts that are tried one at a time. All others in `_TEXTS` are always sent.
-_ALTERNATIVES = {"override", "reject", "kind"}
+_ALTERNATIVES = {"override", "reject", "kind", "status"}
 
 
 class Call(NamedTuple):
