@@ -1,1 +1,8 @@
-"""Interfaces to the operations: Unix socket, HTTP, MCP, the Python SDK and the bridge."""
+"""
+Interfaces to the operations: Unix socket, HTTP, MCP, the Python SDK and the bridge.
+
+An interface contains no rules. It parses a request, identifies the caller, performs an operation
+from the registry in `mesh.operations` and encodes the result, so every interface behaves alike.
+`calls` applies the limits that the servers share. `offline` performs an operation while the node is
+stopped.
+"""

@@ -1,4 +1,4 @@
-"""What a node does by itself beside its doors: alerts, triggers, back-ups, its agents' claims."""
+"""Supervision of a node's background services: alerts, triggers, backups and claim upkeep."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import trio
 from mesh.core.effects import Log
 from mesh.node.node import Node
 
-#: After a mistake of ours, until it is begun anew. A guess.
+#: The delay before restarting a service after an internal error. An estimate.
 AGAIN_S: Final = 10.0
 
 
 async def lasting(node: Node, what: str, run: Callable[[], Awaitable[None]]) -> None:
-    """Do *run* for as long as the node runs: a mistake in it is told, and ends nothing else."""
+    """Run *run* while the node runs; after an error, log it and restart only this service."""
     while True:
         try:
             await run()

@@ -1,4 +1,4 @@
-"""Calls at the doors of a running node: their bounds, and what is answered whatever the way."""
+"""Admission limits and response handling shared by all interfaces of a running node."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from mesh.operations.token_scope import refuse_ended
 from mesh.operations.tokens import Token
 from mesh.operations.version import VERSION
 
-#: Operations that run at once, and streams besides; beyond, callers are told to come again.
+#: Maximum concurrent operations, and separately streams; further callers must retry.
 OPERATIONS_AT_ONCE_MAX: Final = 256
 STREAMS_AT_ONCE_MAX: Final = 64
 #: Idle workers that wait in the node. Each takes a file descriptor; further ones retry.
@@ -32,19 +32,19 @@ LONG_POLLS_AT_ONCE_MAX: Final = 512
 #: Operations with more than a megabyte of arguments; each may hold tens of megabytes.
 LARGE_AT_ONCE_MAX: Final = 2
 LARGE_BYTES: Final = 1024 * 1024
-#: A caller must have sent its arguments within this time.
+#: The timeout for receiving a call's arguments.
 BODY_S_MAX: Final = 30.0
-#: How long a stop waits for answers that are on their way.
+#: How long shutdown waits for calls in progress.
 GRACE_S: Final = 2.0
 #: How often a call that waits checks that its token is still valid.
 _TOKEN_CHECK_S: Final = 1.0
-#: More JSON than this would hold up the links' heart-beats while it is read.
+#: Parsing more JSON than this on the event loop would delay the links' keepalives.
 _AT_ONCE_BYTES: Final = 64 * 1024
 
 
 @define(eq=False)
 class Calls:
-    """The operations that are under way on *node*; `stop` is set when it is to end."""
+    """The calls in progress on *node*; setting `stop` shuts the node down."""
 
     node: Node
     stop: trio.Event
@@ -53,7 +53,7 @@ class Calls:
 
     @contextmanager
     def place(self, operation: Operation) -> Iterator[None]:
-        """One of the places of its kind. Raises BackPressure if there is none."""
+        """Reserve a slot for this kind of operation. Raises BackPressure if none is free."""
         queue, most = "plain", OPERATIONS_AT_ONCE_MAX
         if operation.is_stream:
             queue, most = "stream", STREAMS_AT_ONCE_MAX
@@ -62,7 +62,7 @@ class Calls:
         elif operation.bytes_max > LARGE_BYTES:
             queue, most = "large", LARGE_AT_ONCE_MAX
         if self._busy[queue] >= most:
-            raise BackPressure(f"{most} calls are under way already", hint="try again later")
+            raise BackPressure(f"{most} calls are already in progress", hint="try again later")
         self._busy[queue] += 1
         try:
             yield
@@ -72,7 +72,7 @@ class Calls:
     async def answer(
         self, operation: Operation, given: object, token: Token | None = None
     ) -> tuple[dict[str, Any], int]:
-        """The envelope, and the status that tells what kind of answer is in it."""
+        """Perform an operation, and return its envelope and HTTP status."""
         context = Context(self.node, is_running=True, stop=self.stop.set, web=self.web, token=token)
         return await self._answer(context, operation, given)
 
@@ -83,12 +83,12 @@ class Calls:
         tell: Callable[[Any], Awaitable[None]],
         token: Token | None = None,
     ) -> tuple[dict[str, Any], int] | None:
-        """As `answer`, and *tell* gets what is told on the way; None when the node stops."""
+        """Like `answer`, but pass streamed items to *tell*; return None if the node stops."""
 
         async def end(scope: trio.CancelScope) -> None:
             await self.stop.wait()
             if not (operation.is_stream or operation.is_long_poll):
-                # What has no end of its own is not on its way to one.
+                # Only calls that end by themselves get a grace period.
                 await trio.sleep(GRACE_S / 2)
             scope.cancel()
 
@@ -152,12 +152,12 @@ async def _perform_while_valid(context: Context, operation: Operation, given: ob
 
 
 def with_status(document: dict[str, Any], status: int) -> dict[str, Any]:
-    """An envelope that travels without a status line; an error in it carries its own."""
+    """Add the status to an error envelope, for transports that have no status line."""
     return {**document, "status": status} if "error" in document else document
 
 
 def operation_of(name: object) -> Operation:
-    """The operation that is called so. Raises NotFound."""
+    """Return the operation of this name. Raises NotFound."""
     operation = OPERATIONS.get(name) if isinstance(name, str) else None
     if operation is None:
         raise NotFound(
@@ -168,17 +168,17 @@ def operation_of(name: object) -> Operation:
 
 
 def too_long(bytes_max: int) -> MeshError:
-    """What is said of arguments beyond their bound."""
+    """Return the error for arguments that exceed the size limit."""
     return UsageError(f"the arguments have more than {bytes_max} bytes", hint="send them in parts")
 
 
 def too_late() -> MeshError:
-    """What is said of arguments that do not end."""
-    return UsageError(f"the arguments did not come within {BODY_S_MAX:g} s", hint="try again")
+    """Return the error for arguments that did not arrive in time."""
+    return UsageError(f"the arguments did not arrive within {BODY_S_MAX:g} s", hint="try again")
 
 
 async def read_json(data: bytes | bytearray) -> Any:
-    """The value that *data* is the text of. Raises UsageError."""
+    """Parse *data* as JSON. Raises UsageError."""
     read: Callable[[bytes | bytearray], Any] = json.loads
     try:
         if len(data) > _AT_ONCE_BYTES:

@@ -1,4 +1,4 @@
-"""The other door: an operation on a home on which no node runs, with all its sockets closed."""
+"""Operations on the home directory while the node is stopped, without any networking."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ def perform(
     on_warning: Callable[[str], None] | None = None,
 ) -> Any:
     """
-    Open the replica in *home*, do one operation, close it. Nothing is sent to anybody.
+    Open the replica in *home*, perform one operation, and close it. Nothing is sent to peers.
 
     Raises:
-        MeshError: What the operation or the home answered.
+        MeshError: The operation failed, or the home cannot be opened.
     """
 
     async def tell(item: Any) -> None:

@@ -1,10 +1,9 @@
 """
-A back-up: a home in one file, made while its node runs, and checked before it gets its name.
+Backup of a home to one file, made while the node runs and verified before it is renamed.
 
-It is a zip archive, so that anybody can look into it: `mesh.db` as it was at one moment, the key,
-how the node was told to start, and at last `backup.json` with what each of them must be. With a
-passphrase the archive is sealed (`capability.passphrase`).
-`mesh.node.restore` reads it again.
+The file is an ordinary zip archive. It contains a consistent copy of `mesh.db`, the key, the node's
+settings and, last, the manifest `backup.json` with their checksums. With a passphrase the archive
+is encrypted (`capability.passphrase`). `mesh.node.restore` reads it.
 """
 
 from __future__ import annotations
@@ -38,22 +37,22 @@ FORMAT: Final = 1
 DATABASE: Final = "mesh.db"
 KEY: Final = "identity.key"
 MANIFEST: Final = "backup.json"
-#: What else of a home is kept, if it is there: the node's settings and its tokens' hashes.
+#: Other files to include if present: the node's settings and its token hashes.
 SETTINGS: Final = ("config.toml", "up.json", "tokens.json")
 _CHUNK_BYTES: Final = 1024 * 1024
-#: Most of it is hashes and signatures: a higher level takes longer and gains little.
+#: The compression level. Most data is hashes and signatures, so a higher one gains little.
 _LEVEL: Final = 1
 
-#: Of a passphrase; a longer line is cut. Longer than any sentence.
+#: Maximum length of a passphrase; a longer line is truncated.
 PASSPHRASE_BYTES_MAX: Final = 1024
 
-#: Two at a time would take the disk twice; the process that has the home's lock makes them all.
+#: Allows one backup at a time, to limit disk use. Only the holder of the home's lock makes them.
 _ONE: Final = Lock()
 
 
 @frozen
 class BackedUp:
-    """What a back-up has."""
+    """A summary of a finished backup."""
 
     path: Path
     size: int
@@ -70,30 +69,31 @@ def back_up(
     with_files: bool = False,
 ) -> BackedUp:
     """
-    Write *home* into the new file *target*, private to its owner; whole and durable, or not there.
+    Back up *home* to the new file *target*, atomically, durably and with mode 0600.
 
-    For a thread of the process that runs on the home. Writing goes on meanwhile: what is committed
-    after the beginning is not in it. Cost: reads the database twice, and needs its size in space.
+    Call this in a thread of the process that holds the home. Writes continue meanwhile, and those
+    committed after the start are not included. Cost: reads the database twice, and needs its size
+    in free space.
 
     Args:
-        home: Whose node this process is, or nobody's.
-        target: Where there is nothing yet.
-        wall_ms: The present.
-        passphrase_file: Has the passphrase with which it is sealed; else it is a zip archive.
+        home: The home of this process's node, or one with no running node.
+        target: A path that does not exist yet.
+        wall_ms: The current time.
+        passphrase_file: Holds the encryption passphrase; without it the result is a plain zip file.
         with_files: Also include the attached files that this node stores.
 
     Raises:
-        UsageError: There is no passphrase in the file.
-        Conflict: *target* exists, or another back-up is under way.
-        NotHereYet: This new member has the state alone, of which nobody could go on.
-        StorageError: The database is damaged, or the disk refused.
+        UsageError: The passphrase file is empty or unreadable.
+        Conflict: *target* exists, or another backup is in progress.
+        NotHereYet: This new member has only the state so far, and not the log.
+        StorageError: The database is damaged, or the file cannot be written.
     """
     passphrase = read_passphrase(passphrase_file) if passphrase_file is not None else b""
     if os.path.lexists(target):
-        raise Conflict(f"{target} exists", hint="name a new file")
+        raise Conflict(f"{target} already exists", hint="choose another file name")
     if not _ONE.acquire(blocking=False):
-        raise Conflict("another back-up of this home is under way", hint="wait until it is done")
-    # One place, so that what a kill has left is found and removed by the next.
+        raise Conflict("another backup of this home is in progress", hint="wait until it is done")
+    # A fixed name, so that the next backup removes what a crash left behind.
     folder = home.path / "backup.part"
     part = target.with_name(f".{target.name}.part")
     try:
@@ -110,25 +110,25 @@ def back_up(
         sync_folder(target.parent)
         return BackedUp(target, target.stat().st_size, int(facts["entries"]), files)
     except (OSError, sqlite3.Error) as error:
-        raise storage_error(target, "write the back-up", error) from error
+        raise storage_error(target, "write the backup", error) from error
     finally:
-        with suppress(OSError):  # Its name may be what failed.
+        with suppress(OSError):  # The path itself may be the cause of the failure.
             part.unlink()
         shutil.rmtree(folder, ignore_errors=True)
         _ONE.release()
 
 
 def _checked(copy: Path) -> dict[str, Any]:
-    """What is in the copy of the database, each entry held against its hash."""
+    """Verify each entry of the copy against its hash, and return facts for the manifest."""
     with SqliteStore(copy) as store:
         if store.meta(META_BEHIND) is not None:
             raise NotHereYet(
-                "the log of this mesh is still coming to this new member: a back-up would lack it",
-                hint="`mesh status` says when it is here; until then back up another member",
+                "this new member is still receiving the log, so a backup would be incomplete",
+                hint="`mesh status` shows the progress; until then back up another member",
             )
         if problems := store.check():
             raise StorageError(
-                f"the home is damaged, so there is nothing whole to back up: {problems[0]}",
+                f"the home is damaged, so it cannot be backed up: {problems[0]}",
                 hint="mesh down, then mesh doctor --repair",
             )
         return {"mesh_id": (store.meta(META_MESH) or b"").hex(), "entries": store.last_n()}
@@ -184,27 +184,27 @@ def _seal(archive: Path, part: Path, passphrase: bytes) -> None:
 
 
 def _created(path: Path) -> BinaryIO:
-    """A new file that only its owner reads."""
+    """Create a new file that only its owner can read."""
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     return os.fdopen(os.open(path, flags, 0o600), "w+b")
 
 
 def read_passphrase(path: Path) -> bytes:
-    """The first line of a file. Raises UsageError if there is none."""
+    """Return the first line of a file. Raises UsageError if it is empty or unreadable."""
     try:
         with path.open("rb") as file:
             found = file.readline(PASSPHRASE_BYTES_MAX).strip()
     except OSError as error:
         raise UsageError(
-            f"the passphrase cannot be read: {error}", hint="name a file that has it in one line"
+            f"the passphrase cannot be read: {error}", hint="put it on the first line of a file"
         ) from error
     if not found:
-        raise UsageError(f"{path} has no passphrase", hint="write it there, in one line")
+        raise UsageError(f"{path} has no passphrase", hint="put it on the file's first line")
     return found
 
 
 def copy_summed(source: Any, sink: BinaryIO | Any) -> str:
-    """Copy all of *source*; the sum of it, as the manifest has it."""
+    """Copy *source* to *sink*, and return its checksum in the manifest's format."""
     found = blake2b(digest_size=32)
     while chunk := source.read(_CHUNK_BYTES):
         found.update(chunk)

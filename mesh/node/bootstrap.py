@@ -1,9 +1,9 @@
 """
-Borrowing: a new member of a large mesh has the state of a member before it starts.
+Bootstrap: a new member of a large mesh fetches a peer's state before it starts.
 
-It dials the members that its ticket names, says hello as it would on any link, and asks for the
-state or the whole log, part by part (`mesh.replica.bootstrap.sender`). Whatever goes wrong, the
-home is as it was, and the log comes by repair. What was lent is looked at while the node works
+It dials the members named in its ticket, exchanges hellos as on any link, and requests the state or
+the whole log in chunks (`mesh.replica.bootstrap.sender`). On any failure the home is unchanged, and
+the log arrives through anti-entropy instead. The data is verified later, while the node runs
 (`mesh.node.bootstrap_verify`).
 """
 
@@ -44,14 +44,14 @@ from mesh.storage.bootstrap import take_in, take_state
 from mesh.storage.transaction import Transaction
 from mesh.transport import tcp
 
-#: A member has said hello within this time, or the log comes by repair. A guess.
+#: How long to wait for a member's hello before falling back to anti-entropy. An estimate.
 MEET_S_MAX: Final = 10.0
-#: All of it has come by then: a gigabyte over a slow line.
+#: The timeout of the whole transfer, enough for a gigabyte over a slow connection.
 BORROW_S_MAX: Final = 600.0
-#: A member that sends nothing for so long has gone. Before the first part it saves its state, which
-#: takes some seconds for a million entries, and more on a busy machine.
+#: The timeout of one chunk. Before the first, the sender saves its state, which takes seconds for a
+#: million entries and longer on a busy machine.
 PART_S_MAX: Final = 30.0
-#: Parts that are asked for ahead.
+#: Chunks requested in advance.
 AHEAD: Final = 3
 _READ_BYTES: Final = 256 * 1024
 _TROUBLE: Final = (
@@ -64,15 +64,15 @@ async def borrow(
     home_path: Path, peers: Sequence[Address] = (), told: Callable[[int], None] = lambda _: None
 ) -> int:
     """
-    Have a member lend its log to a home that has joined and never run.
+    Fetch a member's state or log into a home that has joined but never run.
 
     Args:
-        home_path: On which no node runs.
-        peers: Where members listen, besides those that the ticket names.
-        told: Called with how many bytes have come, after each part.
+        home_path: A home with no running node.
+        peers: Member addresses to try besides those in the ticket.
+        told: Called after each chunk with the number of bytes received.
 
     Returns:
-        How many entries it has now; 0 if nothing was lent, and nothing has changed.
+        The number of entries now stored, or 0 if nothing was transferred and nothing changed.
     """
     with suppress(*_TROUBLE):
         home = Home.open(home_path)
@@ -110,7 +110,7 @@ async def _borrow(
 
 
 def _take(store: SqliteStore, file: BinaryIO, genesis: Entry, mark: PutMeta | None) -> int:
-    """Put what comes in the place of the log; *mark* says that the log itself does not."""
+    """Replace the log with the received data; *mark* records that the log itself is to follow."""
     last = 0
     take = take_in if mark is None else take_state
 
@@ -127,7 +127,7 @@ def _take(store: SqliteStore, file: BinaryIO, genesis: Entry, mark: PutMeta | No
 
 @define(eq=False)
 class _Call:
-    """A channel with a member of the mesh."""
+    """A channel to a member of the mesh."""
 
     stream: trio.abc.Stream
     channel: Channel
@@ -139,7 +139,7 @@ class _Call:
         await self.stream.send_all(self.channel.take_output())
 
     async def hear(self, kinds: type | tuple[type, ...]) -> object:
-        """The next message of these kinds; others are not for this call."""
+        """Return the next message of these types, skipping all others."""
         while True:
             while self.heard:
                 event = self.heard.popleft()
@@ -154,7 +154,7 @@ class _Call:
             if not data:
                 raise HandshakeFailed("the member has hung up")
             self.heard.extend(self.channel.receive(bytes(data)))
-            # Its heart-beats are answered, too.
+            # This also answers the peer's keepalive pings.
             if answer := self.channel.take_output():
                 await self.stream.send_all(answer)
 
@@ -166,7 +166,7 @@ class _Call:
 
 
 async def _first_of(addresses: Sequence[Address], keys: ChannelKeys) -> _Call | None:
-    """Call all of them; who of this mesh answers first."""
+    """Dial all *addresses*, and return the first member of this mesh that answers."""
     found: list[_Call] = []
 
     async def call(address: Address) -> None:
@@ -191,9 +191,9 @@ async def _first_of(addresses: Sequence[Address], keys: ChannelKeys) -> _Call | 
 
 
 async def _ask(call: _Call, replica: Replica, store: SqliteStore) -> Borrow | BorrowPart | None:
-    """What a member is ready to lend, None if nothing."""
+    """Return what the member offers to transfer, or None."""
     name = (store.meta(META_NAME) or b"").decode(errors="ignore")
-    # No addresses: nobody is to dial this node before it listens.
+    # Advertise no addresses, because this node is not listening yet.
     config = EngineConfig(name)
     own = hellos.say(replica, store, caller=call.caller, config=config, now=system_now())
     await call.say(encode_message(own))
@@ -215,7 +215,7 @@ async def _ask(call: _Call, replica: Replica, store: SqliteStore) -> Borrow | Bo
 
 
 class _Parts(RawIOBase):
-    """What is lent, as a file for a worker thread: it is written down while the rest comes."""
+    """The received chunks as a file, which a worker thread stores while the rest arrives."""
 
     def __init__(self, call: _Call, question: bytes, told: Callable[[int], None]) -> None:
         self._call, self._question, self._told = call, question, told

@@ -1,8 +1,9 @@
 """
-What is false of a loan, as a process of its own finds it in a copy (`mesh.node.bootstrap_verify`).
+The subprocess that verifies bootstrap data on a copy of the database.
 
-The state comes first. Entries name their predecessor by its hash, so the last signature of a lane
-vouches for all of it; the others matter only to peers, to whom entries are passed on one by one.
+`mesh.node.bootstrap_verify` starts it. The state is checked first. Each entry includes its
+predecessor's hash, so the last signature of a log authenticates all of it; the other signatures
+matter only to peers, which receive entries one by one.
 """
 
 from __future__ import annotations
@@ -33,25 +34,25 @@ from mesh.storage import SqliteStore
 
 STATE: Final = "state"
 SIGNATURES: Final = "signatures"
-#: Others have the processor first.
+#: Run at a low CPU priority.
 _NICENESS: Final = 10
 
 
 def main() -> None:
-    """The process: its arguments are those of `problems`."""
+    """Run the subprocess; its command-line arguments are those of `problems`."""
     os.nice(_NICENESS)
-    # All that it makes is needed until it ends.
+    # Everything that the process allocates stays in use until it exits.
     gc.disable()
     print(json.dumps(problems(Path(sys.argv[1]), sys.argv[2])))  # noqa: T201 - to who started it
 
 
 def problems(copy: Path, what: str) -> dict[str, str]:
     """
-    What is wrong with the `log` that was lent, else with the `state`; empty where nothing is.
+    Return the problem found in the `log`, or else in the `state`; empty if there is none.
 
     Args:
-        copy: The database, which is changed.
-        what: `STATE` costs a fold of each entry, `SIGNATURES` a signature.
+        copy: A copy of the database, which is modified.
+        what: `STATE` applies every entry; `SIGNATURES` verifies every signature.
     """
     with SqliteStore(copy) as store:
         mesh_id = store.meta(META_MESH) or b""
@@ -64,7 +65,7 @@ def problems(copy: Path, what: str) -> dict[str, str]:
 
 
 def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
-    """Raises what comes of a false log."""
+    """Return how the received state differs from the log's. An invalid log raises an error."""
     load = partial(
         load_held,
         store,
@@ -83,7 +84,7 @@ def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
         quick = load()
         if quick.saved_n != lent[0]:
             return "it cannot be read"
-        # Whoever lends could let a write of somebody else wait for ever.
+        # A malicious sender could otherwise leave another member's write pending forever.
         waits = "" if waits_alike(quick, whole) else "what waits for a birth"
         return difference(quick, whole) or waits
     except Exception as error:  # noqa: BLE001 - whatever somebody else's snapshot leads to
@@ -91,7 +92,7 @@ def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
 
 
 def _vouching(held: Held) -> Iterator[Entry | SignedHeader]:
-    """All that no later entry vouches for: ends of lanes, branches, and proofs of forks."""
+    """Yield what no later entry authenticates: log heads, forked branches and fork proofs."""
     for key in held.ledger.lanes():
         if lane := held.ledger.lane(*key):
             yield from (held.read(held.table.number[one]) for one in (lane.tip[1], *lane.branches))
@@ -100,7 +101,7 @@ def _vouching(held: Held) -> Iterator[Entry | SignedHeader]:
 
 
 def _problem_of_log(store: SqliteStore, mesh_id: bytes) -> str:
-    """What is false of entries or index."""
+    """Return the first problem in the entries or their index."""
     touching: dict[WorknodeId, list[int]] = {}
     for stored in store.entries():
         try:

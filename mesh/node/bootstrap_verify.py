@@ -1,9 +1,9 @@
 """
-Checking a log that was lent: whether it gives the same state, then each signature and the index.
+Verification of bootstrap data: first the state against the log, then signatures and index.
 
-A process of its own does it with a copy, while the node works with what it was lent. A state that
-is false is folded again from the log. If the log itself is false, all that was lent is thrown away:
-what this node wrote since is kept, as by a repair, and the rest comes from the members.
+A subprocess checks a copy of the database while the node already works with the data. An incorrect
+state is rebuilt from the log. If the log itself is invalid, all received data is discarded: this
+node's own writes are kept, as in a repair, and the rest is fetched from the members again.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from mesh.storage.bootstrap import forget
 from mesh.storage.salvage import META_KEYS, Salvage
 from mesh.storage.transaction import Transaction
 
-#: How often it looks whether the log has come. A guess.
+#: How often to check whether the whole log has arrived. An estimate.
 LOOK_S: Final = 0.5
 _RUN: Final = "import sys; sys.path[:0] = {}; from mesh.node.bootstrap_checks import main; main()"
 
@@ -44,11 +44,11 @@ E = TypeVar("E")
 
 
 async def check_loan(store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None]) -> None:
-    """Look at what was lent, if anything is not checked yet, and do what follows."""
+    """Verify any bootstrap data that is still unverified, and act on the result."""
     lent = int.from_bytes(store.meta(META_LENT) or b"", "big")
     if not lent:
         return
-    # The disk says it, whatever becomes of the engine meanwhile.
+    # Ask the store rather than the engine, which may be replaced in the meantime.
     while store.meta(META_BEHIND) is not None and store.meta(META_FALSE) is None:  # noqa: ASYNC110
         await trio.sleep(LOOK_S)
     if problem := (store.meta(META_FALSE) or b"").decode(errors="replace"):
@@ -66,7 +66,7 @@ async def check_loan(store: SqliteStore, driver: Driver[Any], log: Callable[[Log
         verdict = PutMeta(META_FALSE, problem.encode()) if problem else PutMeta(META_LENT, b"")
         await trio.to_thread.run_sync(store.commit, [verdict])
     except (MeshError, OSError, ValueError) as error:
-        # The next start tries again; until then each entry is looked at before it is passed on.
+        # The next start retries; until then each entry is verified before it is forwarded.
         log(Log("error", "loan.not_checked", (("error", str(error)),)))
         return
     finally:
@@ -82,15 +82,15 @@ async def _throw_away(
     driver: Driver[Any], log: Callable[[Log], None], problem: str, lent: int
 ) -> None:
     log(Log("error", "loan.false", (("found", problem), ("entries", lent))))
-    # One that is being built anew after a failure hears nothing, and may have loaded the same.
+    # An engine that is being rebuilt would miss this, and may have loaded the same state.
     distrusted = await _running(driver)
-    driver.distrust(StorageError(f"what this node was lent is false: {problem}"))
+    driver.distrust(StorageError(f"this node received invalid bootstrap data: {problem}"))
     while await _running(driver) is distrusted:  # noqa: ASYNC110 - as rare as a lie
         await trio.sleep(LOOK_S)
 
 
 async def _running(driver: Driver[Any]) -> Any:
-    """The engine, as soon as no other is being built."""
+    """Return the engine, after waiting for any rebuild to finish."""
     while driver.failure is not None:  # noqa: ASYNC110 - as rare as a failure
         await trio.sleep(LOOK_S)
     return driver.engine
@@ -117,7 +117,7 @@ def _copied(store: SqliteStore, folder: Path) -> Path:
 
 
 def load_lent(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
-    """*load* from a log that was lent; from what is this node's own, if the rest is no good."""
+    """Call *load*; if the bootstrap data is invalid, keep only this node's entries and retry."""
     if store.meta(META_FALSE) is None:
         try:
             return load()
@@ -130,9 +130,9 @@ def load_lent(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
 
 def give_back(store: SqliteStore, author: NodeKey) -> None:
     """
-    Throw away what was lent, and keep what *author*, this node, has written since.
+    Discard the bootstrap data, keeping what this node, *author*, has written since.
 
-    It writes again when a member has shown it the log, as after a repair.
+    As after a repair, the node writes again once a member has sent it the log.
     """
     lent = int.from_bytes(store.meta(META_LENT) or b"", "big")
     mesh_id = store.meta(META_MESH) or b""

@@ -1,8 +1,8 @@
 """
-A thread of the driver's own, in which it commits while the loop goes on.
+The driver's dedicated thread, which commits while the event loop continues.
 
-trio's threads cost a turn of the loop and a fifth of a millisecond more, for which every durable
-write would wait; and those who wait for the network may have used them all up.
+trio's thread pool would add a loop iteration and 0.2 ms to every durable write, and tasks that wait
+for the network may have exhausted it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from crdt.classes import define, field
 
 @define(eq=False)
 class _Job:
-    """What is to be done, by whose order, and what came of it."""
+    """A function to run, the task that waits for it, and its outcome."""
 
     run: Callable[..., Any]
     arguments: tuple[Any, ...]
@@ -43,7 +43,7 @@ def _work(jobs: _Jobs) -> None:
         try:
             job.loop.run_sync_soon(trio.lowlevel.reschedule, job.task)
         except trio.RunFinishedError:
-            # Nobody is left who would hear of it.
+            # The event loop has ended, so nobody is waiting for the result.
             return
         del job
 
@@ -54,16 +54,16 @@ def _never(_: object) -> trio.lowlevel.Abort:
 
 @define(eq=False, weakref_slot=True)
 class Worker:
-    """Does one job after the other. The thread begins with the first, and ends with this."""
+    """Runs jobs in order, on a thread that starts on first use and ends with this object."""
 
     _jobs: _Jobs = field(factory=SimpleQueue)
     _is_running: bool = False
 
     async def __call__(self, run: Callable[..., Any], *arguments: Any) -> Any:
-        """What *run* returns, or raises. It is done to its end, also if the caller is cancelled."""
+        """Run *run* on the thread and return its result. Cancellation waits for it to finish."""
         if not self._is_running:
             self._is_running = True
-            # By the queue alone, so that the thread keeps nobody alive.
+            # Pass only the queue, so that the thread does not keep this object alive.
             Thread(target=_work, args=(self._jobs,), name=_NAME, daemon=True).start()
             weakref.finalize(self, self._jobs.put, None).atexit = False
         task, loop = trio.lowlevel.current_task(), trio.lowlevel.current_trio_token()

@@ -1,9 +1,9 @@
 """
-Named places where a test may kill this process, to prove what survives.
+Crash points: named places where a test can kill this process to check what survives.
 
-`MESH_CRASH_AT=after_commit:3` ends the process by SIGKILL when it reaches `after_commit` for the
-third time. Nothing is flushed and no handler runs, exactly as when power to the process fails.
-Unset, `reach` is an empty function.
+`MESH_CRASH_AT=after_commit:3` sends the process SIGKILL the third time that it reaches
+`after_commit`. Nothing is flushed and no handler runs. If the variable is unset, `reach` does
+nothing.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ def _nothing(name: str) -> None:
 
 def parse(setting: str) -> tuple[str, int]:
     """
-    The name and count of `name:count`; without a count, the first time.
+    Parse `name:count`; the count defaults to 1.
 
     Raises:
-        ValueError: No such place, or no such count. A crash test that never crashes proves nothing.
+        ValueError: The name or count is invalid. A crash test that never crashes proves nothing.
     """
     name, _, count = setting.partition(":")
     if name not in NAMES:
@@ -54,7 +54,7 @@ def parse(setting: str) -> tuple[str, int]:
 def counting_down(
     name: str, times: int, *, die: Callable[[], None] | None = None
 ) -> Callable[[str], None]:
-    """A `reach` that calls *die* when *name* is reached for the *times*-th time."""
+    """Return a `reach` function that calls *die* when *name* is reached for the *times*-th time."""
     left = times
 
     def reach(here: str) -> None:

@@ -1,14 +1,14 @@
 """
-The driver: the only place where a running node's effects are executed.
+The driver, the only place where a running node's effects are executed.
 
-One batch: take what waits, let the engine decide, commit all records in one transaction in a
-worker thread, then do the rest in the order of the list. Nobody sees an effect before the records
-that it rests on are on disk; an effect that follows a failed commit never happens.
+Each batch takes the queued inputs, passes them to the engine, commits all resulting records in one
+transaction on a worker thread, and then executes the other effects in order. No effect is visible
+before the records that it depends on are durable, and none is executed after a failed commit.
 
-After a failed commit (or a mistake inside the engine, whose state then cannot be trusted) every
-request of the batch gets the error, all links are closed, and the engine is built anew from disk.
-When that happens again and again, writing fails at once with the same error, reads go on from what
-is on disk, and the next attempt waits longer and longer.
+After a failed commit, or a bug in the engine that makes its state untrustworthy, every request in
+the batch fails, all links are closed, and the engine is rebuilt from disk. If failures repeat,
+writes fail immediately with the same error, reads continue from the state on disk, and rebuilds
+back off exponentially.
 """
 
 from __future__ import annotations
@@ -61,25 +61,25 @@ from mesh.node.readers import Readers
 from mesh.node.requests import REQUEST_S_MAX, Requests
 from mesh.node.step import BatchFailed
 
-#: A batch ends when the engine has worked this long, so that links and doors get their turn.
+#: A batch ends after this much engine time, so that links and interfaces can run.
 BATCH_MS_MAX: Final = 50
-#: Wait before the engine is built again after a second failure in a row; doubles up to the other.
+#: The delay before a rebuild after a second consecutive failure; it doubles up to the maximum.
 RECOVER_S_MIN: Final = 0.5
 RECOVER_S_MAX: Final = 15.0
-#: Addresses found, which a new engine is told again.
+#: Maximum number of discovered addresses kept for replaying to a rebuilt engine.
 HINTS_MAX: Final = 256
 
 E = TypeVar("E", bound=EnginePort)
 
 
 class LinkTable(Protocol):
-    """What the driver needs of the links."""
+    """The driver's interface to the links."""
 
     is_paused: bool
 
     @property
     def next_number(self) -> int:
-        """Links opened from now on have this number or a greater one."""
+        """A lower bound on the numbers of links opened from now on."""
 
     def connect(self, address: Address, node: NodeKey | None) -> None: ...
 
@@ -93,19 +93,19 @@ class LinkTable(Protocol):
 
 
 class Recorder(Protocol):
-    """Writes down what the engine is told and how it answers; see `mesh.node.recorder`."""
+    """Records the engine's inputs and effects; see `mesh.node.recorder`."""
 
     def loaded(self, now: Now) -> None:
-        """The engine was built from disk."""
+        """Record that the engine was built from disk."""
 
     def told(self, now: Now, item: Input | None) -> None:
-        """An input, or None for `start`."""
+        """Record an input, or None for `start`."""
 
     def flushed(self, now: Now, effects: list[Effect]) -> None:
-        """The end of a batch, with all its effects."""
+        """Record the end of a batch, with all its effects."""
 
     def committed(self, *, is_durable: bool) -> None:
-        """How its commit ended."""
+        """Record the outcome of the batch's commit."""
 
 
 @define(eq=False)
@@ -114,8 +114,8 @@ class Driver(Generic[E]):
     Runs one engine.
 
     Attributes:
-        engine: The current one, for reading only; it is replaced after a failed commit.
-        failure: Why writing is refused now, None while all is well.
+        engine: The current engine, for reading only; it is replaced after a failed commit.
+        failure: The reason that writes are refused, or None.
     """
 
     engine: E
@@ -126,7 +126,7 @@ class Driver(Generic[E]):
     _log: Callable[[Log], None]
     _clock: Clock = system_now
     _recorder: Recorder | None = None
-    # Replaced in tests on a virtual clock, which does not wait for threads.
+    # Replaced in tests that use a virtual clock, which does not wait for threads.
     _in_thread: Callable[..., Awaitable[Any]] = field(factory=Worker)
     _run_file_job: Callable[[FileJob], None] = lambda _: None
     failure: MeshError | None = None
@@ -137,18 +137,18 @@ class Driver(Generic[E]):
     _first_link: int = 0
     _failures: int = 0
     _ticked_ms: int = 0
-    #: When a `Tick` is due, as far as was known before this batch.
+    #: When the next `Tick` is due, as known before this batch.
     _due_ms: float = math.inf
-    #: Why the engine is to be built from the log alone.
+    #: If set, the reason to rebuild the engine from the log rather than the snapshot.
     _doubt: MeshError | None = None
-    #: Links of which the engine has been told that they are full; at most the open ones.
+    #: Open links that the engine has been told are full.
     _full: set[int] = field(factory=set)
 
     async def request(
         self, make: Callable[[int], Input], *, timeout_s: float = REQUEST_S_MAX
     ) -> object:
-        """Ask the engine; see `Requests.ask` for what may be raised."""
-        # The first rebuild takes a moment and is waited for; after that the answer is known.
+        """Send a request to the engine and return its reply; see `Requests.ask` for the errors."""
+        # Wait for the first rebuild, which is quick; after repeated failures, fail immediately.
         if self.failure is not None and self._failures > 1:
             raise copy(self.failure) from self.failure.__cause__
         return await self.requests.ask(self.inbox.put, make, timeout_s=timeout_s)
@@ -174,7 +174,7 @@ class Driver(Generic[E]):
             self.readers.turn_away(Unavailable("the node is stopping", hint="start it again"))
 
     def distrust(self, error: MeshError) -> None:
-        """A reader found that the engine holds what cannot be read: build it anew, from the log."""
+        """Rebuild the engine from the log, because a reader found unreadable data in its state."""
         if self.failure is None:
             self._doubt = error
             self.readers.hold()
@@ -183,11 +183,11 @@ class Driver(Generic[E]):
     def _wait_until_s(self) -> float:
         due_ms = self.engine.deadline
         self._due_ms = math.inf if due_ms is None else max(due_ms, self._ticked_ms + TICK_MS_MIN)
-        # One ms more, so that the truncated clock has surely reached the deadline.
+        # Add 1 ms, so that the truncated clock has certainly reached the deadline.
         return (self._due_ms + 1) / 1000
 
     async def _attempt(self, collect: Callable[[list[Input]], list[Effect]] | None) -> None:
-        """One batch; without *collect*, that of `start`."""
+        """Run one batch; without *collect*, the batch of `start`."""
         taken: list[Input] = []
         try:
             effects = self._begin() if collect is None else collect(taken)
@@ -210,7 +210,7 @@ class Driver(Generic[E]):
         return self._flush(step.start(self.engine, now))
 
     def _collect(self, taken: list[Input]) -> list[Effect]:
-        """Let the engine handle what waits, within the bounds of a batch."""
+        """Pass queued inputs to the engine, up to the limits of a batch."""
         effects: list[Effect] = []
         self.readers.hold()
         reach("before_engine")
@@ -230,7 +230,7 @@ class Driver(Generic[E]):
             self.inbox.charge(item, worked_ms - before_ms)
             if worked_ms >= BATCH_MS_MAX:
                 break
-        # Last: what is overdue after a stall of this node may have waited here all the time.
+        # Tick last: after a stall, a message that seems overdue may have been queued all along.
         if now.mono_ms >= self._due_ms:
             self._ticked_ms = now.mono_ms
             taken.append(Tick())
@@ -241,16 +241,16 @@ class Driver(Generic[E]):
         return effects
 
     def _remember(self, found: Found) -> None:
-        # The user's and the network's hints are not on disk, and nobody gives them twice.
+        # Address hints from the user and the network are neither stored nor repeated.
         self._hints.pop(found.address, None)
         self._hints[found.address] = found
         if len(self._hints) > HINTS_MAX:
-            # What a person or a ticket named outlasts what anybody can announce.
+            # Evict announced addresses before those that a person or a ticket supplied.
             announced = (each for each, hint in self._hints.items() if hint.source == MDNS)
             del self._hints[next(announced, next(iter(self._hints)))]
 
     def _is_stale(self, item: Input) -> bool:
-        # Links from before the engine was rebuilt mean nothing to the new one.
+        # A rebuilt engine does not know the links of its predecessor.
         link = getattr(item, "link", None)
         return isinstance(link, int) and link < self._first_link
 
@@ -277,7 +277,8 @@ class Driver(Generic[E]):
             records = _Watched(records)
         if records:
             try:
-                # Shielded: a transaction is not left between two minds when the node stops.
+                # Shielded, so that stopping the node does not leave the transaction's outcome
+                # unknown.
                 with trio.CancelScope(shield=True):
                     await self._in_thread(self._store.commit, records)
             except Exception as error:
@@ -332,7 +333,7 @@ class Driver(Generic[E]):
                 assert_never(effect)
 
     def _send(self, effect: Send) -> None:
-        # Once until it has drained; a link that is gone says so by itself.
+        # Report a full link once until it drains; a closed link reports that itself.
         if not self._links.send(effect.link, effect.data) and effect.link not in self._full:
             self._full.add(effect.link)
             self.inbox.push(OutboxFull(effect.link))
@@ -341,18 +342,18 @@ class Driver(Generic[E]):
         self._failures += 1
         self.failure = error
         if isinstance(error, UNREADABLE) or not isinstance(error, StorageError):
-            # No refusal of the disk: what went wrong inside may have come from the snapshot.
+            # This is not a disk error, so the snapshot may have caused it.
             self._doubt = error
         for item in taken:
             self.requests.fail(item, error)
-        # Taken in an earlier batch, whose records are on disk: nobody knows how far it came.
+        # These were taken in an earlier, committed batch, so their outcome is unknown.
         self.requests.fail_handed_over(Unknown("the engine restarted before it answered"))
         self._links.is_paused = True
         self._links.reset("the node restarts its engine")
         self._note("driver.batch_failed", error, in_a_row=self._failures)
 
     async def _recover(self) -> None:
-        """Build the engine anew at once, and let it start: now the first time, later each time."""
+        """Rebuild the engine at once, and start it after a delay that grows with each failure."""
         is_loaded = await self._reload()
         if self._failures > 1:
             pause_s = RECOVER_S_MIN * 2 ** min(self._failures - 2, 10)
@@ -371,7 +372,7 @@ class Driver(Generic[E]):
         await self._attempt(None)
 
     async def _reload(self) -> bool:
-        # Before any pause: the old engine holds what never came to disk, and nobody may read it.
+        # Rebuild before any delay: the old engine has uncommitted state that must not be read.
         now = self._clock()
         try:
             with trio.CancelScope(shield=True):
@@ -383,7 +384,7 @@ class Driver(Generic[E]):
             self._failures += 1
             self.failure = step.storage_error(error)
             self._note("driver.load_failed", self.failure, in_a_row=self._failures)
-            # The old engine is all there is, and what it holds may never have come to disk.
+            # Only the old engine is available, and its state may not be durable.
             self.readers.turn_away(self.failure)
             return False
         self.engine = engine
@@ -408,7 +409,7 @@ class Driver(Generic[E]):
 
 
 class _Watched(list[Record]):
-    """Records that notice when the last of them is written: the place before COMMIT."""
+    """A list of records that signals when the last has been written, just before COMMIT."""
 
     def __iter__(self) -> Iterator[Record]:
         yield from super().__iter__()

@@ -1,7 +1,7 @@
 """
-The handshake of one connection: both ends prove their keys, within a time for each message.
+The connection handshake, in which both ends prove their keys, with a timeout per message.
 
-Source: docs/internals/formats/wire.md; the bounds on sizes are in `mesh.channel.channel`.
+Source: docs/internals/formats/wire.md; the size limits are in `mesh.channel.channel`.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from mesh.channel import (
     verify_identity,
 )
 
-#: A whole handshake; honest ones take milliseconds and one round trip and a half.
+#: The timeout of a whole handshake, which normally takes 1.5 round trips.
 HANDSHAKE_S_MAX: Final = 5.0
-#: One message of whoever calls: who says nothing leaves its place to others sooner. Whoever is
-#: called may be busy with a step of its engine, and has all of the above.
+#: The timeout of each message from an inbound peer, so that an idle one frees its slot sooner. A
+#: dialled peer may be busy in its engine, and gets the whole handshake timeout.
 HANDSHAKE_MESSAGE_S_MAX: Final = 2.0
-#: Read at once: more than a message of the handshake has.
+#: Bytes per read, more than any handshake message.
 _READ_BYTES: Final = 1024
 
 
 @frozen
 class ChannelKeys:
-    """What this process proves itself with; the static key lives as long as the process."""
+    """The keys that authenticate this process; the static key lasts as long as the process."""
 
     mesh_id: bytes
     node_key: NodeKey
@@ -49,7 +49,7 @@ class ChannelKeys:
 
     @classmethod
     def create(cls, signer: Signer, mesh_id: bytes) -> ChannelKeys:
-        """Fresh keys for *signer*'s node."""
+        """Generate keys for *signer*'s node."""
         static_key = os.urandom(32)
         public = static_public(static_key)
         payload = identity_payload(
@@ -61,7 +61,7 @@ class ChannelKeys:
         return cls(mesh_id, signer.public, payload, public, static_key)
 
     def channel(self, *, outbound: bool) -> Channel:
-        """One side of a new connection, with an ephemeral key of its own."""
+        """Return one side of a new connection, with its own ephemeral key."""
         make = Channel.initiator if outbound else Channel.responder
         return make(
             prologue=prologue(self.mesh_id),
@@ -73,7 +73,7 @@ class ChannelKeys:
 
 @frozen
 class Authenticated:
-    """A finished handshake; *early* came with its last message and has to be delivered."""
+    """A finished handshake; *early* arrived with its last message and must still be delivered."""
 
     peer: NodeKey
     handshake_hash: bytes
@@ -93,13 +93,13 @@ async def shake_hands(
 
     Args:
         stream: The connection.
-        channel: This side of it.
-        keys: What this process proves itself with.
-        expected: The node that was dialled, None for whoever called or a node not known yet.
-        message_s_max: For each message of the other end, however it is cut.
+        channel: This side of the channel.
+        keys: The keys that authenticate this process.
+        expected: The dialled node; None for an inbound connection or an unknown node.
+        message_s_max: The timeout of each message from the peer, however it is fragmented.
 
     Raises:
-        HandshakeFailed: Not of this mesh, not the expected node, this node itself, or too slow.
+        HandshakeFailed: The peer is too slow, in another mesh, not *expected*, or this node.
         trio.BrokenResourceError: The connection broke.
     """
     try:
@@ -114,7 +114,7 @@ async def shake_hands(
                     channel.end_of_stream()
                 events = channel.receive(bytes(data))
                 if events:
-                    # Judged before any more output: a wrong peer does not learn who called.
+                    # Check before sending more, so that a wrong peer does not learn who dialled it.
                     return _judge(events, keys, expected)
     except trio.TooSlowError as error:
         raise HandshakeFailed(

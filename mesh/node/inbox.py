@@ -1,13 +1,13 @@
 """
-What waits for the engine, bounded by number and by bytes.
+The engine's input queue, limited by both count and bytes.
 
-A memory channel would bound the number alone, and a thousand messages of the largest size are a
-gigabyte. Whoever puts into a full inbox waits its turn: the back-pressure on links and doors.
+A memory channel would limit only the count, and a thousand maximum-size messages are a gigabyte.
+Putting into a full inbox blocks, which applies backpressure to links and interfaces.
 
-Each link has a queue of its own, and the doors have one together. Who has had the least of the
-engine's time is served first, and those that have had the same in turn. So a peer that floods is in
-its own way, also with questions of a few bytes that cost 40 ms each: a local write waits for one of
-them and not for all, and a hundred writes do not wait for a hundred.
+Each link has its own queue, and the local interfaces share one. The source that has used the least
+engine time is served first, and ties are served in turn. A flooding peer therefore delays mostly
+itself, even with tiny requests that cost 40 ms each: a local write waits for one of them rather
+than all, and a hundred writes do not wait for a hundred.
 
 Source: start-time fair queueing, Goyal, Vin, Cheng, SIGCOMM 1996, §2, with equal weights.
 """
@@ -25,11 +25,11 @@ from crdt.classes import define, field
 from mesh.core.inputs import Input, Received
 from mesh.core.limits import INBOX_MAX
 
-#: Bytes of peers' messages that wait for the engine, all links together. Guess: eight of the
-#: largest, so that one busy link cannot starve another of room.
+#: Maximum queued bytes from all links together. An estimate: eight maximum-size messages, so that
+#: one busy link cannot starve another.
 INBOX_BYTES_MAX: Final = 8 * 1024 * 1024
-#: What one link may have waiting, and one message: an eighth of all, since who finds no room cannot
-#: be served first. A guess.
+#: One link's share of the inbox, which it may exceed by one message. It is an eighth, because a
+#: source that cannot enqueue cannot be served first. An estimate.
 LINK_ITEMS_MAX: Final = INBOX_MAX // 8
 LINK_BYTES_MAX: Final = INBOX_BYTES_MAX // 8
 
@@ -39,18 +39,18 @@ def _size(item: Input) -> int:
 
 
 def _source(item: Input) -> int | None:
-    """The link that an item is of, None for everything else: the order matters within one alone."""
+    """Return the item's link, or None for local inputs. Order is kept only within a source."""
     link = getattr(item, "link", None)
     return link if isinstance(link, int) else None
 
 
 @define(eq=False)
 class _Queue:
-    """What waits of one source."""
+    """The queued items of one source."""
 
     items: deque[Input] = field(factory=deque)
     bytes: int = 0
-    #: Who waits for room in it.
+    #: Tasks that wait for room in this queue.
     lot: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
 
     @property
@@ -60,19 +60,19 @@ class _Queue:
 
 @define(eq=False)
 class Inbox:
-    """Of each source first in, first out, and the sources in turn; many put, one takes."""
+    """A fair queue with many producers and one consumer, FIFO within each source."""
 
     items_max: int = INBOX_MAX
     bytes_max: int = INBOX_BYTES_MAX
-    #: What waits, by source; the next to be served first. No queue is empty.
+    #: The non-empty queues by source, in serving order.
     _queues: OrderedDict[int | None, _Queue] = field(factory=OrderedDict)
-    #: How much of the engine's time each source has had while others waited, in ms: of those that
-    #: wait, of those that have had more than the one served last, and of as many others at most.
+    #: Engine time in ms that each source has used under contention. It covers the waiting sources,
+    #: those ahead of the last one served, and at most as many others.
     _had_ms: dict[int | None, int] = field(factory=dict)
     _served_ms: int = 0
     _count: int = 0
     _bytes: int = 0
-    #: When the engine last had something to do, by `perf_counter`.
+    #: When the engine last had work, by `perf_counter`.
     served_s: float = 0.0
     _room: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
     _arrived: trio.Event = field(factory=trio.Event)
@@ -82,7 +82,7 @@ class Inbox:
 
     @property
     def is_full(self) -> bool:
-        """Whether the next `put` has to wait. One message may exceed the bytes, two may not."""
+        """Whether the next `put` must wait. The byte limit may be exceeded by one message."""
         return self._count >= self.items_max or self._bytes >= self.bytes_max
 
     async def put(self, item: Input) -> None:
@@ -96,7 +96,7 @@ class Inbox:
         self.push(item)
 
     def put_back(self, items: Sequence[Input]) -> None:
-        """Add *items* before all others, whatever the bound; the caller bounds their number."""
+        """Add *items* at the front, ignoring the limits; the caller must limit their number."""
         for item in reversed(items):
             source = _source(item)
             queue = self._queue(source)
@@ -109,7 +109,7 @@ class Inbox:
         self._arrived.set()
 
     def push(self, item: Input) -> None:
-        """Add *item* without waiting, above the bound: for what its sender says once per link."""
+        """Add *item* at once, ignoring the limits; only for inputs sent once per link."""
         queue = self._queue(_source(item))
         queue.items.append(item)
         queue.bytes += _size(item)
@@ -121,7 +121,7 @@ class Inbox:
         queue = self._queues.get(source)
         if queue is None:
             queue = self._queues[source] = _Queue()
-            # Whoever was silent has saved nothing up, and whoever owes time owes it still.
+            # An idle source earns no credit, and one that is ahead keeps its debt.
             self._had_ms[source] = max(self._had_ms.get(source, 0), self._served_ms)
             if len(self._had_ms) > 2 * len(self._queues):
                 self._forget_the_paid()
@@ -134,9 +134,9 @@ class Inbox:
         }
 
     async def wait(self, until_s: float) -> None:
-        """Return when something is there, or at *until_s* on trio's clock (may be infinite)."""
+        """Wait for an item, or until *until_s* on trio's clock (which may be infinite)."""
         if self._count:
-            # Others run between two batches, however full the inbox is.
+            # Let other tasks run between batches, however full the inbox is.
             await trio.lowlevel.checkpoint()
             return
         self._arrived = trio.Event()
@@ -144,7 +144,7 @@ class Inbox:
             await self._arrived.wait()
 
     def pop(self) -> Input | None:
-        """The oldest item of the source whose turn it is, or None."""
+        """Remove and return the oldest item of the next source, or None if the inbox is empty."""
         if not self._count:
             return None
         source = min(self._queues, key=self._had_ms.__getitem__)
@@ -156,7 +156,7 @@ class Inbox:
             self._queues.move_to_end(source)
         else:
             del self._queues[source]
-        # All: one that is cancelled as it wakes would leave the others asleep.
+        # Wake all: a single task that is cancelled as it wakes would leave the others asleep.
         queue.lot.unpark_all()
         self._count -= 1
         self._bytes -= _size(item)
@@ -165,12 +165,12 @@ class Inbox:
         return item
 
     def charge(self, item: Input, cost_ms: int) -> None:
-        """The engine has worked so long on what `pop` gave last."""
+        """Charge *cost_ms* of engine time to the source of the item that `pop` last returned."""
         self.served_s = perf_counter()
         if self._count:
             source = _source(item)
             self._had_ms[source] = self._had_ms.get(source, self._served_ms) + cost_ms
         else:
-            # Nobody has waited for it.
+            # No other source was waiting.
             self._had_ms.clear()
             self._served_ms = 0

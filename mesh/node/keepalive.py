@@ -1,8 +1,8 @@
 """
-The heart-beats of all links of a node: one timer for all, so that a node at rest wakes seldom.
+Connection keepalives, with one timer for all links so that an idle node rarely wakes.
 
-It beats here and not in the engine, so that a slow disk does not make peers believe that this node
-is gone.
+They are sent from here rather than from the engine, so that a slow disk does not make peers
+consider this node dead.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from mesh.node.link import Link
 
 @define(eq=False)
 class Heart:
-    """Looks at *links*, which others open and close, as often as one of them needs it."""
+    """The keepalive timer of *links*, which it checks whenever one of them is due."""
 
     links: Mapping[int, Link]
     _opened: trio.Event = field(factory=trio.Event)
 
     def opened(self) -> None:
-        """There is a new link."""
+        """Wake the timer for a new link."""
         self._opened.set()
 
     async def run(self) -> None:
-        """Beat for ever."""
+        """Check the links until cancelled."""
         while True:
             self._opened = trio.Event()
             now_s = trio.current_time()
@@ -38,6 +38,6 @@ class Heart:
                 await self._opened.wait()
             now_s = trio.current_time()
             if now_s - due_s > HEARTBEAT_MS / 1000:
-                # This process itself was stopped; what the peers sent may wait in their sockets.
+                # This process was suspended; the peers' data may still be unread in the sockets.
                 for link in self.links.values():
                     link.heard_s = now_s

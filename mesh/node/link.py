@@ -1,11 +1,8 @@
 """
-One connection after its handshake: a reader and a writer around one channel.
+One authenticated connection: a reader task and a writer task around one channel.
 
-It asks whether the other side is there when `mesh.node.keepalive` looks at it, as at all links at
-once.
-
-Nothing that happens here leaves it except as inputs: bad bytes, a dead socket or a mistake of ours
-end this link with a reason, and touch no other.
+`mesh.node.keepalive` drives its liveness checks. Failures leave a link only as engine inputs:
+invalid data, a dead socket or a bug closes this link with a reason and affects no other.
 """
 
 from __future__ import annotations
@@ -35,27 +32,27 @@ from mesh.core.errors import LocalError
 from mesh.core.inputs import Input, Measured, OutboxDrained, Received
 from mesh.core.limits import HEARTBEAT_MS, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, SILENCE_MS_MAX
 
-#: A peer that takes nothing for this long is closed. Guess: longer than a slow disk's worst
-#: pause, shorter than a person's patience; its heart-beats alone do not excuse it.
+#: Close a link whose peer reads nothing for this long, even if it still sends pings. An estimate:
+#: longer than a slow disk's worst pause, and shorter than a person will wait.
 STALL_S_MAX: Final = 10.0
-#: From the wish to close until the socket is gone.
+#: The timeout of a graceful close.
 CLOSE_S_MAX: Final = 2.0
-#: A peer that has authenticated as some key, but sends no message, is closed after this. Guess:
-#: longer than an honest engine is ever busy, since a hello is the first thing it sends.
+#: Close a link whose peer has authenticated but sends no message for this long. An estimate: longer
+#: than an honest engine is ever busy, since it sends its hello first.
 FIRST_MESSAGE_S_MAX: Final = 15.0
-#: Bytes given to the socket at once; a ping waits behind at most one message and these.
+#: Bytes per socket write; a ping waits behind at most this much and one message.
 WRITE_BYTES: Final = 64 * 1024
 READ_BYTES: Final = 64 * 1024
-#: The side that dialled asks so often whether the other is there, in seconds: twice in the time
-#: after which silence ends a link. Each second would cost a node at rest half as much again.
+#: The dialling side's ping interval, which fits twice into the silence timeout. Pinging every
+#: second would raise an idle node's cost by half.
 ASK_S: Final = 2.0
-#: The other one, which hears these questions, asks by itself when none has come for so long.
+#: The accepting side pings only when it has received no ping for this long.
 UNASKED_S_MAX: Final = 2.25
-#: Each side measures the way to the other about so often, in seconds. A guess.
+#: The approximate interval between each side's round-trip measurements. An estimate.
 MEASURE_S: Final = 10.0
-#: Pings whose answer is awaited; older ones are forgotten.
+#: Maximum number of unanswered pings tracked; older ones are forgotten.
 PINGS_MAX: Final = 8
-#: A reason that is shown or logged; a peer's words may be in it.
+#: Maximum length of a displayed or logged close reason, which may include a peer's text.
 REASON_CHARACTERS_MAX: Final = 160
 
 Put: TypeAlias = Callable[[Input], Awaitable[None]]
@@ -67,12 +64,12 @@ _SILENCE_S: Final = SILENCE_MS_MAX / 1000
 @define(eq=False)
 class Link:
     """
-    An authenticated connection, until it ends.
+    An authenticated connection.
 
     Attributes:
-        dropped: Messages that were not sent because the outbox was full.
-        rtt_ms: The last measured round trip, None before the first.
-        has_spoken: Whether a message has come; keys are free, so an open link alone means little.
+        dropped: The number of messages not sent because the outbox was full.
+        rtt_ms: The last measured round-trip time, or None before the first.
+        has_spoken: Whether a message has arrived; anyone can make a key and open a link.
     """
 
     number: int
@@ -80,8 +77,8 @@ class Link:
     _stream: trio.abc.Stream
     _channel: Channel = field(repr=False)
     _put: Put = field(repr=False)
-    #: Whether this side dialled. Then it asks whether the other is there, which tells that one the
-    #: same; the other asks only when it is not asked.
+    #: Whether this side dialled. It then sends the pings, which prove liveness in both directions;
+    #: the other side pings only when they stop.
     outbound: bool = True
     dropped: int = 0
     rtt_ms: float | None = None
@@ -90,14 +87,14 @@ class Link:
     _outbox_bytes: int = 0
     _overfull: bool = False
     _is_writing: bool = False
-    #: What the socket has not taken at once.
+    #: Bytes that the socket has not accepted yet.
     _rest: bytes = b""
     _wake: trio.Event = field(factory=trio.Event, repr=False)
     _drained: trio.Event = field(factory=trio.Event, repr=False)
     _ping_wanted: bool = False
     _pings_sent: int = 0
     _pings: dict[bytes, float] = field(factory=dict, repr=False)
-    #: On trio's clock: when anything came last, a ping was sent, and the engine was told.
+    #: On trio's clock: the last data received, ping sent and report to the engine.
     heard_s: float = 0.0
     _opened_s: float = 0.0
     _asked_s: float = 0.0
@@ -110,7 +107,7 @@ class Link:
 
     @property
     def outbox_bytes(self) -> int:
-        """Bytes that wait to be sealed and written."""
+        """The number of bytes waiting to be encrypted and written."""
         return self._outbox_bytes
 
     def send(self, data: bytes) -> bool:
@@ -118,10 +115,10 @@ class Link:
         Queue one message until `flush`.
 
         Returns:
-            False if it was dropped, because the link is closing or its outbox full.
+            False if it was dropped because the link is closing or its outbox is full.
 
         Raises:
-            LocalError: It is over `MESSAGE_BYTES_MAX`: a mistake of the engine.
+            LocalError: It exceeds `MESSAGE_BYTES_MAX`, which is a bug in the engine.
         """
         if len(data) > MESSAGE_BYTES_MAX:
             raise LocalError(f"message of {len(data)} bytes, limit {MESSAGE_BYTES_MAX}")
@@ -136,10 +133,10 @@ class Link:
         return True
 
     def flush(self) -> None:
-        """Write what waits: now, if the socket takes it, since a turn of the loop costs as much."""
+        """Write queued data, immediately if the socket accepts it, to save a loop iteration."""
         stream = self._stream
         if isinstance(stream, trio.SocketStream) and not (self._is_writing or self._rest):
-            # What is full takes less, and what is gone or broken nothing: the writer finds out.
+            # A full socket takes only part and a broken one nothing; the writer task handles both.
             with contextlib.suppress(OSError, ChannelError):
                 self._rest = self._fill()
                 self._rest = self._rest[os.write(stream.socket.fileno(), self._rest) :]
@@ -148,12 +145,12 @@ class Link:
         self._wake.set()
 
     def close(self, reason: str) -> None:
-        """Send what waits and an authenticated end, within `CLOSE_S_MAX`; `run` returns then."""
+        """Send queued data and an authenticated close; `run` returns within `CLOSE_S_MAX`."""
         if self._closing is None:
             self._closing = reason
             self._wake.set()
             if self._nursery is not None:
-                # It may be ending at this moment, and then takes no more tasks.
+                # The nursery may be closing, and then accepts no new tasks.
                 with contextlib.suppress(RuntimeError):
                     self._nursery.start_soon(self._end_later)
 
@@ -162,7 +159,7 @@ class Link:
         Serve the connection until it ends.
 
         Returns:
-            Why it ended: the words of whoever ended it, cut to a length that can be shown.
+            The reason from the side that closed it, truncated for display.
         """
         self.heard_s = self._opened_s = trio.current_time()
         self._ask(self.heard_s)
@@ -213,12 +210,12 @@ class Link:
             try:
                 events: Sequence[ChannelEvent] = self._channel.receive(bytes(data))
             except ChannelError as error:
-                # How the stream was cut into chunks must not decide what is delivered.
+                # What is delivered must not depend on how the stream was split into chunks.
                 await self._deliver(error.events)
                 raise
             if self._channel.has_output:
                 if _turn(self.heard_s) > _turn(self._asked_s):
-                    # One message answers, and measures the way.
+                    # A single message both answers the ping and measures the round trip.
                     self._ask(self.heard_s)
                 self._wake.set()
             await self._deliver(events)
@@ -239,7 +236,7 @@ class Link:
                     assert_never(event)
 
     async def _put_waiting(self, item: Input) -> None:
-        # While the engine is busy nothing is read here, so hearing nothing is our own doing.
+        # Nothing is read while the engine is busy, so silence is not the peer's fault.
         self._waits_for_engine = True
         try:
             await self._put(item)
@@ -265,13 +262,13 @@ class Link:
                 await self._write_all(output)
                 self._is_writing = False
             elif self._close_queued:
-                # The peer answers by closing, which the reader sees; `_end_later` is the limit.
+                # The peer responds by closing, which the reader sees; `_end_later` is the timeout.
                 return
             else:
                 await self._wake.wait()
 
     def _fill(self) -> bytes:
-        # Sealed only now, so that a ping or a pong does not stand behind a full outbox.
+        # Encrypt only now, so that a ping or pong does not queue behind a full outbox.
         if self._ping_wanted and self._channel.can_send:
             self._ping_wanted = False
             self._pings_sent += 1
@@ -280,7 +277,7 @@ class Link:
             if len(self._pings) > PINGS_MAX:
                 del self._pings[next(iter(self._pings))]
             self._channel.ping(token)
-        # When the peer has closed it, what it said before may still wait for the engine.
+        # After the peer has closed, its earlier messages may still be waiting for the engine.
         while self._outbox and self._channel.can_send and self._channel.output_bytes < WRITE_BYTES:
             data = self._outbox.popleft()
             self._outbox_bytes -= len(data)
@@ -303,7 +300,7 @@ class Link:
                 return
 
     async def _tell_drained(self) -> None:
-        # A task of its own: waiting for the engine here must not hold up the writer.
+        # A separate task, so that waiting for the engine does not block the writer.
         while True:
             await self._drained.wait()
             self._drained = trio.Event()
@@ -314,13 +311,13 @@ class Link:
 
     def look(self, now_s: float) -> float:
         """
-        Ask whether the peer is there, if it is time, and end the link if it is not.
+        Send a ping if one is due, and close the link if the peer is unresponsive.
 
         Returns:
-            When to look again.
+            The time of the next check.
         """
         if self._nursery is None:
-            # The engine is being told that there is this link.
+            # The link is still being announced to the engine.
             return now_s + _HEARTBEAT_S
         if self._waits_for_engine:
             self.heard_s = now_s
@@ -332,7 +329,7 @@ class Link:
         if self._reason is not None:
             return math.inf
         every_s = ASK_S if self.outbound else _HEARTBEAT_S
-        # Who is busy answers nobody: then its own questions show that it is there.
+        # A busy node cannot answer pings, so it sends its own to show that it is alive.
         is_due = self.outbound or self._waits_for_engine or now_s >= self.heard_s + UNASKED_S_MAX
         if is_due and now_s // every_s > self._asked_s // every_s:
             self._ask(now_s)
@@ -341,7 +338,7 @@ class Link:
 
 
 def _turn(now_s: float) -> int:
-    """Which turn of measuring it is: the same for all links, so that they are told of together."""
+    """Return the measurement round, which all links share so that their reports coincide."""
     return int(now_s // MEASURE_S)
 
 

@@ -1,8 +1,8 @@
 """
-All connections of a node: accepts, dials, and carries out what the engine says about links.
+The link table, which accepts and dials connections and executes the engine's link effects.
 
-Whatever fails before a link is open is a `DialFailed` (if this node dialled) and a log line that is
-bounded in number. After `LinkOpened` there is exactly one `LinkClosed`.
+A failure before a link opens produces a rate-limited log line, and a `DialFailed` if this node
+dialled. Each `LinkOpened` is followed by exactly one `LinkClosed`.
 """
 
 from __future__ import annotations
@@ -41,23 +41,23 @@ from mesh.transport.tcp import (
     tune,
 )
 
-#: Open links at once. Strangers can authenticate as some key too, and the engine needs a message
-#: of theirs to know that they are no members; hence more than the members' bound.
+#: Maximum number of open links. It exceeds the limit for members because anyone can authenticate
+#: with some key, and the engine needs a message to recognize a non-member.
 OPEN_LINKS_MAX: Final = 2 * LINKS_MAX
-#: Dials at once; the engine redials, so refusing one only delays it.
+#: Maximum concurrent dials. The engine redials, so refusing one only delays it.
 DIALS_MAX: Final = LINKS_MAX
-#: Callers who find no room and are told so at once; more of them are cut off without a word, since
-#: telling takes up to `CLOSE_S_MAX` and a file each. A guess.
+#: Maximum concurrent graceful refusals, each of which holds a file descriptor for up to
+#: `CLOSE_S_MAX`. Further connections are dropped without a reason. An estimate.
 REFUSALS_AT_ONCE_MAX: Final = 16
 
 
 @define(eq=False)
 class Links:
     """
-    The table of links by number; numbers are never used again within a process.
+    The open links by number; numbers are never reused within a process.
 
-    `is_paused` while the engine is rebuilt; `is_offline` for the whole run of a node that is to
-    touch no network.
+    `is_paused` is set while the engine is rebuilt, and `is_offline` for the whole run of a node
+    that must not use the network.
     """
 
     keys: ChannelKeys
@@ -67,14 +67,14 @@ class Links:
     pace: HandshakePace = field(factory=lambda: HandshakePace(trio.current_time))
     is_paused: bool = False
     is_offline: bool = False
-    #: Where this node may be dialled now: a host may move while it runs. None: as at the start.
-    #: Asked with this machine's host on the connection.
+    #: Given a connection's local host, returns this node's current addresses, which can change
+    #: while it runs. None means those from startup.
     listening: Callable[[str], tuple[Address, ...] | None] = lambda _: None
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
     _next_number: int = 1
     _open: dict[int, Link] = field(factory=dict)
     heart: Heart = field(default=Factory(lambda self: Heart(self._open), takes_self=True))
-    #: To whom something was said since the last `flush`.
+    #: Links with messages queued since the last `flush`.
     _waiting: dict[int, Link] = field(factory=dict)
     _unborn: set[trio.CancelScope] = field(factory=set)
     _dials: int = 0
@@ -84,12 +84,12 @@ class Links:
 
     @property
     def open(self) -> dict[int, Link]:
-        """Links that are up, by number."""
+        """The open links, by number."""
         return self._open
 
     @property
     def next_number(self) -> int:
-        """Every link that is opened from now on has this number or a greater one."""
+        """A lower bound on the numbers of links opened from now on."""
         return self._next_number
 
     async def run(
@@ -97,7 +97,7 @@ class Links:
         listeners: Sequence[trio.SocketListener],
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Accept and serve for ever; the listeners belong to this from now on."""
+        """Take ownership of the listeners, and accept connections until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self.heart.run)
@@ -108,7 +108,7 @@ class Links:
                 await trio.sleep_forever()
 
     def connect(self, address: Address, node: NodeKey | None) -> None:
-        """Dial in the background; ends in `LinkOpened` or `DialFailed`."""
+        """Dial in the background; the result is a `LinkOpened` or `DialFailed` input."""
         assert self._nursery is not None, "links are not running"
         self._nursery.start_soon(self._dial, address, node)
 
@@ -117,7 +117,7 @@ class Links:
         Queue a message until `flush`.
 
         Returns:
-            False if there was no room, for which nobody waits on a gone link.
+            False if the outbox is full. A closed link never counts as full.
         """
         link = self._open.get(number)
         if link is None:
@@ -126,25 +126,25 @@ class Links:
         return link.send(data)
 
     def flush(self) -> None:
-        """Write what was queued, each link's in one piece."""
+        """Write the queued messages, with one write per link."""
         while self._waiting:
             self._waiting.popitem()[1].flush()
 
     def disconnect(self, number: int, reason: str) -> None:
-        """Close a link with an authenticated reason; nothing if it is gone."""
+        """Close a link with an authenticated reason; do nothing if it is already closed."""
         link = self._open.get(number)
         if link is not None:
             link.close(reason)
 
     def reset(self, reason: str) -> None:
-        """Close all links and give up what is not one yet; new ones may be opened at once."""
+        """Close all links and cancel pending connections; new ones may be opened immediately."""
         for scope in list(self._unborn):
             scope.cancel()
         for link in list(self._open.values()):
             link.close(reason)
 
     async def close_all(self, reason: str) -> None:
-        """Close all links and wait for it, at most about `CLOSE_S_MAX`; none is opened after."""
+        """Close all links permanently, waiting up to about `CLOSE_S_MAX`."""
         self.is_paused = True
         self.reset(reason)
         self._emptied = trio.Event()
@@ -254,7 +254,7 @@ class Links:
         self.log(Log("info", "link.opened", which))
         reason = "the node stopped"
         try:
-            # For an accepted link the port is the caller's own and no place to call back.
+            # An inbound link's port is ephemeral, so it cannot be dialled.
             known = address if outbound else None
             where = self.listening(own_host(stream))
             shown = ready.peer, outbound, known, ready.handshake_hash
@@ -282,7 +282,7 @@ class Links:
             self._refusals -= 1
 
     def _close_a_silent_one(self) -> None:
-        """Make room for the next caller: this one finds none, since closing takes a moment."""
+        """Close a link that has sent nothing. That takes a moment, so it helps the next caller."""
         for link in self._open.values():
             if not link.has_spoken:
                 link.close("room is needed")

@@ -1,7 +1,7 @@
 """
-`open_node`: one running node, put together from its parts, and taken apart in order.
+`open_node`, which assembles a running node and shuts it down in order.
 
-Doors and programs that embed a node use `Node`, and nothing below it.
+Interfaces and programs that embed a node use `Node` and nothing below it.
 """
 
 from __future__ import annotations
@@ -59,28 +59,28 @@ from mesh.worknode.backlog import Backlog
 from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.orphans import Astray
 
-#: Every interface, and a port that the system chooses.
+#: All interfaces, on a port that the system chooses.
 LISTEN: Final = ((tcp.EVERYWHERE, 0),)
-#: A stop waits this long for pending rows to be sealed; then the links are closed.
+#: How long shutdown waits for pending writes to be appended before it closes the links.
 SEAL_S_MAX: Final = 5.0
 
 
 @define(eq=False)
 class Node:
-    """A running node; `open_node` makes it."""
+    """A running node, created by `open_node`."""
 
     _parts: Parts = field(repr=False)
     _tasks: Backlog | None = field(default=None, repr=False)
     _astray: Astray | None = field(default=None, repr=False)
     services: Services = field(factory=Services, repr=False, kw_only=True)
     waiting: Waiting = field(factory=Waiting, repr=False)
-    #: The newcomer whose code people are comparing.
+    #: The join request whose pairing code is being compared.
     offered: Offered | None = field(default=None, repr=False)
-    #: How long the disk took for each transaction, and the doors for each operation.
+    #: Latencies of disk transactions and of operations.
     commits: Timing = field(factory=Timing, repr=False)
     calls: dict[str, Timing] = field(factory=dict, repr=False)
     began_ms: int = field(factory=lambda: system_now().mono_ms)
-    #: When a call came last, by `perf_counter`.
+    #: When the last call arrived, by `perf_counter`.
     asked_s: float = 0.0
 
     @property
@@ -93,32 +93,32 @@ class Node:
 
     @property
     def node_key(self) -> NodeKey:
-        """The public key of this node: its identity."""
+        """This node's public key, which is its identity."""
         return self._parts.signer.public
 
     @property
     def name(self) -> str:
-        """What it was called last, by `mesh rename` or as it joined."""
+        """The node's current name, set when it joined or by `mesh rename`."""
         return name_on_card(self.replica.store, self.node_key) or self._parts.config.name
 
     @property
     def listen_addresses(self) -> tuple[Address, ...]:
-        """Where it listens, with the ports that the system chose."""
+        """The listening addresses, with the ports that the system chose."""
         return self._parts.bound
 
     @property
     def advertised(self) -> tuple[Address, ...]:
-        """Where others are told to dial it."""
+        """The addresses that peers are told to dial."""
         return self._parts.advertised()
 
     @property
     def replica(self) -> Replica:
-        """What is held, for reading. Ask anew each time: it is replaced after a failed commit."""
+        """The replica, for reading. Do not cache it: it is replaced after a failed commit."""
         return self._parts.driver.engine.replica
 
     @property
     def tasks(self) -> Backlog:
-        """Which tasks can be started, best first."""
+        """The backlog: tasks that can be started, in priority order."""
         store = self.replica.store
         if self._tasks is None or self._tasks.store is not store:
             self._tasks = Backlog(store, self.now().wall_ms, Enforcement(self.replica))
@@ -126,7 +126,7 @@ class Node:
 
     @property
     def astray(self) -> Astray:
-        """What came into a folder after that had been archived."""
+        """The index of Worknodes that were added to an already archived parent."""
         store = self.replica.store
         if self._astray is None or self._astray.store is not store:
             self._astray = Astray(store, self.node_key)
@@ -134,7 +134,7 @@ class Node:
 
     @property
     def beats(self) -> Beats:
-        """Who is alive and who is silent, for reading. Ask anew each time, as for `replica`."""
+        """The liveness of the members, for reading. Like `replica`, do not cache it."""
         return self._parts.driver.engine.machines.beats
 
     def log(self, line: Log) -> None:
@@ -142,11 +142,11 @@ class Node:
         self._parts.log(line)
 
     def now(self) -> Now:
-        """Both clocks, as the engine is told them."""
+        """Return both clocks, as the engine sees them."""
         return system_now()
 
     def status(self) -> dict[str, object]:
-        """What is known now by measuring; nothing in it is a guess."""
+        """Return the node's status, which contains only measured values."""
         parts, failure = self._parts, self.failure
         heard_ms = {link: int(one.heard_s * 1000) for link, one in parts.links.open.items()}
         return {
@@ -171,39 +171,39 @@ class Node:
 
     @property
     def busy_s(self) -> float:
-        """When a call or a peer last gave it something to do, by `perf_counter`."""
+        """When a call or a peer last gave the node work, by `perf_counter`."""
         return max(self.asked_s, self._parts.driver.inbox.served_s)
 
     @property
     def failure(self) -> MeshError | None:
-        """Why the disk takes nothing now, None while all is well."""
+        """The error that currently prevents writing to disk, or None."""
         return self._parts.driver.failure
 
     def known_peers(self) -> Sequence[PeerView]:
-        """Whom it dials or is linked with. Cost: O(peers)."""
+        """Return the peers that this node dials or is connected to. Cost: O(peers)."""
         return self._parts.driver.engine.membership.peers_view()
 
     @property
     def requests(self) -> tuple[Request, ...]:
-        """Who in this network asks to be let in."""
+        """The join requests from the local network."""
         discovery = self._parts.discovery
         return () if discovery is None else tuple(discovery.requests.values())
 
     def peer_names(self) -> dict[NodeKey, str]:
-        """What the known peers call themselves. Cost: O(peers), where `status` looks at all."""
+        """Return the known peers' own names. Cost: O(peers), much less than `status`."""
         return {view.node: view.name for view in self.known_peers() if view.node}
 
     def peers_gone(self) -> list[NodeKey]:
-        """Known peers with whom there is no link. Cost: O(peers)."""
+        """Return the known peers that are not connected. Cost: O(peers)."""
         return [view.node for view in self.known_peers() if view.node and view.state != "connected"]
 
     def hellos(self) -> dict[NodeKey, Hello]:
-        """What each connected member has said of itself."""
+        """Return the hello message of each connected member."""
         states = self._parts.driver.engine.links.values()
         return {state.peer: state.hello for state in states if state.hello is not None}
 
     def distances(self) -> dict[str, float]:
-        """The least round trip to each region in which a peer is linked, in ms."""
+        """Return the lowest round-trip time in ms to each region that has a connected peer."""
         found: dict[str, float] = {}
         for state in self._parts.driver.engine.links.values():
             if state.hello is not None and state.rtt_ms is not None:
@@ -212,28 +212,28 @@ class Node:
         return found
 
     def subscribe(self, after: int | None = None) -> Subscription:
-        """Events after a cursor, or from now on; see `Subscriptions.subscribe`."""
+        """Subscribe to events after a cursor, or from now on; see `Subscriptions.subscribe`."""
         return self._parts.subscriptions.subscribe(after)
 
     async def request(
         self, make: Callable[[int], Input], *, timeout_s: float = REQUEST_S_MAX
     ) -> object:
         """
-        Put an input that carries a request number, and wait for its reply.
+        Submit an input that carries a request number, and wait for its reply.
 
-        A caller that is cancelled while it waits does not know whether it happened.
+        If the caller is cancelled while waiting, the outcome is unknown.
 
         Raises:
-            BackPressure: The node is too busy. Nothing happened.
-            Unknown: It was taken, and no answer came in time.
-            MeshError: What the engine or the disk answered.
+            BackPressure: The node is too busy. The request was not performed.
+            Unknown: The request was accepted, but no reply came in time.
+            MeshError: The engine or the disk reported an error.
         """
         return await self._parts.driver.request(make, timeout_s=timeout_s)
 
     async def submit(
         self, writes: Sequence[Write], *, session: str = "", level: str = EVENTUAL
     ) -> object:
-        """Make all of *writes* or none; durable when it returns. Errors as for `request`."""
+        """Apply *writes* atomically; they are durable on return. Errors as for `request`."""
         return await self.request(lambda number: Submit(number, tuple(writes), level, session))
 
     async def issue_grant(
@@ -264,23 +264,23 @@ class Node:
         )
 
     async def settled(self) -> None:
-        """Return when all that `replica` shows is on disk; see `Readers.settled`."""
+        """Wait until everything that `replica` shows is durable; see `Readers.settled`."""
         await self._parts.driver.readers.settled()
 
     def distrust(self, error: MeshError) -> None:
-        """What `replica` shows cannot be read: have it folded again from the log."""
+        """Have the replica rebuilt from the log, because its state is unreadable."""
         self._parts.driver.distrust(error)
 
     async def sync_now(self) -> object:
-        """Begin to compare with every connected peer; what comes of it is in `status`."""
+        """Start anti-entropy with every connected peer; `status` shows the result."""
         return await self.request(SyncNow)
 
     async def forget(self, peer: NodeKey) -> None:
-        """Take *peer* off the list of whom this node knows and dials, until it calls."""
+        """Stop listing and dialling *peer* until it connects again."""
         await self.request(lambda number: Forget(number, peer))
 
     async def seal(self, *, timeout_s: float = REQUEST_S_MAX) -> object:
-        """Seal all pending rows, so that they can spread."""
+        """Sign and append all pending writes, so that they can replicate."""
         return await self.request(Seal, timeout_s=timeout_s)
 
     def voting(self, voters: tuple[NodeKey, ...]) -> Group | None:
@@ -288,16 +288,16 @@ class Node:
         return self._parts.driver.engine.machines.voting.groups.get(voters)
 
     async def idle(self, agents: int) -> None:
-        """So many agents here wait for work; the others hear of it with the next beat."""
+        """Set the number of local agents waiting for work; the next heartbeat announces it."""
         if agents != self.beats.idle:
             await self._parts.driver.inbox.put(Idle(agents))
 
     async def find(self, address: Address, source: str, node: NodeKey | None = None) -> None:
-        """Name an address where a member may listen."""
+        """Supply an address where a member may be listening."""
         await self._parts.driver.inbox.put(Found(address, source, node))
 
     async def find_all(self, addresses: Sequence[Address], source: str) -> None:
-        """Name several."""
+        """Supply several addresses where members may be listening."""
         for address in addresses:
             await self.find(address, source)
 
@@ -317,29 +317,29 @@ async def open_node(
     beat_s: float = BEAT_MS / 1000,
 ) -> AsyncIterator[Node]:
     """
-    Run the node in *home* for as long as the block lasts.
+    Run the node in *home* for the duration of the block.
 
-    However the block ends, what waits to be sealed is sealed and the peers are told, within
-    `SEAL_S_MAX` and the links' own bound.
+    However the block ends, pending writes are appended to the log and peers are notified, within
+    `SEAL_S_MAX` and the links' own timeout.
 
     Args:
-        home: A home made by `init_mesh` or `prepare_join`; locked meanwhile.
-        listen: May be empty, for a node that only dials; port 0 lets the system choose.
-        peers: Addresses where members may listen, besides those that are remembered.
-        mdns: Whether to announce and to look for members in the same network.
-        name: Instead of the home's, for this run.
-        region: Where this node is; its agents are offered the tasks of their region first.
-        record: A new folder for a recording of all inputs.
-        advertise: What others are told to dial, if that is not where this listens.
-        is_offline: Dial nobody; with nothing to listen on and no mDNS the network is not touched.
-        beat_s: How often the others are told that it is alive.
+        home: A home created by `init_mesh` or `prepare_join`; it is locked while the node runs.
+        listen: Empty for a node that only dials. With port 0 the system chooses one.
+        peers: Addresses where members may be listening, besides the remembered ones.
+        mdns: Whether to announce this node and discover members on the local network.
+        name: Overrides the node's name for this run.
+        region: The node's region; its agents are offered the tasks of that region first.
+        record: A new folder in which to record all inputs.
+        advertise: The addresses that peers are told to dial, if they differ from *listen*.
+        is_offline: Never dial. With no listeners and no mDNS, the network is not used at all.
+        beat_s: The heartbeat interval.
 
     Raises:
-        UsageError: `beat_s` is out of range, or `region` is no name.
-        NotFound: No home is there.
+        UsageError: `beat_s` is out of range, or `region` is not a valid name.
+        NotFound: The home does not exist.
         Precondition: The home has no mesh yet, or is not private.
-        Conflict: Another process runs on it, or listens at one of the addresses.
-        StorageError: The disk refused or is damaged.
+        Conflict: Another process is using the home or one of the addresses.
+        StorageError: The disk failed, or the database is damaged.
     """
     self_test()
     where = region_name(region)
@@ -367,7 +367,7 @@ async def open_node(
 
 async def _bind(listen: Sequence[Address], stack: ExitStack) -> list[trio.SocketListener]:
     listeners = await tcp.bind(listen)
-    # Closing a socket twice is no harm, and the links, which do it, may never be made.
+    # The links also close these, but may never be created; closing twice is harmless.
     for listener in listeners:
         stack.callback(listener.socket.close)
     return listeners
@@ -375,7 +375,7 @@ async def _bind(listen: Sequence[Address], stack: ExitStack) -> list[trio.Socket
 
 def _beat_ms(beat_s: float) -> int:
     if not BEAT_MS_MIN <= beat_s * 1000 <= BEAT_MS_MAX:
-        raise UsageError(f"a beat each {beat_s:g} s; it may be each 0.1 s to each hour")
+        raise UsageError(f"the heartbeat interval must be 0.1 s to 1 hour, got {beat_s:g} s")
     return round(beat_s * 1000)
 
 
@@ -394,7 +394,7 @@ async def _stop(node: Node, parts: Parts) -> None:
             await node.seal(timeout_s=SEAL_S_MAX)
             await node.request(Leave, timeout_s=SEAL_S_MAX)
         except MeshError as error:
-            # The rows are on disk and are sealed when the node runs again.
+            # The pending writes are on disk, and are appended at the next start.
             node.log(Log("warning", "node.not_sealed", (("error", str(error)),)))
         if node.offered is not None:
             await node.offered.end()

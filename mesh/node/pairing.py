@@ -1,8 +1,8 @@
 """
-Letting in a machine of the same network without a ticket: both ends of a pairing.
+Both ends of pairing, which admits a machine on the local network without copying a ticket.
 
-The member dials, and only when a person there has asked for it: so no stranger can speak to a node
-by this. The newcomer counts the attempts. Whoever could try often would find a code that fits.
+The member dials, and only at a person's request, so pairing gives strangers no way to reach a node.
+The joining side limits the attempts, because enough guesses would find a matching code.
 
 Source: `mesh.channel.pairing`.
 """
@@ -26,11 +26,11 @@ from mesh.core.inputs import Address
 from mesh.node.handshake import ChannelKeys, shake_hands
 from mesh.transport import tcp
 
-#: Each message of the two machines; people have longer.
+#: The timeout of each automatic message.
 ANSWER_S_MAX: Final = 10.0
-#: So long two people may take to compare six digits, by telephone as well.
+#: How long two people may take to compare six digits, possibly by telephone.
 PEOPLE_S_MAX: Final = 600.0
-#: Attempts whose code was made and not agreed on, before a newcomer gives up: each is one guess.
+#: Unconfirmed codes after which the joining side gives up; each one allows an attacker a guess.
 ATTEMPTS_MAX: Final = 3
 _READ_BYTES: Final = 16 * 1024
 _TROUBLE: Final = (ChannelError, trio.BrokenResourceError, trio.ClosedResourceError)
@@ -38,7 +38,7 @@ _TROUBLE: Final = (ChannelError, trio.BrokenResourceError, trio.ClosedResourceEr
 
 @define(eq=False)
 class Talk:
-    """A channel with a machine of which nothing is known but that it is at its other end."""
+    """An encrypted channel to an unauthenticated machine."""
 
     stream: trio.abc.Stream
     channel: Channel
@@ -47,7 +47,7 @@ class Talk:
 
     @classmethod
     async def begin(cls, stream: trio.abc.Stream, *, outbound: bool) -> Talk:
-        """Shake hands; with keys of this one connection, so that they tell nobody anything."""
+        """Perform the handshake with single-use keys, which reveal no identity."""
         keys = ChannelKeys.create(SeedSigner(os.urandom(32)), p.PAIRING_ID)
         channel = keys.channel(outbound=outbound)
         done = await shake_hands(stream, channel, keys, expected=None)
@@ -60,7 +60,7 @@ class Talk:
         await self.stream.send_all(self.channel.take_output())
 
     async def hear(self, kind: int, *, within_s: float = ANSWER_S_MAX) -> Sequence[object]:
-        """The next message, which must be of this kind. Raises HandshakeFailed."""
+        """Return the next message, which must be of this kind. Raises HandshakeFailed."""
         try:
             with trio.fail_after(within_s):
                 while not self._heard:
@@ -73,17 +73,17 @@ class Talk:
                         if isinstance(event, Message):
                             self._heard.append(event.data)
         except trio.TooSlowError as error:
-            raise HandshakeFailed(f"nothing was said within {within_s:g} s") from error
+            raise HandshakeFailed(f"no message within {within_s:g} s") from error
         return p.hear(self._heard.popleft(), kind)
 
     async def end(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         await trio.aclose_forcefully(self.stream)
 
 
 @define(eq=False)
 class Offered:
-    """A member's side, from the code on: nobody is let in before a person has compared it."""
+    """The member's side of a pairing, waiting for a person to compare the code."""
 
     name: str
     code: str
@@ -92,10 +92,10 @@ class Offered:
     @classmethod
     async def to(cls, address: Address, name: str, *, mesh: str, by: str) -> Offered:
         """
-        Call the newcomer *name*, and agree on a code.
+        Dial the joining node *name* and derive a shared code.
 
         Raises:
-            Unavailable: It does not answer, or not as a newcomer does.
+            Unavailable: It does not answer, or does not follow the pairing protocol.
         """
         stream = None
         try:
@@ -111,18 +111,18 @@ class Offered:
                 await trio.aclose_forcefully(stream)
             raise Unavailable(
                 f"{name} does not answer at {tcp.text_of(address)}: {error}",
-                hint="see that `mesh join` still waits there",
+                hint="check that `mesh join` is still running there",
             ) from error
         return cls(name, p.short_code(talk.handshake_hash, nonce, other), talk)
 
     async def admit(self, ticket: str) -> None:
-        """Hand the ticket over, and wait until the person there has agreed as well."""
+        """Send the ticket, and wait until the person at the other machine has also confirmed."""
         try:
             await self._talk.say(p.TICKET, ticket)
             await self._talk.hear(p.WELCOME, within_s=PEOPLE_S_MAX)
         except _TROUBLE as error:
             raise Unavailable(
-                f"{self.name} has not come in: {error}", hint="revoke the ticket, and try again"
+                f"{self.name} did not join: {error}", hint="revoke the ticket, and try again"
             ) from error
         finally:
             await self.end()
@@ -134,10 +134,10 @@ class Offered:
 @define(eq=False)
 class Newcomer:
     """
-    The side that asks to be let in: it waits to be called.
+    The joining side of a pairing, which waits for a member to dial it.
 
     Attributes:
-        agrees: Shows a person the mesh, the member and the code; whether the codes are equal.
+        agrees: Shows the user the mesh, member and code, and returns whether the codes match.
     """
 
     agrees: Callable[[str, str, str], Awaitable[bool]]
@@ -146,20 +146,20 @@ class Newcomer:
 
     async def ticket(self, listeners: Sequence[trio.SocketListener]) -> str:
         """
-        Wait until a member has called and both people have agreed.
+        Wait until a member has dialled and both people have confirmed; return the ticket.
 
         Raises:
-            Denied: `ATTEMPTS_MAX` codes were not agreed on; somebody may be guessing.
+            Denied: `ATTEMPTS_MAX` codes went unconfirmed, so an attacker may be guessing.
         """
         place = trio.CapacityLimiter(1)
 
         async def called(stream: trio.SocketStream) -> None:
             if place.available_tokens == 0:
-                # People can look at one code at a time.
+                # A person can compare only one code at a time.
                 await trio.aclose_forcefully(stream)
                 return
             async with place:
-                # Whoever hangs up may call again; what could be guessed was counted.
+                # A peer that disconnects may try again; any guess has already been counted.
                 with suppress(*_TROUBLE):
                     self._ticket = await self._answer(stream)
                 await trio.aclose_forcefully(stream)
@@ -170,8 +170,8 @@ class Newcomer:
             await tcp.serve(listeners, called, nursery)
         if not self._ticket:
             raise Denied(
-                f"{ATTEMPTS_MAX} codes were not agreed on, so nobody is let in this way",
-                hint="somebody in this network may be guessing; use a ticket: mesh invite",
+                f"{ATTEMPTS_MAX} codes were not confirmed, so pairing has stopped",
+                hint="somebody on this network may be guessing; use a ticket: mesh invite",
             )
         return self._ticket
 
@@ -179,7 +179,7 @@ class Newcomer:
         talk = await Talk.begin(stream, outbound=False)
         said, mesh, by = await talk.hear(p.OFFER)
         assert isinstance(said, bytes) and isinstance(mesh, str) and isinstance(by, str)
-        # From here on whoever calls knows the code, and may hang up if it does not suit him.
+        # From here on the peer knows the code, and could disconnect to try for another.
         self.attempts += 1
         nonce = os.urandom(p.PAIRING_NONCE_BYTES)
         await talk.say(p.ANSWER, nonce)

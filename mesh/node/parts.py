@@ -1,8 +1,8 @@
 """
-The parts of one node, made and connected.
+Construction and wiring of a node's components.
 
-This is where the outside enters: the key, the clocks, the sockets, and the seed of the engine's
-random numbers. Everything below is handed what it needs.
+All external dependencies enter here: the key, the clocks, the sockets and the engine's random seed.
+The layers below receive them as arguments.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _SEED_BYTES: Final = 7
 
 @frozen
 class Options:
-    """How a node is to run; see `open_node`."""
+    """The options of a running node; see `open_node`."""
 
     mdns: bool
     name: str | None
@@ -62,7 +62,7 @@ class Options:
 
 @define(eq=False)
 class Parts:
-    """Everything of one node that runs or has to be closed."""
+    """The components of a node that run or must be closed."""
 
     home: Home
     mesh_id: bytes
@@ -77,12 +77,12 @@ class Parts:
     recorder: Recorder | None
     store: SqliteStore
     file_jobs: FileJobs
-    #: What others are told to dial, if somebody has said so; else it is where this listens.
+    #: The configured addresses to advertise; None means the listening addresses.
     advertise: Sequence[Address] | None = None
     scope: trio.CancelScope = field(factory=trio.CancelScope)
 
     def advertised(self) -> tuple[Address, ...]:
-        """What others are told to dial, by the addresses that the machine has now."""
+        """Return the addresses that peers should dial, given the machine's current interfaces."""
         return _advertised(self.bound, own_addresses(), self.advertise)
 
     async def run(
@@ -91,14 +91,15 @@ class Parts:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """
-        Run until `scope` is cancelled, and, once it has started, only then.
+        Run until `scope` is cancelled.
 
-        Shielded from whoever cancels the node's user, so that links and engine are still there
-        while the node says goodbye. One that is cancelled while it starts has nobody to say it to.
+        Once started, this is shielded from outer cancellation, so that the links and the engine
+        survive for a clean shutdown. During startup it can be cancelled, since there are no peers
+        to notify yet.
         """
         with self.scope:
             async with trio.open_nursery() as nursery:
-                # What arrives before the engine has started waits in the inbox.
+                # Inputs that arrive before the engine has started wait in the inbox.
                 await nursery.start(self.links.run, listeners)
                 await nursery.start(self.driver.run)
                 nursery.start_soon(self.file_jobs.run)
@@ -107,13 +108,13 @@ class Parts:
                 nursery.start_soon(partial(check_loan, self.store, self.driver, self.log))
                 software = ("software", self.config.software)
                 self.log(Log("info", "node.started", (("listen", self.bound), software)))
-                # Whom nobody takes over would wait behind the shield for ever.
+                # If the caller is already cancelled, nobody would ever cancel the shielded scope.
                 await trio.lowlevel.checkpoint_if_cancelled()
                 self.scope.shield = True
                 task_status.started()
 
     def close(self) -> None:
-        """End the recording; the rest is closed by whoever opened it."""
+        """End the recording; other resources are closed by the code that opened them."""
         if self.recorder is not None:
             self.recorder.close(self.driver.engine.replica.state_hash())
 
@@ -126,16 +127,16 @@ async def assemble(
     options: Options,
 ) -> Parts:
     """
-    Load the engine and connect the parts. Cost: that of reading the log.
+    Load the engine and connect the components. Cost: that of reading the log.
 
     Raises:
         Precondition: The home has no mesh yet.
-        StorageError: The disk refused or is damaged.
+        StorageError: The disk failed, or the database is damaged.
     """
     mesh_id = _mesh_id(home, store)
     signer = SeedSigner(home.seed())
     config = await _config(store, bound, options)
-    # Below 2**63, so that a recording can hold it. Jitter needs no better source than this.
+    # Below 2**63, so that a recording can store it. The seed is used only for jitter.
     seed = int.from_bytes(os.urandom(_SEED_BYTES), "big")
     load = partial(_load, store, signer, random.Random(seed), config)  # noqa: S311
     engine = await trio.to_thread.run_sync(load, system_now())
@@ -203,11 +204,11 @@ def _advertised(
 def _listening(
     bound: Sequence[Address], advertise: Sequence[Address] | None, host: str
 ) -> tuple[Address, ...] | None:
-    """What a peer that has this machine at *host* is told to dial now. Cost: a few ms."""
+    """Return the addresses to advertise to a peer that reaches us at *host*. Cost: a few ms."""
     try:
         return nearest_first(_advertised(bound, own_addresses(), advertise), host)
     except OSError:
-        # A machine that is changing its interfaces; what it had at the start is as good a guess.
+        # The interfaces are changing; the addresses from startup are as good a guess as any.
         return None
 
 
@@ -235,10 +236,10 @@ def _extra(config: EngineConfig) -> tuple[object, ...]:
 
 def replay(folder: Path, signer: SeedSigner) -> ReplayResult:
     """
-    Replay a recording of the node whose key is *signer*'s.
+    Replay a recording of the node that has *signer*'s key.
 
     Raises:
-        StorageError: It cannot be read, or is of another version.
+        StorageError: The recording is unreadable or from another version.
     """
     rng = random.Random()  # noqa: S311 - seeded from the recording before its first use
     is_seeded = False
@@ -261,7 +262,7 @@ def replay(folder: Path, signer: SeedSigner) -> ReplayResult:
 
 @contextmanager
 def open_log(home: Home, ids: Mapping[str, bytes]) -> Iterator[Callable[[Log], None]]:
-    """The home's log, with *ids* in each line, and a bound on how often one is written."""
+    """Open the home's rate-limited log, which adds *ids* to each line."""
     lines = NodeLog.at(home.log_path, ids=ids)
     limiter = LogLimiter()
 

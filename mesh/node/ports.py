@@ -1,4 +1,4 @@
-"""What the driver needs of the engine and of the store; tests put small ones in their place."""
+"""The driver's interfaces to the engine and the store, for which tests substitute fakes."""
 
 from __future__ import annotations
 
@@ -13,40 +13,40 @@ from mesh.core.records import Record
 
 
 class EnginePort(Protocol):
-    """The machine that decides; see `mesh.engine.engine`."""
+    """The node's state machine; see `mesh.engine.engine`."""
 
     def start(self, now: Now) -> list[Effect]:
-        """What is to be done first, once after loading."""
+        """Return the initial effects; called once after loading."""
 
     def handle(self, input: Input, now: Now) -> list[Effect]:  # noqa: A002 - the contract's word
-        """One step."""
+        """Process one input and return its effects."""
 
     def flush(self, now: Now) -> list[Effect]:
-        """The end of a batch."""
+        """End a batch and return its remaining effects."""
 
     def committed(self) -> None:
-        """All records of the batch are on disk."""
+        """Notify the engine that all records of the batch are durable."""
 
     @property
     def deadline(self) -> int | None:
-        """When a `Tick` is wanted, in ms of the monotonic clock."""
+        """The time of the next `Tick`, in ms of the monotonic clock."""
 
 
 class StorePort(Protocol):
-    """The disk; see `mesh.storage`."""
+    """Persistent storage; see `mesh.storage`."""
 
     def commit(self, records: Sequence[Record]) -> None:
-        """One transaction, durable on return. Called in a worker thread."""
+        """Write *records* in one transaction, durable on return. Called in a worker thread."""
 
     def backup_to(self, path: Path) -> None:
-        """Copy what is committed to a new file."""
+        """Copy the committed data to a new file."""
 
 
 class EventReader(Protocol):
     """The persisted events, as subscribers read them."""
 
     def last_cursor(self) -> int:
-        """The greatest cursor, 0 when there is none."""
+        """Return the highest cursor, or 0 if there are no events."""
 
     def events(self, after: int, limit: int) -> list[Event]:
-        """At most *limit* kept events after a cursor, ascending."""
+        """Return at most *limit* retained events after a cursor, in ascending order."""

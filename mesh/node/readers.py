@@ -1,9 +1,9 @@
 """
-Who reads the replica waits here while it holds what is not on disk yet.
+The read barrier, which keeps readers from seeing state that is not yet durable.
 
-The engine folds a write before its commit. Shown in between, it could be gone after a crash or a
-refusal of the disk, and whoever had seen it would have acted on what never was. So a door waits for
-the end of the commit that is under way, and the next batch waits until those doors have looked.
+The engine applies a write before it is committed. A reader that saw it then could act on a write
+that a crash or a disk error later undoes. So readers wait for the current commit, and the next
+batch waits until they have read.
 """
 
 from __future__ import annotations
@@ -17,28 +17,28 @@ from crdt.classes import define, field
 from mesh.core.errors import MeshError, Unavailable
 from mesh.node.requests import REQUEST_S_MAX
 
-#: Checkpoints until whoever was woken has run: one may come before them, in the same round.
+#: Checkpoints needed until woken readers have run; in the first, we may be scheduled before them.
 _ROUNDS: Final = 2
 
 
 @define(eq=False)
 class Readers:
-    """The door to the replica; closed from the first input of a batch until its commit."""
+    """The barrier in front of the replica, closed from a batch's first input until its commit."""
 
     _is_held: bool = False
     _refusal: MeshError | None = None
     _lot: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
 
     def hold(self) -> None:
-        """From now on the engine may hold what is not on disk."""
+        """Close the barrier: from now on the engine may have uncommitted state."""
         self._is_held = True
 
     async def let_in(self, *, is_answered: bool = False) -> None:
         """
-        All that it holds is on disk: return when those who waited have looked.
+        Open the barrier after a commit, and return once the waiting readers have run.
 
         Args:
-            is_answered: Requests were answered just now, and who made them looks what came of it.
+            is_answered: Requests were just answered, and their callers will read the result.
         """
         self._is_held, self._refusal = False, None
         if self._lot or is_answered:
@@ -47,25 +47,25 @@ class Readers:
                 await trio.lowlevel.checkpoint()
 
     def turn_away(self, error: MeshError) -> None:
-        """Nobody knows what is on disk: *error* is what readers are told until the next batch."""
+        """Fail readers with *error* until the next batch, because the durable state is unknown."""
         self._refusal = error
         self._lot.unpark_all()
 
     async def settled(self) -> None:
         """
-        Return when all that the replica shows is on disk; true until the caller's next checkpoint.
+        Wait until the replica is durable; it stays so until the caller's next checkpoint.
 
         Raises:
-            Unavailable: The disk takes too long.
-            MeshError: It refused, and the state could not be read from it again.
+            Unavailable: The commit is taking too long.
+            MeshError: The commit failed, and the state could not be reloaded.
         """
         if self._is_held and self._refusal is None:
             with trio.move_on_after(REQUEST_S_MAX) as patience:
                 await self._lot.park()
             if patience.cancelled_caught:
                 raise Unavailable(
-                    f"the disk has not answered for {REQUEST_S_MAX:g} s",
-                    hint="look at the system's log, then try again",
+                    f"the disk has not responded for {REQUEST_S_MAX:g} s",
+                    hint="check the system log, then try again",
                 )
         if self._refusal is not None:
             raise copy(self._refusal) from self._refusal.__cause__

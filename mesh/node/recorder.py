@@ -1,18 +1,19 @@
 """
-A recording: a copy of the database, and everything the engine was told after it.
+Recordings: a copy of the database, and every input that the engine received afterwards.
 
-    mesh.db       the database as it was when the recording began
-    inputs.rec    frames of [length u32][packed tuple]:
-        ("record", version, seed of the random numbers, extra)
-        ("loaded", mono_ms, wall_ms)                the engine was built from the database
-        ("start", mono_ms, wall_ms)
-        ("input", mono_ms, wall_ms, input)
-        ("flush", mono_ms, wall_ms, digest)         of all effects of the batch
-        ("commit", durable)
-        ("full",)  ("end", state hash)
+    mesh.db      the database at the start of the recording
+    inputs.rec   frames of [length u32][packed tuple]:
+                 ("record", version, random seed, extra)
+                 ("loaded", mono_ms, wall_ms)           the engine was built from the database
+                 ("start", mono_ms, wall_ms)
+                 ("input", mono_ms, wall_ms, input)
+                 ("flush", mono_ms, wall_ms, digest)    of all effects of the batch
+                 ("commit", durable)
+                 ("full",)
+                 ("end", state hash)
 
-A recording holds what peers and users have written, so it is as private as the home. It has a
-greatest size; a disk that refuses, or an input that has no form, ends the recording, not the node.
+A recording contains what peers and users wrote, so it is as private as the home. Reaching the size
+limit, a disk error or an unencodable input ends the recording, but not the node.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from mesh.node.recording_codec import digest, pack, unpack
 VERSION: Final = 1
 DATABASE: Final = "mesh.db"
 INPUTS: Final = "inputs.rec"
-#: Guess: hours of a busy node.
+#: An estimate of several hours on a busy node.
 RECORD_BYTES_MAX: Final = 1024 * 1024 * 1024
 _LENGTH_BYTES: Final = 4
 
@@ -58,18 +59,18 @@ class Recorder:
         log: Callable[[Log], None],
     ) -> Recorder:
         """
-        Begin a recording in *folder*, which must be new or empty. Cost: copies the database.
+        Start a recording in *folder*, which must be new or empty. Cost: copies the database.
 
         Args:
-            folder: Made with mode 0700 if it is not there.
-            store: What to copy; nothing may be committed to it meanwhile.
-            seed: Of the engine's random numbers.
-            extra: What the engine was given besides; strings, numbers, bytes, tuples.
-            log: Told when the recording has to end early.
+            folder: Created with mode 0700 if it does not exist.
+            store: The store to copy; nothing may be committed to it meanwhile.
+            seed: The engine's random seed.
+            extra: The engine's other parameters, as strings, numbers, bytes and tuples.
+            log: Notified if the recording ends early.
 
         Raises:
-            Conflict: There is something in *folder*.
-            StorageError: The disk refused.
+            Conflict: *folder* is not empty.
+            StorageError: The recording cannot be written.
         """
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -85,23 +86,23 @@ class Recorder:
         return recorder
 
     def loaded(self, now: Now) -> None:
-        """The engine was built from disk."""
+        """Record that the engine was built from disk."""
         self._write(("loaded", now.mono_ms, now.wall_ms))
 
     def told(self, now: Now, item: Input | None) -> None:
-        """An input, or None for `start`."""
+        """Record an input, or None for `start`."""
         if item is None:
             self._write(("start", now.mono_ms, now.wall_ms))
         else:
             self._write(("input", now.mono_ms, now.wall_ms, item))
 
     def flushed(self, now: Now, effects: list[Effect]) -> None:
-        """The end of a batch, with all its effects."""
+        """Record the end of a batch, with a digest of its effects."""
         if self._file is not None:
             self._write(("flush", now.mono_ms, now.wall_ms, digest(effects)))
 
     def committed(self, *, is_durable: bool) -> None:
-        """How its commit ended."""
+        """Record the outcome of the batch's commit."""
         self._write(("commit", is_durable))
         self._guard(lambda file: file.flush())
 
@@ -118,13 +119,13 @@ class Recorder:
         try:
             data = pack(frame)
         except CodecError as error:
-            # What a program asks of its node may be nonsense, which the engine refuses.
-            self._stop(f"an input cannot be written down: {error}")
+            # A program can submit a malformed request, which the engine then rejects.
+            self._stop(f"an input cannot be encoded: {error}")
             return
         if self.bytes_written + len(data) > self.bytes_max:
             full = pack(("full",))
             self._guard(lambda file: file.write(len(full).to_bytes(_LENGTH_BYTES, "big") + full))
-            self._stop("the recording has reached its greatest size")
+            self._stop("the recording has reached its size limit")
             return
         self.bytes_written += _LENGTH_BYTES + len(data)
         self._guard(lambda file: file.write(len(data).to_bytes(_LENGTH_BYTES, "big") + data))
@@ -149,10 +150,10 @@ class Recorder:
 
 def frames(path: Path) -> Iterator[tuple[object, ...]]:
     """
-    The frames of a recording; a last one that was cut short by a crash is left out.
+    Yield the frames of a recording, omitting a last one that a crash truncated.
 
     Raises:
-        StorageError: The file cannot be read, or is of another version.
+        StorageError: The file is unreadable or from another version.
     """
     try:
         with path.open("rb") as file:

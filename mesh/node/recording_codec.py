@@ -1,13 +1,13 @@
 """
-Inputs and effects as plain values, so that a recording holds them and a digest covers them.
+Encoding of inputs and effects as plain values, for recordings and their digests.
 
-    scalar                itself
-    tuple or list         ["t", item…]
-    float                 ["f", hexadecimal text]
-    attrs instance        ["@", name of the class, field…]
+    scalar            itself
+    tuple or list     ["t", item…]
+    float             ["f", hexadecimal text]
+    attrs instance    ["@", class name, field…]
 
-For digests alone, which nobody reads back: an error is its class and words, a mapping its pairs in
-order, and anything else the name of its type.
+Digests are never decoded, so they accept more: an error is encoded as its class and message, a
+mapping as its pairs in order, and anything else as the name of its type.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from crdt.errors import CodecError
 from mesh.core import inputs, writes
 from mesh.core.errors import StorageError
 
-#: A recorded input nests a write's value (16) inside of tuples and classes, each one level more.
+#: A write's value nests 16 deep, and each enclosing tuple or class of an input adds a level.
 DEPTH_MAX: Final = 64
 DIGEST_BYTES: Final = 16
 
@@ -38,12 +38,12 @@ def _classes(*modules: ModuleType) -> dict[str, type]:
     }
 
 
-#: What may stand in a recording.
+#: The classes that may occur in a recording.
 KNOWN: Final[Mapping[str, type]] = _classes(inputs, writes)
 
 
 def structure(thing: object) -> Value:
-    """*thing* in the value grammar of the codec."""
+    """Convert *thing* to a value that the codec can encode."""
     if thing is None or isinstance(thing, bool | int | str | bytes):
         return thing
     if isinstance(thing, float):
@@ -64,10 +64,10 @@ def structure(thing: object) -> Value:
 
 def restore(value: Value, known: Mapping[str, type] = KNOWN) -> Any:
     """
-    The thing of which *value* is the structure.
+    Convert a value back to the object that `structure` made it from.
 
     Raises:
-        StorageError: It is none of a known class: the recording is of another version.
+        StorageError: The class is unknown, so the recording is from another version.
     """
     match value:
         case None | bool() | int() | str() | bytes():
@@ -90,12 +90,12 @@ def _foreign(value: Value) -> StorageError:
 
 
 def pack(thing: object) -> bytes:
-    """The bytes of *thing*'s structure."""
+    """Encode *thing* as bytes."""
     return encode(structure(thing), depth_max=DEPTH_MAX)
 
 
 def unpack(data: bytes) -> Any:
-    """The thing in *data*. Raises StorageError."""
+    """Decode the result of `pack`. Raises StorageError."""
     try:
         return restore(decode(data, size_max=len(data), depth_max=DEPTH_MAX))
     except CodecError as error:
@@ -103,7 +103,7 @@ def unpack(data: bytes) -> Any:
 
 
 def digest(things: Iterable[object]) -> bytes:
-    """A hash of *things* in their order; what cannot be packed counts by its type."""
+    """Hash *things* in order; an object that cannot be encoded contributes only its type."""
     hashed = hashlib.blake2b(digest_size=DIGEST_BYTES)
     for thing in things:
         try:

@@ -1,11 +1,13 @@
 """
-A new key for a home whose old one cannot go on: it ran twice, or its clock ran ahead.
+Key replacement for a home whose key is unusable, because it was copied or its clock ran ahead.
 
-Nobody but a member can admit the new key, so it comes with a ticket; the old key could sign its own
-successor in, but only where its authority log is not in doubt, and of a home that ran twice nobody
-on this machine can say that. The old files and the old key are kept aside. The new home begins as a
-member's does, with all entries of others that are held here, and with the data of the old key set
-aside (`mesh.replica.repair.rekey`).
+Only a member can admit the new key, so this needs a ticket. The old key could admit its successor
+only if its authority log were not in doubt, and after the home has run twice this machine cannot
+know that.
+
+The old database and key are kept next to the new ones. The new home starts like any new member's,
+but with all stored entries of other authors, and with the old key's data set aside
+(`mesh.replica.repair.rekey`).
 """
 
 from __future__ import annotations
@@ -34,14 +36,14 @@ from mesh.storage.schema import repair_mark, storage_error
 
 @frozen
 class Rekeyed:
-    """What a change of key came to."""
+    """The result of a key replacement."""
 
-    #: Where the old database and the old key are.
+    #: The path of the old database, next to which the old key is kept.
     aside: Path
     old_key: Path
     #: The new identity.
     node_key: NodeKey
-    #: Entries in the new log, and those of the old key that wait until it is known what counts.
+    #: Entries in the new log, and entries of the old key whose validity is not yet known.
     entries: int
     stranded: int
     unreadable: int
@@ -51,15 +53,15 @@ def rekey_home(
     home: Home, ticket_text: str, wall_ms: int, *, accept_absent: bool = False
 ) -> Rekeyed:
     """
-    Give *home*, on which no node may run, a new key that the ticket admits.
+    Give *home*, whose node must be stopped, a new key that the ticket admits.
 
     Raises:
-        UsageError: The ticket is mistyped, or is the one that the old key came by.
-        Precondition: It has expired, or the home holds no mesh that can be read.
-        Conflict: It is for another mesh.
-        Denied: It does not allow this node in.
-        HomeInUse: A process runs on the home.
-        StorageError: The disk refused, an earlier repair was interrupted, or the database is of a
+        UsageError: The ticket is mistyped, or is the one that admitted the old key.
+        Precondition: The ticket has expired, or the home has no readable mesh.
+        Conflict: The ticket is for another mesh.
+        Denied: The ticket does not admit this node.
+        HomeInUse: A process is using the home.
+        StorageError: The disk failed, an earlier repair was interrupted, or the database is from a
             newer version.
     """
     with home.lock():
@@ -75,7 +77,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> Rekeyed:
     if repair_mark(home.database_path).exists():
         raise StorageError(
             f"{home.database_path}: a repair was interrupted",
-            hint="run `mesh doctor --repair` first, then this again",
+            hint="run `mesh doctor --repair` first, then repeat this command",
         )
     ticket, facts = read_ticket(ticket_text)
     refuse_expired(facts, wall_ms)
@@ -117,7 +119,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> Rekeyed:
         old_key = keep_key_aside(home)
         aside = keep_aside(home, word="old", is_key_new=True)
     except BaseException:
-        # Refused or interrupted: the home is the old one, and nothing of the new one takes space.
+        # After an error or an interruption, the old home remains; remove the unfinished new files.
         if not repair_mark(home.database_path).exists():
             remove(new_database(home))
             new_key(home).unlink(missing_ok=True)

@@ -1,11 +1,11 @@
 """
-Repair: a home whose database is damaged, or whose pen was stopped, is led back to its mesh.
+Repair of a home whose database is damaged or whose writer is blocked.
 
-`repair_home` keeps the old files aside as they are, and puts a new database in their place with
-everything that could be read: each entry is checked by its hash and its signature before it is
-believed (`mesh.replica.repair.rebuild`). The rest comes back from the peers. Until they have said
-what they hold of this node's own log it writes nothing (`mesh.replica.repair.recovery`), so a
-repaired home cannot fork it.
+`repair_home` keeps the old files unchanged next to a new database, which it fills with everything
+that is readable. Each entry's hash and signature are verified first
+(`mesh.replica.repair.rebuild`), and the rest is fetched from peers. The node does not write until
+its peers have reported how much of its own log they have (`mesh.replica.repair.recovery`), so a
+repaired home cannot fork that log.
 """
 
 from __future__ import annotations
@@ -48,41 +48,41 @@ from mesh.storage.salvage import Salvage, lay_events, salvage
 from mesh.storage.schema import is_unusable, repair_mark, storage_error
 from mesh.storage.wal import wal_of
 
-#: Records of one commit: a repair of a large log must not hold all of it twice.
+#: Records per commit, so that repairing a large log does not keep two copies in memory.
 _COMMIT_RECORDS_MAX: Final = 1_000
 
 
 @frozen
 class Repaired:
-    """What a repair came to."""
+    """The result of a repair."""
 
-    #: Why it was needed, empty if it was not.
+    #: Why the repair was needed; empty if it was not.
     reason: str = ""
-    #: Where the files of before are.
+    #: The path of the old database.
     aside: Path | None = None
-    #: Entries that are in the log, and own ones that wait until the log is whole.
+    #: Entries in the log, and own entries that are set aside until the log is complete.
     entries: int = 0
     kept: int = 0
-    #: What was found in the old files and could not be read.
+    #: The number of unreadable records in the old files.
     unreadable: int = 0
-    #: Whether peers have to be met before this home writes again.
+    #: Whether the node must hear from its peers before it writes again.
     waits: bool = False
 
 
 def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False) -> Repaired:
     """
-    Mend *home*, on which no node may run. A second call goes on with one that was interrupted.
+    Repair *home*, whose node must be stopped. A second call resumes an interrupted repair.
 
     Args:
-        home: Its old files are kept beside the new ones.
-        accept_absent: Whether one member's word will do for that of all: for a mesh some members
-            of which never come back. If one of these holds more of this log, it forks.
-        alone: Whether nobody's word is needed: for the last that is left of a mesh. As above.
+        home: Its old files are kept next to the new ones.
+        accept_absent: Resume writing after one member has reported, for a mesh in which some
+            members never return. If one of those has more of this node's log, the log forks.
+        alone: Resume writing without any report, for the last member of a mesh. Same risk.
 
     Raises:
-        HomeInUse: A process runs on it.
-        Precondition: Not even the mesh's genesis can be read: nothing is changed.
-        StorageError: The disk refused, or the database is of a newer version.
+        HomeInUse: A process is using the home.
+        Precondition: Even the genesis entry is unreadable; nothing is changed.
+        StorageError: The disk failed, or the database is from a newer version.
     """
     mode = WAIT_FOR_NOBODY if alone else WAIT_FOR_ONE if accept_absent else WAIT_FOR_ALL
     with home.lock():
@@ -100,16 +100,17 @@ def _repair(home: Home, mode: bytes) -> Repaired:
         put_in_place(home)
         return Repaired("a change of key was interrupted", aside, waits=True)
     reason = "a repair was interrupted" if mark.exists() else why_damaged(home)
-    # Of a whole home what nobody has is set aside, the second time as the first.
+    # For an undamaged home, a resumed repair also sets aside the entries that no peer has.
     is_damaged = not was_whole(home) if mark.exists() else bool(reason)
     if not reason:
         with SqliteStore(path) as store:
             reason = (store.meta(META_BLOCKED) or b"").decode(errors="replace")
             if store.meta(META_RECOVER) is not None:
-                # Done already; what was set aside is not to be thrown away by doing it again.
+                # Already repaired; repeating it would discard the entries that were set aside.
                 records = [PutMeta(META_RECOVER, mode)] if mode != WAIT_FOR_ALL else []
                 if store.meta(META_RESTORED):
-                    # The original was stopped, or had a clock that ran ahead: listen anew.
+                    # The original node was stopped, or its clock ran ahead: restart the observation
+                    # period.
                     records.append(PutMeta(META_RESTORED, str(wall_ms()).encode()))
                 store.commit(records)
                 return Repaired(reason or "it was repaired, and waits for its peers", waits=True)
@@ -130,13 +131,13 @@ def _repair(home: Home, mode: bytes) -> Repaired:
 
 def why_damaged(home: Home) -> str:
     """
-    What is wrong with the database, empty if all of it can be read and believed.
+    Return what is wrong with the database, or "" if all of it is readable and authentic.
 
-    Cost: that of reading the log and of a signature for each entry, 60 s per million entries.
+    Cost: reads the log and verifies every signature, 60 s per million entries.
 
     Raises:
-        StorageError: Nobody can say: it is of a newer version, or the disk or another process
-            stands in the way. A whole home must not be put aside for that.
+        StorageError: The database cannot be checked, because it is from a newer version or the disk
+            or another process prevents it. That is no reason to replace a healthy home.
     """
     path = home.database_path
     if not path.exists():
@@ -157,12 +158,12 @@ def why_damaged(home: Home) -> str:
 
 
 def refuse_unusable(home: Home) -> None:
-    """Raises StorageError if the database may be whole, and cannot be used as things are."""
+    """Raise StorageError if the database may be intact but cannot be used at present."""
     if home.database_path.exists():
         try:
             SqliteStore(home.database_path).close()
         except StorageError as error:
-            # If it is damaged what can be read of it will do.
+            # Damage is not an error here: the readable part is enough.
             if is_unusable(error):
                 raise
 
@@ -175,7 +176,7 @@ def _first_unsigned(store: SqliteStore, mesh_id: bytes) -> str:
 
 
 def read_files(source: Path) -> Salvage:
-    """From a copy, so that SQLite changes nothing of what is kept."""
+    """Salvage the readable data from a copy, so that SQLite does not modify the original files."""
     folder = source.with_name("repair")
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(mode=0o700)
@@ -195,12 +196,12 @@ def read_files(source: Path) -> Salvage:
 def _build(
     new: Path, home: Home, found: Salvage, mode: bytes, reason: str, *, is_damaged: bool
 ) -> tuple[int, int, int, bool]:
-    """Write the new database: entries in it, own ones set aside, what is unreadable, waits."""
+    """Write the new database; return (entries kept, set aside, unreadable, must wait)."""
     mesh_id = found.mesh_id()
     if mesh_id is None:
         raise Precondition(
             f"{home.database_path}: not even the mesh's first entry can be read ({reason})",
-            hint="keep a copy of the home; `mesh join` anew in another one brings what had spread",
+            hint="keep a copy of the home; `mesh join` in a new home fetches what was replicated",
         )
     author = SeedSigner(home.seed()).public
     rebuilt = rebuild(
@@ -216,8 +217,8 @@ def _build(
 
 
 def remains_of(found: Salvage, mesh_id: bytes, *, is_damaged: bool) -> Remains:
-    """What of the readable can be believed."""
-    # Before the count of what is unreadable is taken: it grows by what is not signed.
+    """Return the salvaged data that can be trusted."""
+    # Do this before counting unreadable records, since bad signatures add to that count.
     entries = found.signed(mesh_id)
     remains = Remains(
         mesh_id,
@@ -233,7 +234,7 @@ def remains_of(found: Salvage, mesh_id: bytes, *, is_damaged: bool) -> Remains:
 
 
 def lay_database(new: Path, found: Salvage, records: Sequence[Record]) -> None:
-    """Write a whole database, durable when it returns; nothing of it is left if that fails."""
+    """Write a complete database, durable on return. On failure nothing is left behind."""
     try:
         _lay(new, found, records)
     except BaseException:
@@ -248,8 +249,9 @@ def _lay(new: Path, found: Salvage, records: Sequence[Record]) -> None:
         for first in range(0, len(records), _COMMIT_RECORDS_MAX):
             store.commit(records[first : first + _COMMIT_RECORDS_MAX])
     if wal_of(new).exists():
-        # Closing folds it in, unless the disk refuses; only the file itself is put in place.
+        # Closing checkpoints the write-ahead log unless the disk fails; only the main file is
+        # moved.
         raise StorageError(
-            f"{new}: cannot be written whole",
+            f"{new}: cannot be written completely",
             hint="free space on the disk, then run `mesh doctor --repair` again",
         )

@@ -1,8 +1,8 @@
 """
-Replaying a recording: the same inputs into an engine built from the same database.
+Replay of a recording: the same inputs, fed to an engine built from the same database.
 
-The effects of each batch must have the digest that was recorded, and the state at the end the same
-hash. The first batch that differs is named; what follows it would only repeat the difference.
+The effects of each batch must match the recorded digest, and the final state the recorded hash.
+Replay stops at the first batch that differs, because later differences would follow from it.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from mesh.node.recording_codec import digest
 @frozen
 class ReplayResult:
     """
-    What a replay found.
+    The result of a replay.
 
     Attributes:
-        mismatch: The first difference in words, None if there is none.
-        state_hash: Of the replayed engine at the end.
-        recorded_state_hash: Of the recorded one; empty if the recording ended by a crash.
+        mismatch: A description of the first difference, or None.
+        state_hash: The final state hash of the replayed engine.
+        recorded_state_hash: That of the recorded engine; empty if the recording ended in a crash.
     """
 
     batches: int
@@ -43,7 +43,7 @@ class ReplayResult:
 
     @property
     def is_equal(self) -> bool:
-        """Whether the replay did the same, as far as the recording tells."""
+        """Whether the replay matched everything that was recorded."""
         return self.mismatch is None
 
 
@@ -51,7 +51,7 @@ class ReplayStore(StorePort, Protocol):
     """A store over the copied database."""
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the database file."""
 
 
 S = TypeVar("S", bound=ReplayStore)
@@ -59,7 +59,7 @@ S = TypeVar("S", bound=ReplayStore)
 
 @define(eq=False)
 class Replayer(Generic[S]):
-    """Feeds one recording to engines made by *load*, which gets the store, seed, extra, now."""
+    """Feeds a recording to engines built by *load* from the store, seed, extra values and time."""
 
     _store: S
     _load: Callable[[S, Any, Now], EnginePort]
@@ -126,8 +126,8 @@ class Replayer(Generic[S]):
         try:
             self._effects += call(self._engine)
         except step.BatchFailed:
-            # In the recorded run it failed here too, and a new engine follows; if it did not,
-            # the digest of this batch will differ.
+            # If the recorded run failed here too, a new engine follows; otherwise the digest of
+            # this batch will differ.
             return
 
     def _commit(self, *, is_durable: bool) -> None:
@@ -159,10 +159,10 @@ def replay_with(
     state_hash: Callable[[Any], bytes],
 ) -> ReplayResult:
     """
-    Replay the recording in *folder*, which is not changed.
+    Replay the recording in *folder* without modifying it.
 
     Raises:
-        StorageError: It cannot be read, or is of another version.
+        StorageError: The recording is unreadable or from another version.
     """
     with tempfile.TemporaryDirectory(prefix="mesh-replay-") as scratch:
         database = Path(scratch) / DATABASE

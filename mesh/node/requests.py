@@ -1,8 +1,8 @@
 """
-Whoever waits for a `Reply`: numbered, bounded, and told the truth about what is not known.
+The table of requests that wait for a `Reply` from the engine.
 
-Before a request is in the engine, giving up is definite: nothing happened. Afterwards it may have
-happened, and only a `Reply` can say; everything else is `Unknown`.
+Until the engine takes a request, a timeout is definite: nothing happened. After that, only a
+`Reply` gives the outcome, and every other ending raises `Unknown`.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from mesh.core.effects import Reply
 from mesh.core.errors import BackPressure, MeshError, Unavailable, Unknown
 from mesh.core.inputs import Input
 
-#: Requests that wait at once; doors hold one task for each.
+#: Maximum number of waiting requests; each holds one task of an interface.
 REQUESTS_MAX: Final = 4_096
-#: How long a door waits for its answer. Longer than a slow disk, shorter than a person.
+#: The request timeout: longer than a slow disk needs, and shorter than a person will wait.
 REQUEST_S_MAX: Final = 30.0
 
 
@@ -35,7 +35,7 @@ class _Waiter:
 
 @define(eq=False)
 class Requests:
-    """The table of requests without an answer."""
+    """The unanswered requests, by number."""
 
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
     _waiting: dict[int, _Waiter] = field(factory=dict)
@@ -52,17 +52,19 @@ class Requests:
         timeout_s: float = REQUEST_S_MAX,
     ) -> object:
         """
-        Put `make(number)` and wait for its reply.
+        Enqueue `make(number)` and wait for its reply.
 
         Raises:
-            BackPressure: Too many wait, or the engine took nothing in time. Nothing happened.
-            Unknown: It was taken, and the answer did not come in time.
-            MeshError: What the engine or the disk answered.
+            BackPressure: Too many requests wait, or the engine took none in time. Nothing happened.
+            Unknown: The engine took the request, but did not reply in time.
+            MeshError: The engine or the disk reported an error.
         """
         if self._stopped is not None:
             raise copy(self._stopped)
         if len(self._waiting) >= REQUESTS_MAX:
-            raise BackPressure(f"{REQUESTS_MAX} requests wait already", hint="try again later")
+            raise BackPressure(
+                f"{REQUESTS_MAX} requests are already waiting", hint="try again later"
+            )
         number = next(self._numbers)
         waiter = self._waiting[number] = _Waiter()
         try:
@@ -73,26 +75,26 @@ class Requests:
             del self._waiting[number]
         if waiter.done.is_set():
             if waiter.error is not None:
-                # A copy: one error may answer a whole batch, each with a traceback of its own.
+                # Copy it: one error may answer a whole batch, and each caller needs its own
+                # traceback.
                 raise copy(waiter.error) from waiter.error.__cause__
             return waiter.value
         if waiter.is_handed_over:
             raise Unknown(
                 f"no answer within {timeout_s:g} s: it may or may not have happened",
-                hint="look whether it did before you try again",
+                hint="check whether it did before you try again",
             )
         raise BackPressure(
-            f"the node is too busy: it took nothing within {timeout_s:g} s",
+            f"the node is too busy: it accepted no request within {timeout_s:g} s",
             hint="nothing happened; try again later",
         )
 
     def taken(self, item: Input) -> bool:
         """
-        Note that the engine is about to get *item*.
+        Record that the engine is about to receive *item*.
 
         Returns:
-            False if it is a request that nobody waits for any more: it was reported as not done,
-            so it must not be done now.
+            False for an abandoned request. It was reported as not performed, so it must be skipped.
         """
         number = number_of(item)
         if number is None:
@@ -104,26 +106,26 @@ class Requests:
         return True
 
     def answer(self, reply: Reply) -> None:
-        """Hand over an answer; nothing if nobody waits."""
+        """Deliver a reply; do nothing if its request was abandoned."""
         waiter = self._waiting.get(reply.request)
         if waiter is not None and not waiter.done.is_set():
             waiter.value, waiter.error = reply.value, reply.error
             waiter.done.set()
 
     def fail(self, item: Input, error: MeshError) -> None:
-        """*item*, if it is a request, did not happen."""
+        """Fail *item* with *error* if it is a request."""
         number = number_of(item)
         if number is not None:
             self.answer(Reply(number, error=error))
 
     def fail_handed_over(self, error: MeshError) -> None:
-        """The engine forgot what it had taken and not answered."""
+        """Fail the requests that the engine had taken but not answered."""
         for number, waiter in list(self._waiting.items()):
             if waiter.is_handed_over:
                 self.answer(Reply(number, error=error))
 
     def stop(self) -> None:
-        """The node ends: all are answered, and later ones at once."""
+        """Fail all waiting and future requests, because the node is stopping."""
         self._stopped = Unavailable("the node is stopping", hint="start it again: mesh up")
         self.fail_handed_over(Unknown("the node stopped before it answered"))
         for number in list(self._waiting):
@@ -131,6 +133,6 @@ class Requests:
 
 
 def number_of(item: Input) -> int | None:
-    """The request's number, None for inputs that nobody waits for."""
+    """Return the request number of *item*, or None if it expects no reply."""
     number = getattr(item, "request", None)
     return number if isinstance(number, int) else None

@@ -1,10 +1,11 @@
 """
-A home made of a back-up, which may run again without harm.
+Restore of a home from a backup, without forking the node's log.
 
-It has the key of the home that was backed up, whose log went on since: its next entry would stand
-where another one stands already. So it is treated like a home that `mesh doctor --repair` has
-mended: it writes when every member has said what it holds of this log, and all of that is back
-(`mesh.replica.repair.recovery`). Until then it also learns whether the original is still at work.
+The restored home has the original's key, but the original's log may have grown since the backup, so
+a new entry could take a position that is already used. The home is therefore treated as repaired
+(`mesh.replica.repair.recovery`): it writes only after every member has reported how much of this
+log it has, and all of that has been fetched. Meanwhile it also detects whether the original is
+still running.
 """
 
 from __future__ import annotations
@@ -48,19 +49,19 @@ from mesh.worknode.text import iso
 
 #: The manifest names only a few files.
 MANIFEST_BYTES_MAX: Final = 64 * 1024
-_OTHER_COPY: Final = "take another back-up; what had spread comes back by `mesh join` as well"
+_OTHER_COPY: Final = "use another backup, or fetch the replicated data with `mesh join`"
 
 
 @frozen
 class Restored:
-    """What a restored home is."""
+    """The result of a restore."""
 
     home: Path
     node_key: NodeKey
     entries: int
-    #: When the back-up was made.
+    #: When the backup was made.
     made_ms: int
-    #: Whether members have to be met before this home writes.
+    #: Whether the node must hear from the members before it writes.
     waits: bool
 
 
@@ -68,47 +69,47 @@ def restore_home(
     source: Path, home_path: Path, wall_ms: int, *, passphrase_file: Path | None = None
 ) -> Restored:
     """
-    Make a home at *home_path*, where none may be, of the back-up *source*.
+    Create a new home at *home_path* from the backup *source*.
 
-    Everything is made and checked in a folder of its own; the key takes its place last, and only
-    with it the folder is a home.
+    Everything is built and verified in a staging folder. The key is moved into place last, and only
+    then is the directory a home.
 
     Raises:
-        HomeExists: A node lives there.
-        UsageError: It is sealed, and *passphrase_file* is none.
-        Precondition: The passphrase does not open it, or it is no back-up, of a newer version, or
-            not the one that was written.
-        StorageError: The disk refused.
+        HomeExists: The directory already is a home.
+        UsageError: The backup is encrypted, and *passphrase_file* is None.
+        Precondition: The passphrase is wrong, or the file is damaged, from a newer version or not a
+            backup.
+        StorageError: The disk failed.
     """
     try:
-        # Nothing is made for a file that is not there.
+        # Check that the backup exists before creating anything.
         source.open("rb").close()
         home = Home.prepare(home_path)
         stage = home.path / "restoring"
         is_begun = (stage / KEY).exists()
         if home.exists or (home.database_path.exists() and not is_begun):
             raise HomeExists(
-                f"{home.path} has a node", hint="name a new folder: mesh --home DIR restore"
+                f"{home.path} already has a node", hint="use a new folder: mesh --home DIR restore"
             )
         with home.lock():
             shutil.rmtree(stage, ignore_errors=True)
             stage.mkdir(mode=0o700)
             try:
                 with _plain(source, stage, passphrase_file) as file:
-                    told = _unpack(file, source, stage)
-                done = _made(Home(stage), told, wall_ms)
+                    manifest = _unpack(file, source, stage)
+                done = _made(Home(stage), manifest, wall_ms)
                 _put_in_place(Home(stage), home)
             finally:
                 if not home.database_path.exists() or home.exists:
                     shutil.rmtree(stage, ignore_errors=True)
     except (OSError, sqlite3.Error) as error:
-        raise storage_error(source, "restore the back-up", error) from error
+        raise storage_error(source, "restore the backup", error) from error
     return Restored(home.path, *done)
 
 
 @contextmanager
 def _plain(source: Path, stage: Path, passphrase_file: Path | None) -> Iterator[BinaryIO]:
-    """The archive: the file itself, or what was sealed in it."""
+    """Return the archive: the file itself, or its decrypted contents."""
     with source.open("rb") as file:
         is_sealed = file.read(len(SEALED)) == SEALED
         file.seek(0)
@@ -117,36 +118,36 @@ def _plain(source: Path, stage: Path, passphrase_file: Path | None) -> Iterator[
             return
         if passphrase_file is None:
             raise UsageError(
-                f"{source} is sealed with a passphrase",
-                hint="name a file that has it: --passphrase-file",
+                f"{source} is encrypted with a passphrase",
+                hint="pass a file that contains it with --passphrase-file",
             )
         passphrase = read_passphrase(passphrase_file)
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         with os.fdopen(os.open(stage / "archive", flags, 0o600), "w+b") as archive:
-            # It goes with the last who reads it.
+            # The open file stays readable, and its space is freed when it is closed.
             (stage / "archive").unlink()
             try:
                 archive.writelines(opened(file, passphrase))
             except WrongPassphrase as error:
                 raise Precondition(
-                    f"{source} does not open: {error}",
-                    hint="see that it is the passphrase of that time",
+                    f"cannot decrypt {source}: {error}",
+                    hint="use the passphrase that was set when the backup was made",
                 ) from error
             yield archive
 
 
 def _unpack(file: Any, source: Path, stage: Path) -> dict[str, Any]:
-    """Every file as it was written, and the manifest."""
+    """Extract and verify every file, and return the manifest."""
     try:
         with zipfile.ZipFile(file) as archive:
-            with archive.open(MANIFEST) as manifest:
-                told: dict[str, Any] = json.loads(manifest.read(MANIFEST_BYTES_MAX))
-            if told["format"] > FORMAT:
+            with archive.open(MANIFEST) as packed:
+                manifest: dict[str, Any] = json.loads(packed.read(MANIFEST_BYTES_MAX))
+            if manifest["format"] > FORMAT:
                 raise Precondition(
-                    f"{source} is of a newer format ({told['format']}, this one reads {FORMAT})",
+                    f"{source} has a newer format ({manifest['format']}, this one reads {FORMAT})",
                     hint="upgrade worknode-mesh on this machine",
                 )
-            sums = told["blake2b"]
+            sums = manifest["blake2b"]
             for name in (DATABASE, KEY, *(each for each in SETTINGS if each in sums)):
                 flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
                 with (
@@ -154,15 +155,15 @@ def _unpack(file: Any, source: Path, stage: Path) -> dict[str, Any]:
                     os.fdopen(os.open(stage / name, flags, 0o600), "wb") as sink,
                 ):
                     if copy_summed(packed, sink) != sums[name]:
-                        raise _refused(source, f"{name} is not the one that was written")
+                        raise _refused(source, f"{name} does not match its checksum")
                     sink.flush()
                     full_fsync(sink.fileno())
             _unpack_blobs(archive, source, BlobStore.of(stage))
-            return told
+            return manifest
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError) as error:
         raise _refused(source, str(error)) from error
     except (ValueError, KeyError, TypeError, RuntimeError) as error:
-        raise _refused(source, f"it does not say what it has: {error}") from error
+        raise _refused(source, f"its manifest is invalid: {error}") from error
 
 
 def _unpack_blobs(archive: zipfile.ZipFile, source: Path, store: BlobStore) -> None:
@@ -177,15 +178,15 @@ def _unpack_blobs(archive: zipfile.ZipFile, source: Path, store: BlobStore) -> N
 
 
 def _refused(source: Path, why: str) -> Precondition:
-    return Precondition(f"{source} is damaged, or no back-up: {why}", hint=_OTHER_COPY)
+    return Precondition(f"{source} is damaged or is not a backup: {why}", hint=_OTHER_COPY)
 
 
-def _made(stage: Home, told: dict[str, Any], wall_ms: int) -> tuple[NodeKey, int, int, bool]:
-    """Lead the home in *stage* to where it may run: key, entries, time of the back-up, waits."""
+def _made(stage: Home, manifest: dict[str, Any], wall_ms: int) -> tuple[NodeKey, int, int, bool]:
+    """Prepare the home in *stage* to run; return (key, entries, backup time, must wait)."""
     key = SeedSigner(stage.seed()).public
-    made_ms = int(told["made_ms"])
+    made_ms = int(manifest["made_ms"])
     with SqliteStore(stage.database_path) as store:
-        # Who never told anybody anything has a log that nobody else can hold.
+        # If the node never contacted a peer, nobody else can have more of its log.
         has_met = bool(store.peers()) or store.meta("sent") is not None
         if has_met:
             reason = f"this home was restored from a back-up of {iso(made_ms)}"
@@ -203,7 +204,7 @@ def _made(stage: Home, told: dict[str, Any], wall_ms: int) -> tuple[NodeKey, int
 def _put_in_place(stage: Home, home: Home) -> None:
     if wal_of(stage.database_path).exists():
         raise StorageError(
-            f"{stage.database_path}: cannot be written whole",
+            f"{stage.database_path}: cannot be written completely",
             hint="free space on the disk, then restore again",
         )
     remove(home.database_path)

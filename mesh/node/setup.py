@@ -1,9 +1,9 @@
 """
-Making a home: of a new mesh, or of a new member of an existing one.
+Creation of a home, for a new mesh or for a new member of an existing one.
 
-Both are complete on disk before anything is sent, and both may be repeated after a crash: what is
-there already is used, never made a second time. A member that tries again shows the same bytes,
-since two grants at the same place of the join key's log would be a fork, and neither would count.
+Both are complete on disk before anything is sent, and both can be repeated after a crash, reusing
+what already exists. A member that retries presents the same bytes: two different grants at one
+position of the join key's log would be a fork, and neither would be valid.
 """
 
 from __future__ import annotations
@@ -38,42 +38,42 @@ from mesh.replica.write.genesis import (
 )
 from mesh.storage import Home, SqliteStore
 
-#: Where the ticket says that members listen: [[host, port]…].
+#: The member addresses from the ticket: [[host, port]…].
 META_TICKET_PEERS: Final = "tickets_peers"
 _ADDRESSES_BYTES_MAX: Final = 16 * 1024
 
 
 class OtherTicket(Conflict):
-    """The home has begun to join with another ticket of the same mesh."""
+    """The home has already started to join the same mesh with another ticket."""
 
 
 @frozen
 class Made:
-    """What a home is, once it is made. *replaced* names the empty mesh that it had before."""
+    """A newly created home. *replaced* is the name of the empty mesh that it had before."""
 
     home: Path
     mesh_id: bytes
     node_key: NodeKey
     name: str
     replaced: str = ""
-    #: Of a new mesh: with it another member takes over when this node's key is lost or stolen.
+    #: For a new mesh: lets another member take over if this node's key is lost or stolen.
     recovery_code: str = ""
 
 
 def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") -> Made:
     """
-    Found a mesh; this node holds its one root key.
+    Create a mesh in which this node has the only root key.
 
     Args:
-        home_path: Must not hold a mesh yet. An identity that an interrupted attempt left is used.
-        name: Of the mesh, ≤ 64 bytes; seen by all members, for ever.
-        wall_ms: The present.
-        node_name: Of this node; that of the mesh if it is empty.
+        home_path: Must not contain a mesh. A key left by an interrupted attempt is reused.
+        name: The mesh's name, at most 64 bytes; it is permanent and visible to all members.
+        wall_ms: The current time.
+        node_name: This node's name; defaults to that of the mesh.
 
     Raises:
-        Conflict: The home belongs to a mesh, or another process uses it.
+        Conflict: The home belongs to a mesh, or another process is using it.
         UsageError: The name is too long.
-        StorageError: The disk refused.
+        StorageError: The disk failed.
     """
     _check_name(name)
     _check_name(node_name)
@@ -98,17 +98,17 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
 
 def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> Made:
     """
-    Make everything that a new member needs before it dials: identity, chain, its own grant.
+    Create what a new member needs before it dials: its key, grant and delegation chain.
 
-    A second call with the same ticket changes nothing but the addresses. A mesh that was founded
-    here and never used makes room.
+    A second call with the same ticket updates only the addresses. A mesh that was created here but
+    never used is replaced.
 
     Raises:
-        UsageError: The ticket is mistyped, or does not hold what it says.
+        UsageError: The ticket is mistyped or inconsistent.
         Precondition: The ticket has expired.
-        Denied: The join grant does not allow to admit this node.
-        Conflict: The home belongs to another mesh, or another process uses it.
-        StorageError: The disk refused.
+        Denied: The join grant does not allow admitting this node.
+        Conflict: The home belongs to another mesh, or another process is using it.
+        StorageError: The disk failed.
     """
     _check_name(name)
     ticket, facts = read_ticket(ticket_text)
@@ -126,8 +126,8 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
             records += membership(ticket, facts, grant, store.last_n() + 1, name=name)
         elif store.meta(META_JOIN_SEED) not in (None, ticket.seed):
             raise OtherTicket(
-                f"{home.path} has begun to join this mesh with another ticket",
-                hint="start it (`mesh up`) to go on with that one, or join from another --home",
+                f"{home.path} has already started to join this mesh with another ticket",
+                hint="start it (`mesh up`) to use that ticket, or join from another --home",
             )
         store.commit(records)
         named = store.meta(META_NAME) or b""
@@ -135,7 +135,7 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
 
 
 def _make_room(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> str:
-    """Remove another mesh if it is empty, and say its name. Raises Conflict if it is not."""
+    """Remove the home's other mesh and return its name. Raises Conflict unless it is empty."""
     with SqliteStore(home.database_path) as store:
         held = store.meta(META_MESH)
         if held in {None, ticket.mesh}:
@@ -149,10 +149,10 @@ def _make_room(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> 
                 hint="choose another --home; one home is one node of one mesh",
             )
         name = (store.meta(META_MESH_NAME) or held.hex()[:8].encode()).decode()
-    # Before anything is gone: a ticket that is of no use replaces nothing.
+    # Check this first, so that an unusable ticket deletes nothing.
     refuse_expired(facts, wall_ms)
     member_grant(ticket, facts, SeedSigner(home.seed()).public, "", wall_ms)
-    # The log first: beside it a database that is gone would count as lost.
+    # Remove the node's log first: a log without a database looks like a lost database.
     database = home.database_path
     beside = [database.with_name(database.name + end) for end in ("-shm", "-wal")]
     for path in (home.log_path, *beside, database):
@@ -161,22 +161,22 @@ def _make_room(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> 
 
 
 def read_ticket(text: str) -> tuple[Ticket, TicketFacts]:
-    """A ticket and what its chain shows. Raises UsageError if it is mistyped or false."""
+    """Parse a ticket and verify its chain. Raises UsageError if it is mistyped or invalid."""
     try:
         ticket = decode_ticket(text)
         return ticket, verify_ticket(ticket)
     except CapabilityError as error:
-        # Its words end with the remedy. Without the traceback, whose frames hold the secret.
+        # The message ends with the remedy. Drop the traceback, whose frames contain the secret.
         what, _, remedy = str(error).partition("; ")
         raise UsageError(what, hint=remedy) from None
 
 
 def refuse_expired(facts: TicketFacts, wall_ms: int) -> None:
-    """Raises Precondition if a ticket is too old for its first use."""
+    """Raise Precondition if the ticket has expired before its first use."""
     if facts.exp_ms <= wall_ms:
         raise Precondition(
             f"the ticket expired {(wall_ms - facts.exp_ms) // 1000} s ago",
-            hint="ask for a new one; if it should still be valid, look at this machine's clock",
+            hint="ask for a new one; if it should still be valid, check this machine's clock",
         )
 
 
@@ -185,7 +185,7 @@ def _home_at(path: Path) -> Home:
     if home.exists:
         return Home.open(path)
     if home.database_path.exists():
-        # With a new key nobody would be who wrote it, and what was not sent yet would never be.
+        # A new key would not be the author of these entries, so unsent ones would never be sent.
         raise Precondition(
             f"the key of {home.path} is gone, and its database is there",
             hint="put identity.key back from a copy, or choose another --home for a new node",
@@ -194,8 +194,8 @@ def _home_at(path: Path) -> Home:
 
 
 def _refuse_lost(home: Home) -> None:
-    # Nodes have run here, so the key has signed entries. Whoever signed others in their place
-    # would fork this node's log, and everything after the fork would stop counting.
+    # A node has run here, so the key has signed entries. Signing others at the same positions would
+    # fork its log and invalidate everything after the fork.
     if home.log_path.exists():
         raise Precondition(
             f"the database of {home.path} is gone, and its key has been used",
@@ -209,18 +209,18 @@ def _check_name(name: str) -> None:
 
 
 def read_chain(data: bytes | None) -> tuple[bytes, ...]:
-    """The encoded entries in a `join_chain` value; none if it is absent."""
+    """Decode the entries of a `join_chain` value; empty if it is absent."""
     value = decode(data, size_max=TICKET_BYTES_MAX + ENTRY_BYTES_MAX) if data else ()
     assert isinstance(value, tuple)
     return tuple(item for item in value if isinstance(item, bytes))
 
 
 def read_addresses(data: bytes | None) -> tuple[Address, ...]:
-    """The addresses in a `tickets_peers` value; none if it is absent or damaged."""
+    """Decode the addresses of a `tickets_peers` value; empty if it is absent or damaged."""
     try:
         value = decode(data or b"", size_max=_ADDRESSES_BYTES_MAX)
     except CodecError:
-        # They are hints, which peers give as well.
+        # These are only hints, which peers also supply.
         return ()
     found: list[Address] = []
     for pair in value if isinstance(value, tuple) else ():

@@ -1,9 +1,9 @@
 """
-What stands beside the log of a home, and whether it can be read: rows, proofs, what was set aside.
+Checks of the data stored alongside the log: pending writes, fork proofs and metadata.
 
-An entry has its hash; of these nothing tells a flipped bit but that they do not decode any more,
-and a node does not start on one that does not. So `mesh doctor` names it, and a repair leaves out
-what cannot be read, and only that.
+Unlike entries, these have no hash. Corruption shows only as a decoding failure, which prevents the
+node from starting. `mesh doctor` therefore reports it, and a repair drops exactly the unreadable
+values.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from mesh.replica.write.pending import decode_row
 from mesh.storage import SqliteStore
 from mesh.storage.packing import unpack_events
 
-#: Events that are looked at together.
+#: Events checked per page.
 _PAGE_EVENTS: Final = 1_000
 _NAMED: Final[dict[str, Callable[[bytes], object]]] = {
     META_KEPT: decode_kept,
@@ -36,16 +36,16 @@ _NAMED: Final[dict[str, Callable[[bytes], object]]] = {
     META_REISSUED: progress,
     META_JOIN_CHAIN: read_chain,
 }
-#: What comes of bytes in no order, as in `mesh.replica.state.snapshot`.
+#: The errors that decoding corrupt bytes can raise, as in `mesh.replica.state.snapshot`.
 _DISORDER: Final = (CapabilityError, CodecError, AssertionError, TypeError, ValueError)
 
 
 def why_unreadable(store: SqliteStore) -> str:
     """
-    The first thing beside the log that cannot be read, empty if there is none.
+    Describe the first unreadable value outside the log, or return "" if there is none.
 
     Raises:
-        StorageError: That says it, too.
+        StorageError: The store itself found unreadable data.
     """
     if not all(_is_read(decode_row, data) for _, data in store.pending()):
         return f"{store.path}: a local write that waits cannot be read"
@@ -62,7 +62,7 @@ def why_unreadable(store: SqliteStore) -> str:
 
 
 def readable(found: Remains) -> Remains:
-    """*found* without what cannot be read, which is counted."""
+    """Return *found* without its unreadable values, which are counted."""
     pending = [row for row in found.pending if _is_read(decode_row, row[1])]
     proofs = [row for row in found.proofs if _is_read(_proof, row[2])]
     peers = [row for row in found.peers if set(map(type, row)) == {bytes}]
@@ -71,7 +71,7 @@ def readable(found: Remains) -> Remains:
     for key, read in _NAMED.items():
         if key in meta and not _is_read(read, meta[key]):
             lost += 1
-            # Of many entries in one value one is damaged, mostly.
+            # Usually only one of the many entries in a value is damaged.
             meta[key] = encode(tuple(_entries(meta[key]))) if read is decode_kept else b""
     return evolve(
         found,
@@ -84,7 +84,7 @@ def readable(found: Remains) -> Remains:
 
 
 def readable_events(rows: Iterable[tuple[Any, ...]]) -> list[tuple[int, int, bytes]]:
-    """Rows of events that can be read, each cursor once; *rows* begin with the last."""
+    """Return the readable event rows, one per cursor; *rows* are ordered newest first."""
     kept: list[tuple[int, int, bytes]] = []
     for first, last, data in rows:
         is_before = not kept or (type(last) is int and last < kept[-1][0])
@@ -94,7 +94,7 @@ def readable_events(rows: Iterable[tuple[Any, ...]]) -> list[tuple[int, int, byt
 
 
 def _is_read(read: Callable[[bytes], object], data: object) -> bool:
-    # In SQLite any column may hold anything, once hurt.
+    # In a damaged SQLite database, any column can have any type.
     if not isinstance(data, bytes):
         return False
     try:

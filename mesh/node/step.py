@@ -1,9 +1,9 @@
 """
-One call of the engine, with its errors sorted; the driver and a replay make the same calls.
+Engine calls with error classification, shared by the driver and by replay.
 
-An engine that refuses has changed nothing, so a refusal becomes an effect of its own: the link of
-the peer at fault is closed, or the request is answered. Any other exception is a mistake of ours,
-after which nobody knows what the engine holds: the batch fails, and the engine is built anew.
+An engine that rejects an input has changed nothing, so the rejection becomes an effect: the
+offending peer's link is closed, or the request gets an error. Any other exception is a bug that
+leaves the engine's state unknown, so the batch fails and the engine is rebuilt.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mesh.node.requests import number_of
 
 
 class BatchFailed(Exception):
-    """The batch did not happen; `error` is what its requests are told."""
+    """The batch was not applied; its requests fail with `error`."""
 
     def __init__(self, error: MeshError) -> None:
         super().__init__(str(error))
@@ -26,17 +26,17 @@ class BatchFailed(Exception):
 
 
 def start(engine: EnginePort, now: Now) -> list[Effect]:
-    """The engine's first effects. Raises BatchFailed."""
+    """Return the engine's initial effects. Raises BatchFailed."""
     return _guard(lambda: engine.start(now))
 
 
 def flush(engine: EnginePort, now: Now) -> list[Effect]:
-    """The effects at the end of a batch. Raises BatchFailed."""
+    """Return the effects at the end of a batch. Raises BatchFailed."""
     return _guard(lambda: engine.flush(now))
 
 
 def handle(engine: EnginePort, item: Input, now: Now) -> list[Effect]:
-    """The effects of one input, or those of its refusal. Raises BatchFailed."""
+    """Return the effects of one input, or of its rejection. Raises BatchFailed."""
     try:
         return engine.handle(item, now)
     except StorageError as error:
@@ -77,7 +77,7 @@ def _internal_error(error: Exception) -> MeshError:
 
 
 def storage_error(error: BaseException) -> MeshError:
-    """What the disk or the building of an engine failed with, for people."""
+    """Convert a failure of the disk or of loading the engine to a user-facing error."""
     if isinstance(error, MeshError):
         return error
     failure = StorageError(

@@ -1,9 +1,9 @@
 """
-Subscribers: each sees every event after its cursor, once, in order, whatever its pace.
+Event subscriptions, which deliver every event after a cursor once and in order, at any pace.
 
-A subscriber holds a bounded buffer of what is new. When the buffer is full it is emptied, and the
-subscriber goes on from the store, where every event stands that was ever announced; it returns to
-the buffer when it has caught up. So nobody who is slow costs memory or makes anybody else wait.
+Each subscriber has a bounded buffer of new events. If it overflows, it is cleared and the
+subscriber reads from the store, which has every published event, until it has caught up. A slow
+subscriber therefore neither uses more memory nor delays anyone else.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ from mesh.core.errors import BackPressure
 from mesh.core.events import Event
 from mesh.node.ports import EventReader
 
-#: New events that one subscriber holds in memory.
+#: Maximum number of buffered events per subscriber.
 BUFFER_EVENTS_MAX: Final = 1_024
-#: Events that one read of the store fetches.
+#: Events per read from the store.
 PAGE_EVENTS: Final = 256
-#: Subscribers at once; each door keeps one task for each of its own.
+#: Maximum number of subscribers; each holds one task of an interface.
 SUBSCRIBERS_MAX: Final = 256
 
 
 @frozen
 class Reset:
     """
-    Events are missing between the subscriber's cursor and what follows.
+    A notice that events are missing after the subscriber's cursor.
 
-    They are no longer kept, or the cursor is of another home. Whoever builds something from events
-    reads the state anew and goes on from *cursor*.
+    They are no longer retained, or the cursor is from another home. A subscriber that derives state
+    from events must reload that state and continue from *cursor*.
     """
 
     cursor: int
@@ -44,10 +44,10 @@ class Reset:
 @define(eq=False)
 class Subscription:
     """
-    An asynchronous iterator of `Event` and `Reset`; ends never by itself.
+    An endless asynchronous iterator of `Event` and `Reset`.
 
     Attributes:
-        cursor: Of the last event that was handed out; persist it to resume from here.
+        cursor: The position of the last event delivered; persist it to resume from there.
     """
 
     cursor: int
@@ -71,7 +71,7 @@ class Subscription:
         self.close()
 
     def close(self) -> None:
-        """Hear nothing more."""
+        """End the subscription."""
         self._hub.forget(self)
 
     async def __anext__(self) -> Event | Reset:
@@ -85,7 +85,7 @@ class Subscription:
             await self._wake.wait()
 
     def offer(self, event: Event) -> None:
-        """Take note of a new event; only `Subscriptions.publish` calls this."""
+        """Buffer a new event; only `Subscriptions.publish` calls this."""
         if len(self._buffer) >= BUFFER_EVENTS_MAX:
             self._buffer.clear()
         self._buffer.append(event)
@@ -93,7 +93,7 @@ class Subscription:
 
     def _next(self) -> Event | Reset | None:
         if self.cursor > self._hub.last_cursor:
-            # Numbers that this home has not given yet: the cursor is from before a restore.
+            # This home has not issued that cursor yet, so it is from before a restore.
             self._page.clear()
             return Reset(self._hub.last_cursor)
         for source in (self._page, self._buffer):
@@ -126,31 +126,31 @@ class Subscriptions:
 
     def subscribe(self, after: int | None = None) -> Subscription:
         """
-        Listen from now on, or from *after*, the cursor of the last event that was seen.
+        Subscribe from now on, or from *after*, the cursor of the last event seen.
 
-        Use it in a `with`, or close it: it takes one of `SUBSCRIBERS_MAX` places.
+        Use the result in a `with` block or close it: it takes one of `SUBSCRIBERS_MAX` slots.
 
         Raises:
-            BackPressure: All places are taken.
+            BackPressure: All slots are in use.
         """
         if len(self._all) >= SUBSCRIBERS_MAX:
-            raise BackPressure(f"{SUBSCRIBERS_MAX} subscribers listen already")
+            raise BackPressure(f"the limit of {SUBSCRIBERS_MAX} subscribers is reached")
         subscription = Subscription(self.last_cursor if after is None else after, self)
         self._all.add(subscription)
         return subscription
 
     def forget(self, subscription: Subscription) -> None:
-        """Give its place back."""
+        """Free the slot of *subscription*."""
         self._all.discard(subscription)
 
     def publish(self, events: Sequence[Event]) -> None:
-        """Announce events that are persisted already. Cost: O(events × subscribers)."""
+        """Publish events that are already stored. Cost: O(events × subscribers)."""
         for event in events:
             self.last_cursor = max(self.last_cursor, event.cursor)
             for subscription in self._all:
                 subscription.offer(event)
 
     def read(self, after: int) -> list[Event]:
-        """A page from the store, without events that are on disk but not announced yet."""
+        """Read a page from the store, omitting events that are stored but not yet published."""
         page = self._reader.events(after, PAGE_EVENTS)
         return [event for event in page if event.cursor <= self.last_cursor]

@@ -1,8 +1,8 @@
 """
-Putting another database in the place of a home's, so that a crash at any moment loses neither.
+Crash-safe replacement of a home's database, which loses neither the old nor the new one.
 
-The old files are copied aside first; then a mark is left beside the database, with which no node
-starts; then the new files take their places, and the mark goes.
+First the old files are copied aside. Then a marker file is written, which prevents a node from
+starting. Finally the new files are moved into place and the marker is removed.
 """
 
 from __future__ import annotations
@@ -22,45 +22,45 @@ from mesh.storage.keyfile import sync_folder
 from mesh.storage.schema import repair_mark
 from mesh.storage.wal import wal_of
 
-#: A file of a swap that is being written. A kill leaves it; the next swap removes it.
+#: The temporary name of a file being written. If a crash leaves it, the next swap removes it.
 PART: Final = "mesh.db.part"
-#: The second word of a mark: the new database and its key are whole, only their places are left.
+#: The marker's second word when the new database and key are complete and only need moving.
 _NEW_KEY: Final = "key"
-#: Or: the old database is whole, and only behind what its peers hold.
+#: The marker's second word when the old database is intact and merely behind its peers.
 _WHOLE: Final = "whole"
 
 
 def new_database(home: Home) -> Path:
-    """Where the database is built that will take the place of the home's."""
+    """Return the path at which the replacement database is built."""
     return home.database_path.with_name(home.database_path.name + ".new")
 
 
 def new_key(home: Home) -> Path:
-    """Where the key stands that will take the place of the home's."""
+    """Return the path at which the replacement key is written."""
     return home.key_path.with_name(home.key_path.name + ".next")
 
 
 def aside_of(home: Home) -> Path:
-    """The old database that a mark names. Raises StorageError if the mark is damaged."""
+    """Return the old database that the marker names. Raises StorageError if it is damaged."""
     return home.database_path.with_name(_words(home)[0])
 
 
 def is_new_key(home: Home) -> bool:
     """
-    Whether a change of key was interrupted when all that was left was to put it in place.
+    Whether a key replacement was interrupted with only the final move left to do.
 
     Raises:
-        StorageError: The mark is damaged.
+        StorageError: The marker is damaged.
     """
     return repair_mark(home.database_path).exists() and _words(home)[1:] == [_NEW_KEY]
 
 
 def was_whole(home: Home) -> bool:
     """
-    Whether the repair that was interrupted was one of a database without damage.
+    Whether the interrupted repair was of an undamaged database.
 
     Raises:
-        StorageError: The mark is damaged.
+        StorageError: The marker is damaged.
     """
     return _words(home)[1:] == [_WHOLE]
 
@@ -73,13 +73,13 @@ def _words(home: Home) -> list[str]:
         raise StorageError(
             f"{mark}: does not name the old database",
             hint=f"write the name of the newest {path.name}.damaged-… or {path.name}.old-… that "
-            "stands beside it into it, then try again",
+            "is in the same folder into this file, then try again",
         )
     return words
 
 
 def put_in_place(home: Home) -> None:
-    """The new database, and the new key if there is one. May be done again after a crash."""
+    """Move the new database, and any new key, into place. Safe to repeat after a crash."""
     path = home.database_path
     if new_database(home).exists():
         new_database(home).replace(path)
@@ -92,10 +92,10 @@ def put_in_place(home: Home) -> None:
 
 
 def keep_key_aside(home: Home) -> Path:
-    """Another name for the old key: whoever needs it again finds it there."""
+    """Keep the old key under a second name, and return that path."""
     for known in sorted(home.path.glob(f"{home.key_path.name}.old-*")):
         if known.samefile(home.key_path):
-            # Of a change that was cut off: one key needs no third name.
+            # An interrupted replacement has already kept this key.
             return known
     aside = _free(home.key_path, "old")
     os.link(home.key_path, aside, follow_symlinks=False)
@@ -112,11 +112,11 @@ def _free(path: Path, word: str) -> Path:
 def keep_aside(
     home: Home, *, word: str = "damaged", is_key_new: bool = False, is_whole: bool = False
 ) -> Path:
-    """Copy the old files, durably, before anything happens to them; then leave the mark."""
+    """Copy the old files durably before anything changes them, then write the marker."""
     path = home.database_path
     mark = repair_mark(path)
     aside = _free(path, word)
-    # The write-ahead log first: where the database has its name, the copy is whole.
+    # Copy the write-ahead log first, so that the copy is complete once the database file exists.
     for old, copy in ((wal_of(path), wal_of(aside)), (path, aside)):
         if old.exists():
             _whole(copy, old)
@@ -128,7 +128,7 @@ def keep_aside(
 
 
 def _whole(path: Path, content: Path | str) -> None:
-    """A new file that is there with all of *content* or, should anything come between, not."""
+    """Create a file with *content* atomically."""
     part = path.parent / PART
     part.unlink(missing_ok=True)
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -143,13 +143,13 @@ def _whole(path: Path, content: Path | str) -> None:
             full_fsync(target.fileno())
         part.replace(path)
     except BaseException:
-        # On a full disk half a copy would only take the space that a person is making.
+        # On a full disk, a partial copy would use the space that the user is trying to free.
         part.unlink(missing_ok=True)
         raise
 
 
 def remove(*paths: Path) -> None:
-    """Database files with their companions."""
+    """Remove database files together with their companion files."""
     for path in paths:
         for name in (path.name, path.name + "-wal", path.name + "-shm"):
             path.with_name(name).unlink(missing_ok=True)

@@ -114,12 +114,12 @@ def test_a_damaged_one_is_refused_with_the_reason(tmp_path: Path) -> None:
     assert file.stat().st_mode & 0o077 == 0
     for bad in (b"", b"text", whole[: len(whole) // 2], _flipped(whole, len(whole) // 3)):
         file.write_bytes(bad)
-        with pytest.raises(Precondition, match="is damaged, or no back-up"):
+        with pytest.raises(Precondition, match="is damaged or is not a backup"):
             restored(file, tmp_path / "again")
         assert not Home(tmp_path / "again").exists
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("backup.json", "[]")
-    with pytest.raises(Precondition, match="does not say what it has"):
+    with pytest.raises(Precondition, match="manifest is invalid"):
         restored(file, tmp_path / "again")
     # What was refused leaves nothing in the way of a whole one.
     file.write_bytes(whole)
@@ -169,9 +169,9 @@ def test_one_that_is_sealed_opens_with_its_passphrase_alone(tmp_path: Path) -> N
         back_up(Home(home), file, wall_ms(), passphrase_file=tmp_path / "none")
     back_up(Home(home), file, wall_ms(), passphrase_file=secret)
     assert file.stat().st_mode & 0o077 == 0 and b"mesh.db" not in file.read_bytes()
-    with pytest.raises(UsageError, match="sealed with a passphrase"):
+    with pytest.raises(UsageError, match="encrypted with a passphrase"):
         restored(file, tmp_path / "again")
-    with pytest.raises(Precondition, match="does not open: another passphrase"):
+    with pytest.raises(Precondition, match=r"cannot decrypt .*: another passphrase"):
         restore_home(file, tmp_path / "again", wall_ms(), passphrase_file=wrong)
     assert not Home(tmp_path / "again").exists
     done = restore_home(file, tmp_path / "again", wall_ms(), passphrase_file=secret)

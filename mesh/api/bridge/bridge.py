@@ -1,10 +1,11 @@
 """
-Keeps the agents of Claude Flow and those of the mesh at one list of tasks.
+The bridge loop, which keeps the tasks of Claude Flow and the mesh in sync.
 
-A task is free on one side at most, and goes to the other in two steps: it is taken where it was
-free, then offered where it is to be. Between the two nobody has it, so a bridge that is killed
-anywhere leaves nothing that two could take, and the next one goes on from what both sides say. It
-keeps nothing of its own.
+A task is free on at most one side, and moves in two steps: it is withdrawn from one side, then
+offered on the other. In between nobody can claim it, so killing the bridge never leaves a task
+available twice. The bridge stores no state; each run continues from what both sides show.
+
+In this package, "here" and "ours" mean the mesh, and "there" and "theirs" mean Claude Flow.
 """
 
 from __future__ import annotations
@@ -34,23 +35,23 @@ from mesh.worknode.compose import shared_key
 from mesh.worknode.task_state import ENDED, FREE
 from mesh.worknode.text import id_bytes, id_text
 
-#: The session that holds here what agents there may take.
+#: The session that claims tasks in the mesh while they are offered in Claude Flow.
 SESSION: Final = "claude-flow"
-#: How often the files there are looked at. A guess: agents take minutes for a task.
+#: The polling interval for Claude Flow's files. An estimate: tasks take minutes.
 LOOK_S: Final = 0.5
 #: Tasks fetched or moved in one step, so that events are handled between steps.
 MOVED_MAX: Final = 100
 _PAGE: Final = 5_000
 _PRIORITIES: Final = ("critical", "high", "medium", "low", "low")
 
-#: Where a task is here: kept for the other side by its status, or by a claim of the bridge;
-#: offered, waiting, held by an agent, or over.
+#: A task's state in the mesh: reserved for Claude Flow by its status or by the bridge's claim; or
+#: else ready, waiting, claimed by an agent, or ended.
 Here = Literal["kept", "claimed", "free", "waits", "held", "ended"]
 _KEPT: Final = frozenset({"kept", "claimed"})
 
 
 def here(view: Worknode) -> Here:
-    """Where a task is, by what `show` says of it."""
+    """Return a task's state in the mesh, from the result of `show`."""
     claim, status = view.get("claim"), view.status or "pending"
     if status in ENDED or view["archived"]:
         return "ended"
@@ -70,35 +71,36 @@ class Bridge:
     under: str | None
     say: Callable[[str], None]
     share: int | None
-    #: Tasks that were done on either side, as far as this run has seen it.
+    #: The number of tasks that this run has seen finish on each side.
     counts: dict[str, int]
     _root: str = ""
     _stamp: tuple[object, ...] = ()
     _known: dict[str, bytes] = field(factory=dict)
-    #: By the id of their Worknodes: tasks of both sides, and where they are here.
+    #: The shared tasks and their states in the mesh, by Worknode id.
     _tasks: dict[str, Task] = field(factory=dict)
     _here: dict[str, Here] = field(factory=dict)
-    #: Worknodes that may have changed here.
+    #: Worknodes that may have changed in the mesh.
     _news: set[str] = field(factory=set)
     _rings: anyio.Event = field(factory=anyio.Event)
     _said: set[str] = field(factory=set)
     _turns: dict[Path, Turns] = field(factory=dict)
 
     def tell(self, text: str) -> None:
-        """Say something once."""
+        """Report a message, unless it was reported before."""
         if text not in self._said:
             self._said.add(text)
             self.say(text)
 
     async def run(self) -> None:
-        """Go on until cancelled; whichever side is away is waited for."""
+        """Run until cancelled, waiting whenever either side is unavailable."""
         async with Helpers() as helpers:
             helpers.group.start_soon(self._listen)
             while True:
                 try:
                     await self.step()
                 except MeshError as error:
-                    # Once it has begun, it waits: for a node, or a file that is being written.
+                    # After a successful start, wait out a stopped node or a file that is being
+                    # written.
                     if not self._tasks and not isinstance(error, Unavailable | Unknown):
                         raise
                     self.tell(f"waiting: {error.message}")
@@ -114,18 +116,18 @@ class Bridge:
                         if event.type == "reset":
                             self._news.update(self._tasks)
                         elif event.get("session") == SESSION:
-                            continue  # It knows what it does.
+                            continue  # Ignore the bridge's own changes.
                         elif event.node in self._tasks or event.type == "node.created":
                             self._news.add(event.node)
                         self._rings.set()
                         self._rings = anyio.Event()
             await anyio.sleep(LOOK_S)
-            self._news.update(self._tasks)  # Of what was said meanwhile nothing was heard.
+            self._news.update(self._tasks)  # Events may have been missed.
 
     async def step(self) -> None:
-        """Carry what is new, one way and the other, and share out what is free."""
+        """Copy changes in both directions, and divide the free tasks between the sides."""
         if not self._root:
-            await self._look_around()
+            await self._load_state()
         stamp = await to_thread.run_sync(self.source.stamp)
         if stamp != self._stamp:
             await self._bring()
@@ -137,7 +139,7 @@ class Bridge:
         await self._share_out()
 
     async def _ask_each(self, operation: str, nodes: Iterable[str], **more: Any) -> list[Any]:
-        """The answers for many tasks; those that were refused are looked at anew."""
+        """Perform an operation on several tasks; those that are refused are checked again later."""
         wanted = list(nodes)
         found = await self.mesh.ask(operation, node=wanted, **more) if wanted else []
         done = [one for one in found if "error" not in one]
@@ -147,8 +149,8 @@ class Bridge:
 
     # -- from there -----------------------------------------------------------------------------
 
-    async def _look_around(self) -> None:
-        """What a run before this one, or people, have left here."""
+    async def _load_state(self) -> None:
+        """Load the state that a previous run, or a person, left in the mesh."""
         self._root = (await self._import([], dry_run=True))["root"]
         views: list[Worknode] = []
         with suppress(NotFound):
@@ -168,7 +170,7 @@ class Bridge:
         return await self.mesh.ask("import_items", dry_run=dry_run, **given)
 
     def _node(self, item: str) -> str:
-        """The id of the Worknode that an item is."""
+        """Return the Worknode id of an imported item."""
         root = id_bytes(self._root)
         assert root is not None, "the node says whole ids"
         return id_text(worknode_id(root, CLASS_SHARED, shared_key(item)))
@@ -178,7 +180,7 @@ class Bridge:
         for reason in picture.not_carried:
             self.tell(f"not carried: {reason}")
         found = {self._node(item): task for item, task in picture.tasks.items()}
-        # What is done here is not begun again because an agent there has taken it in spite of that.
+        # Do not reopen a task finished in the mesh because a Claude Flow agent took it anyway.
         twice = {node for node, task in found.items() if task.there == "theirs"}
         twice = {node for node in twice if self._here.get(node) == "ended"}
         items = [
@@ -192,13 +194,13 @@ class Bridge:
             self._known.update((item.id, digest(item)) for item in items)
             if not self._stamp and self.share is not None:
                 await keep(self.mesh, self._root, self.share)
-                self.share = None  # From now on it is changed there.
+                self.share = None  # From now on the mesh's field is authoritative.
         for node, task in {**found, **picture.born_here}.items():
             before = self._tasks.get(node)
             has_changed = before is None or before.there != task.there
             if before is not None and has_changed:
                 self.counts["there"] += task.there == "ended"
-            # What is kept here is shown by the import, and there is no more to do.
+            # The import already shows a reserved task correctly.
             now = self._here.setdefault(node, "kept")
             is_shown = now in _KEPT and task.outcome is None
             if has_changed and not is_shown and not task.there == now == "ended":
@@ -208,7 +210,7 @@ class Bridge:
     # -- from here ------------------------------------------------------------------------------
 
     async def _settle(self, view: Worknode) -> None:
-        """Say there what has become of one task here."""
+        """Copy one task's state from the mesh to Claude Flow."""
         task = self._tasks.get(view.id) or await self._born(view)
         if task is None:
             return
@@ -218,7 +220,7 @@ class Bridge:
         if now in _KEPT or task.there == now == "ended":
             return
         if task.there == "free" and not await self._take([view.id]):
-            # Somebody has set it free here, and an agent there was faster.
+            # The task was freed in the mesh, but a Claude Flow agent took it first.
             self._stamp = ()
         elif task.there == "ours":
             await self._report(task, view, now)
@@ -235,21 +237,21 @@ class Bridge:
                 await to_thread.run_sync(task.store.tell, task.row, percent)
         elif now == "ended":
             status = view.status if view.status in ENDED else "cancelled"
-            outcome = Outcome(status or "", await self._account(view))
+            outcome = Outcome(status or "", await self._full_result(view))
             if await to_thread.run_sync(task.store.end, task.row, outcome):
                 task.there = "ended"
                 self.counts["here"] += 1
 
     async def _finish(self, view: Worknode, outcome: Outcome) -> None:
-        """Say here what became there of a task that no import brings."""
+        """Record Claude Flow's outcome for a task that the import does not cover."""
         if self._here[view.id] == "claimed" and outcome.status == "completed":
             await self.mesh.done(view, result=outcome.text or None)
         else:
             await self.mesh.update(view, set={"status": outcome.status})
         self._here[view.id] = "ended"
 
-    async def _account(self, view: Worknode) -> str:
-        """The result in full, also where it is a document."""
+    async def _full_result(self, view: Worknode) -> str:
+        """Return a task's full result, even if it is stored as a document."""
         result = view.get("result") or {}
         if result.get("document"):
             fields = (await self.mesh.show(result["document"])).fields
@@ -260,7 +262,7 @@ class Bridge:
         return str(result.get("text") or "")
 
     async def _born(self, view: Worknode) -> Task | None:
-        """Show a task that was made here to the agents there; None if it is none of theirs."""
+        """Add a task created in the mesh to Claude Flow; return None if it is not to be shared."""
         is_own = view.kind == "task" and "source_id" not in view.fields
         if not is_own or here(view) == "ended" or not await self._is_below(view):
             return None
@@ -288,7 +290,7 @@ class Bridge:
     # -- sharing --------------------------------------------------------------------------------
 
     async def _share_out(self) -> None:
-        """Offer each side its part of what is free; agents there see one store alone."""
+        """Offer each side its share of the free tasks, per store, since agents see only one."""
         share = await percent(self.mesh, self._root)
         for store, rows in self._by_store(self._tasks):
             turns = self._turns.setdefault(store.path, Turns())
@@ -307,7 +309,7 @@ class Bridge:
         await self._offer_there([*between[room:][:MOVED_MAX], *extra])
 
     def _by_store(self, nodes: Iterable[str]) -> Iterator[tuple[Store, dict[str, str]]]:
-        """The stores of some tasks, each with its rows and their Worknodes."""
+        """Group tasks by store, mapping each store's row ids to Worknode ids."""
         found: dict[int, tuple[Store, dict[str, str]]] = {}
         for node in nodes:
             task = self._tasks[node]
@@ -315,7 +317,7 @@ class Bridge:
         yield from found.values()
 
     async def _take(self, nodes: Iterable[str]) -> list[str]:
-        """Hold free tasks there for the mesh; those that nobody had taken before."""
+        """Reserve free Claude Flow tasks for the mesh, and return those that were still free."""
         taken = []
         for store, rows in self._by_store(nodes):
             for row in await to_thread.run_sync(store.take, list(rows)):
@@ -326,7 +328,7 @@ class Bridge:
     async def _offer_here(self, nodes: list[str]) -> None:
         free = [node for node in nodes if self._tasks[node].there == "free"]
         taken = [node for node in nodes if node not in free] + await self._take(free)
-        # Looked at once more: to set free what somebody holds would have it done twice.
+        # Check again: freeing a task that an agent has claimed would make it run twice.
         now = {view["id"]: here(Worknode(view)) for view in await self._ask_each("show", taken)}
         by_claim = [node for node in now if now[node] == "claimed"]
         by_status = [node for node in now if now[node] == "kept"]
@@ -336,11 +338,11 @@ class Bridge:
         self._here.update((one["id"], "free") for one in [*released, *set_free])
 
     async def _withdraw(self, nodes: list[str]) -> list[str]:
-        """Take tasks from the agents here, as far as nobody has them."""
-        # A person's claim: nobody is offered it, however long this node is silent.
+        """Withdraw unclaimed tasks from the mesh's agents, and return those withdrawn."""
+        # A person's claim has no lease, so it survives however long this node is offline.
         held = [one["id"] for one in await self._ask_each("claim", nodes, person=True)]
         if held:
-            # Another machine may have taken one in the same moment.
+            # Another machine may have claimed one concurrently.
             await anyio.sleep(HEARD_S)
         kept = [one["id"] for one in await self._ask_each("renew", held)]
         self._here.update((node, "claimed") for node in kept)

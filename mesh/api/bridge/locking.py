@@ -1,4 +1,4 @@
-"""The lock beside a JSON store, as Claude Flow's own tools take it, and how one is written."""
+"""Locking and atomic writing of a JSON store, compatible with Claude Flow's own tools."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from typing import Any, Final
 from mesh.core.errors import Unavailable
 from mesh.storage.fsync import full_fsync
 
-#: Who has held a lock for longer is gone. Source: Claude Flow 3.77.
+#: A lock older than this is stale. Source: Claude Flow 3.77.
 STALE_S: Final = 30.0
-#: How long a lock is waited for; its holders have it for milliseconds.
+#: The timeout for acquiring a lock, which is normally held for milliseconds.
 WAIT_S_MAX: Final = 10.0
 _AGAIN_S: Final = 0.01
 
@@ -25,15 +25,15 @@ _AGAIN_S: Final = 0.01
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
     """
-    Hold `PATH.lock` within the block.
+    Hold `PATH.lock` for the duration of the block.
 
     Raises:
-        Unavailable: Somebody else holds it all the time.
+        Unavailable: Another program held the lock for the whole timeout.
     """
     lock, until_s = path.with_name(f"{path.name}.lock"), time.monotonic() + WAIT_S_MAX
     while not _take(lock):
         if time.monotonic() > until_s:
-            raise Unavailable(f"{lock} is held by another program", hint="it is tried again")
+            raise Unavailable(f"{lock} is held by another program", hint="the bridge will retry")
         time.sleep(_AGAIN_S)
     try:
         yield
@@ -65,14 +65,14 @@ def _remove_stale(lock: Path) -> None:
         if time.time() - found.st_mtime > STALE_S:
             lock.rename(gone)
             if gone.stat().st_ino != found.st_ino:
-                # Somebody else was faster, and this one is a new lock.
+                # Another process broke the stale lock first, so this one is a fresh lock.
                 with suppress(FileExistsError):
                     os.link(gone, lock)
             gone.unlink()
 
 
 def write_whole(path: Path, document: Any) -> None:
-    """Put a document in the place of the one before, so that nobody ever reads half of it."""
+    """Replace a JSON file atomically, so that readers never see a partial document."""
     new = path.with_name(f"{path.name}.{os.getpid()}.tmp")
     with new.open("w", encoding="utf-8") as file:
         json.dump(document, file, ensure_ascii=False, indent=2)

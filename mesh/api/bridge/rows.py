@@ -1,8 +1,8 @@
 """
-What Claude Flow has at this moment, as the mesh is to show it while both are in use.
+Claude Flow's current tasks, converted to how the mesh shows them while the bridge runs.
 
-A task is free on one side at most. What agents there may take, or have taken, is `claimed` or
-`in_progress` here with nobody who holds it, so that nobody here is offered it.
+A task is free on at most one side. One that Claude Flow's agents may take, or have taken, has the
+status `claimed` or `in_progress` in the mesh but no holder, so it is not offered there.
 """
 
 from __future__ import annotations
@@ -22,45 +22,45 @@ from mesh.features.imports.claude_flow.mapping import first, holders_of
 from mesh.features.imports.claude_flow.values import HELD, STATUSES, state, text, unpacked
 from mesh.features.imports.items import LEGACY, Item
 
-#: Where a task is there: for its agents to take, held by the mesh, held by one of them, or over.
+#: A task's state in Claude Flow: free, reserved for the mesh, taken by an agent, or ended.
 There = Literal["free", "ours", "theirs", "ended"]
-#: Rows of tasks that were made in the mesh are called so, with the Worknode's id behind it.
+#: The row id prefix of tasks created in the mesh, followed by the Worknode id.
 BORN_HERE: Final = "mesh-"
 
 
 @define
 class Task:
-    """A task that both sides have."""
+    """A task that exists on both sides."""
 
     store: Store
     row: str
     there: There
-    #: Of one that was made in the mesh: what agents there have made of it.
+    #: For a task created in the mesh, the outcome that Claude Flow's agent reported.
     outcome: Outcome | None = None
 
 
 @frozen
 class Picture:
-    """All that there is: what to import, and the tasks that agents there can take, by item."""
+    """A snapshot of the stores: the items to import, and the claimable tasks by item id."""
 
     items: list[Item]
     tasks: dict[str, Task]
-    #: What cannot be kept in step, and why.
+    #: Explanations of what cannot be synchronized.
     not_carried: list[str]
-    #: Tasks that were made in the mesh, by the id of their Worknode.
+    #: Tasks created in the mesh, by Worknode id.
     born_here: dict[str, Task] = field(factory=dict)
 
 
 @define
 class Source:
-    """The stores at one path, looked at again whenever they have changed."""
+    """The stores at one path, which are reread whenever they change."""
 
     path: Path
     _stores: dict[Path, Store | None] = field(factory=dict)
     _reasons: dict[Path, str] = field(factory=dict)
 
     def stamp(self) -> tuple[object, ...]:
-        """Changes when one of the files does."""
+        """Return a value that changes whenever one of the files does."""
         found: list[object] = []
         for file in places.stores(self.path):
             for each in (file, Path(f"{file}-wal")):
@@ -74,7 +74,7 @@ class Source:
         Read all stores. Cost: O(rows).
 
         Raises:
-            MeshError: Nothing there can be read.
+            MeshError: No store at the path is readable.
         """
         files = {name: file for file, name in places.names(places.stores(self.path)).items()}
         found = read_all(self.path)
@@ -86,7 +86,7 @@ class Source:
                 continue
             said = item.fields[LEGACY]
             ident, holders = text(first(said["row"], "id", "taskId")), holders_of(said["row"])
-            # What stands in a memory is no row that agents could take.
+            # A task in a memory table is not a row that agents can claim.
             store = self._store(files[said["store"]]) if said["table"] == "tasks" else None
             there = _there(item.fields["source_status"], holders)
             is_born_here = store is not None and ident.startswith(BORN_HERE)
@@ -113,7 +113,7 @@ class Source:
         return picture
 
     def first(self) -> Store | None:
-        """Where a task goes that was made in the mesh; None if agents there take none."""
+        """Return the store for tasks created in the mesh, or None if no store is claimable."""
         for file in places.stores(self.path):
             if file == self.path or file.name == "hive.db" or file.parent.name == "tasks":
                 store = self._store(file)
@@ -148,7 +148,7 @@ def _outcome(row: dict[str, Any]) -> Outcome:
 
 
 def _show(item: Item, there: There, holders: list[str]) -> None:
-    """How the item is to look here; of what the mesh holds the same as of what is free there."""
+    """Set the item's status for the mesh; a reserved task looks the same as a free one."""
     if there == "ended":
         return
     word = item.fields["source_status"]
@@ -160,7 +160,7 @@ def _show(item: Item, there: There, holders: list[str]) -> None:
 
 
 def digest(item: Item) -> bytes:
-    """Tells whether an item has changed in what people see of it."""
+    """Return a hash of the item's visible content, for detecting changes."""
     fields = {name: said for name, said in item.fields.items() if not name.startswith(LEGACY)}
     said = (item.title, item.parent, fields, item.sets, item.links, item.comments)
     return hashlib.blake2b(
@@ -169,5 +169,5 @@ def digest(item: Item) -> bytes:
 
 
 def changed(items: Iterable[Item], known: dict[str, bytes]) -> list[Item]:
-    """Those that are not as they were when they were *known*."""
+    """Return the items whose digest differs from the one in *known*."""
     return [item for item in items if known.get(item.id) != digest(item)]

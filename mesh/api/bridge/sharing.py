@@ -1,4 +1,4 @@
-"""Which part of the free tasks is offered to agents of the mesh, and which to those of the tool."""
+"""Division of the free tasks between the agents of the mesh and those of Claude Flow."""
 
 from __future__ import annotations
 
@@ -7,29 +7,29 @@ from typing import Final
 from crdt.classes import define
 from mesh.api.sdk.session import Session
 
-#: The field of the import's folder that says which part, in percent. Whoever may write it there
-#: changes it for the bridge that runs.
+#: The field of the import folder that holds the mesh's share, in percent. Changing it affects a
+#: running bridge.
 SHARE: Final = "share"
 SHARE_DEFAULT: Final = 50
-#: The last free task is offered on either side in turn, each time for longer. Guesses.
+#: The last free task alternates between the sides, for longer each time. Estimates.
 TURN_S_MIN: Final = 3.0
 TURN_S_MAX: Final = 300.0
 
 
 async def keep(mesh: Session, folder: str, share: int) -> None:
-    """Offer so many percent to the mesh from now on, also after a new start."""
+    """Store the percentage of tasks to offer to the mesh; it persists across restarts."""
     await mesh.update(folder, set={f"new:{SHARE}": share})
 
 
 async def percent(mesh: Session, folder: str) -> int:
-    """The part that is offered to agents of the mesh."""
+    """Return the percentage of tasks to offer to the mesh."""
     said = (await mesh.show(folder)).fields.get(SHARE)
     return said if type(said) is int and 0 <= said <= 100 else SHARE_DEFAULT
 
 
 @define
 class Turns:
-    """How the free tasks of one store are divided. Nobody can say on which side agents wait."""
+    """Divides one store's free tasks, without knowing on which side agents are waiting."""
 
     _ends_s: float = 0.0
     _length_s: float = 0.0
@@ -37,13 +37,13 @@ class Turns:
 
     def part(self, share: int, total: int, now: int, now_s: float) -> int:
         """
-        How many of *total* free tasks are to be offered to the mesh.
+        Return how many of the *total* free tasks to offer to the mesh.
 
         Args:
-            share: In percent.
-            total: All that are free, on either side.
-            now: How many of them the mesh is offered now.
-            now_s: The time, by any clock.
+            share: The mesh's share, in percent.
+            total: The number of free tasks on both sides.
+            now: How many of them are currently offered to the mesh.
+            now_s: The current time, by any clock.
         """
         if share in {0, 100}:
             return total * share // 100
@@ -53,11 +53,11 @@ class Turns:
         if not total:
             return 0
         wanted = min(max(1, round(total * share / 100)), total - 1)
-        # A little more or less is no reason to carry tasks about, as long as nobody has none.
+        # Tolerate a small imbalance rather than move tasks, as long as both sides have some.
         return now if 0 < now < total and abs(now - wanted) <= total // 8 else wanted
 
     def _whose_turn(self, now_s: float) -> bool:
-        """Whether the last free task is offered here."""
+        """Whether it is the mesh's turn to be offered the last free task."""
         if not self._length_s or now_s > self._ends_s:
             self._length_s = min(max(TURN_S_MIN, 2 * self._length_s), TURN_S_MAX)
             self._ends_s, self._is_here = now_s + self._length_s, not self._is_here

@@ -1,8 +1,9 @@
 """
-The stores in which Claude Flow's agents take tasks, as the bridge changes them.
+Write access to the stores from which Claude Flow's agents take tasks.
 
-A task that the mesh has is `in_progress` there and held by an agent called `mesh`. Each change says
-in which state the task must be for it, and tells whether it was: that is what keeps claims single.
+A task reserved for the mesh is `in_progress` and assigned to an agent named `mesh`. Every update is
+conditional on the task's current state and reports whether it applied, which prevents double
+claims.
 """
 
 from __future__ import annotations
@@ -19,15 +20,15 @@ from crdt.classes import define, field, frozen
 from mesh.api.bridge.locking import locked, write_whole
 from mesh.core.errors import StorageError, Unavailable
 
-#: The agent that holds what the mesh has.
+#: The name of the agent that holds the tasks reserved for the mesh.
 HOLDER: Final = "mesh"
-#: How long a transaction of others is waited for.
+#: How long to wait for another program's transaction.
 BUSY_S_MAX: Final = 10.0
 
 
 @frozen
 class Outcome:
-    """What became of a task in the mesh: its state, and the result or the reason."""
+    """A task's final status in the mesh, with its result or failure reason."""
 
     status: str
     text: str = ""
@@ -35,7 +36,7 @@ class Outcome:
 
 @frozen
 class NewTask:
-    """A task that was made in the mesh, for a store to show."""
+    """A task created in the mesh, to be added to a store."""
 
     id: str
     title: str
@@ -44,29 +45,29 @@ class NewTask:
 
 
 class Store(Protocol):
-    """One file with tasks. Ids are those of its rows."""
+    """One file of tasks, identified by their row ids."""
 
     path: Path
 
     def take(self, ids: Sequence[str]) -> set[str]:
-        """Hold pending tasks for the mesh; those of them that were pending still."""
+        """Reserve tasks for the mesh, and return those that were still pending."""
 
     def give(self, ids: Sequence[str]) -> set[str]:
-        """Offer them to the agents there again; those of them that the mesh held."""
+        """Offer tasks to Claude Flow's agents again; return those that the mesh had reserved."""
 
     def tell(self, id_: str, percent: int) -> None:
-        """Say how far the mesh is with it."""
+        """Record a task's progress in the mesh."""
 
     def end(self, id_: str, outcome: Outcome) -> bool:
-        """Say what became of it; False if the mesh does not hold it."""
+        """Record a task's outcome; return False if it is not reserved for the mesh."""
 
     def add(self, task: NewTask) -> None:
-        """Put in a task that the mesh holds; nothing if it is there."""
+        """Add a task, reserved for the mesh, unless it already exists."""
 
 
 # -- SQLite -------------------------------------------------------------------------------------
 
-#: By column, and whether it holds a list.
+#: The columns that can name a task's holder, and whether each stores a list.
 _HOLDERS: Final = {
     "agent_id": False,
     "assigned_agents": True,
@@ -77,14 +78,14 @@ _HOLDERS: Final = {
 
 @define
 class HiveDatabase:
-    """`hive.db` and its like, by the columns that this file has."""
+    """`hive.db` or a similar database, adapted to whichever columns it has."""
 
     path: Path
     _columns: frozenset[str] = frozenset()
 
     @classmethod
     def open(cls, path: Path) -> HiveDatabase | None:
-        """The store at *path*; None if its tasks cannot be held by anybody."""
+        """Open the store at *path*; return None if its tasks have no holder column."""
         store = cls(path)
         with store._writing() as database:
             rows = database.execute("PRAGMA table_info(tasks)").fetchall()
@@ -94,9 +95,9 @@ class HiveDatabase:
 
     @contextmanager
     def _writing(self) -> Iterator[sqlite3.Connection]:
-        """A short transaction of its own, as all writers of such a file have it."""
+        """Open a short transaction on a new connection, as the file's other writers do."""
         try:
-            # It is not made where it has gone.
+            # Do not recreate a file that was deleted.
             uri = f"{self.path.absolute().as_uri()}?mode=rw"
             with closing(
                 sqlite3.connect(uri, uri=True, timeout=BUSY_S_MAX, isolation_level=None)
@@ -105,9 +106,9 @@ class HiveDatabase:
                 yield database
                 database.execute("COMMIT")
         except sqlite3.OperationalError as error:
-            raise Unavailable(f"{self.path}: {error}", hint="it is tried again") from error
+            raise Unavailable(f"{self.path}: {error}", hint="the bridge will retry") from error
         except sqlite3.DatabaseError as error:
-            raise StorageError(f"{self.path}: {error}", hint="look at the file") from error
+            raise StorageError(f"{self.path}: {error}", hint="check the file") from error
 
     @property
     def _holder(self) -> str:
@@ -121,9 +122,9 @@ class HiveDatabase:
     def _change(
         self, ids: Sequence[str], *, was: str, by_mesh: bool, values: Mapping[str, object]
     ) -> set[str]:
-        """Set what there are columns for, of the tasks that are in that state."""
+        """Update the columns that exist, for those tasks that are in the expected state."""
         known = {name: value for name, value in values.items() if name in self._columns}
-        # Names of columns are this module's own; `?` stands for every value.
+        # Column names come from this module; every value is a bound parameter.
         sets = ", ".join(f"{name} = ?" for name in known)
         condition = f"id = ? AND status = ?{f' AND {self._holder} = ?' if by_mesh else ''}"
         statement = f"UPDATE tasks SET {sets} WHERE {condition}"  # noqa: S608 - as said above
@@ -150,7 +151,7 @@ class HiveDatabase:
 
     def end(self, id_: str, outcome: Outcome) -> bool:
         is_done = outcome.status == "completed"
-        # Only the wide tables know of cancelled tasks.
+        # Only the wide table schemas have a cancelled status.
         is_wide = "assigned_agents" in self._columns
         status = outcome.status if is_done or is_wide else "failed"
         values: dict[str, object] = {"status": status, "completed_at": _sql_now()}
@@ -167,7 +168,7 @@ class HiveDatabase:
             "name": task.title,
             "description": f"{task.title}\n{task.description}".strip(),
             "status": "in_progress",
-            # A number here makes the tool's `resume` fail.
+            # A numeric priority would make Claude Flow's `resume` fail.
             "priority": task.priority,
             self._holder: self._held_by(HOLDER),
         }
@@ -199,7 +200,7 @@ def _sql_now() -> str:
 
 @define
 class TaskStore:
-    """`.claude-flow/tasks/store.json`, which is written whole, under its lock."""
+    """`.claude-flow/tasks/store.json`, which is rewritten in full under its lock."""
 
     path: Path
     _read: Callable[[Path], str] = field(default=lambda path: path.read_text(encoding="utf-8"))
@@ -209,8 +210,10 @@ class TaskStore:
             try:
                 document = json.loads(self._read(self.path))
             except ValueError as error:
-                # The tool's own older versions write in place: it is whole in a moment.
-                raise Unavailable(f"{self.path} is not whole JSON", hint="tried again") from error
+                # Older Claude Flow versions write in place, so the file will be complete shortly.
+                raise Unavailable(
+                    f"{self.path} is not complete JSON", hint="the bridge will retry"
+                ) from error
             if not change(document.setdefault("tasks", {})):
                 return False
             write_whole(self.path, document)
@@ -279,7 +282,7 @@ def _iso_now() -> str:
 
 
 def open_store(path: Path) -> Store | None:
-    """The store at *path*, if agents take tasks there."""
+    """Return the store at *path*, or None if agents do not take tasks from it."""
     if path.suffix == ".db":
         return HiveDatabase.open(path)
     return TaskStore(path) if path.parts[-2:] == ("tasks", "store.json") else None

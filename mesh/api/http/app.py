@@ -1,8 +1,8 @@
 """
-The HTTP application of a node, the same at its socket and, with tokens, by TCP.
+The node's HTTP application, served on its Unix socket and, with tokens, over TCP.
 
-    POST /v1/op/NAME    arguments as a JSON object; answered by an envelope
-      Accept: application/x-ndjson    {"told": …} lines on the way, then the envelope as the last
+    POST /v1/op/NAME    takes the arguments as a JSON object, and returns an envelope
+      Accept: application/x-ndjson    streams {"told": …} lines, with the envelope last
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from mesh.operations.spec import Operation
 from mesh.operations.tokens import Token
 from mesh.operations.version import LINES_TYPE, OPERATIONS_PATH
 
-#: Lines of a stream that wait for a slow reader; beyond, the operation waits.
+#: Lines buffered for a slow reader before the operation blocks.
 LINES_WAITING_MAX: Final = 64
 
 
@@ -57,9 +57,9 @@ def _as_it_is(app: ASGIApp) -> ASGIApp:
 async def serve_http(
     calls: Calls, listener: socket.socket, guard: Callable[[ASGIApp], ASGIApp] = _as_it_is
 ) -> None:
-    """Answer whoever connects to *listener*, and passes the *guard*, until the node stops."""
+    """Serve the requests on *listener* that pass the *guard*, until the node stops."""
     config = Config()
-    # The server closes what it is given.
+    # The server closes the descriptor that it receives, so pass a duplicate.
     config.bind = [f"fd://{os.dup(listener.fileno())}"]
     config.accesslog = None
     config.errorlog = None
@@ -75,7 +75,7 @@ async def serve_http(
         *McpDoor(calls).routes(),
     ]
     app = Starlette(routes=routes, exception_handlers={404: _no_such_path, 405: _no_such_path})
-    # Starlette's type of an application and the server's differ in name only.
+    # Starlette's and the server's application types differ only in name.
     await serve(guard(app), config, shutdown_trigger=calls.stop.wait)  # type: ignore[arg-type]
 
 
@@ -93,7 +93,7 @@ class _Http:
         return self._lines(sized(request, operation), given, token_of(request))
 
     def _lines(self, operation: Operation, given: object, token: Token | None) -> Response:
-        """What is told, then the answer."""
+        """Stream the operation's items, followed by its envelope."""
         send, receive = trio.open_memory_channel[bytes](LINES_WAITING_MAX)
 
         async def tell(item: Any) -> None:
@@ -107,7 +107,7 @@ class _Http:
                 except MeshError as error:
                     found = failure(error), status_of(error)
                 if found is not None:
-                    # The status line is out already, so the document carries it.
+                    # The status line has already been sent, so the envelope carries the status.
                     await send.send(dump(with_status(*found)))
 
         return Streamed(receive, run, LINES_TYPE, HEADERS)

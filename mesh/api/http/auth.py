@@ -1,8 +1,8 @@
 """
-Who is let in by TCP, and what browsers may do with the answers.
+Authentication of TCP requests, and the security headers for browsers.
 
-A page from elsewhere may send requests to this machine, and a name of its own may lead here: so the
-`Host` must be ours, and an `Origin` too. Tokens travel in a header that no such page can send.
+A foreign web page can send requests to this machine, including through DNS rebinding, so both
+`Host` and `Origin` must be this node's. Tokens are sent in a header that such a page cannot set.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from mesh.operations.envelope import dump, failure
 from mesh.operations.tokens import Token, Tokens
 from mesh.operations.version import JSON_TYPE
 
-#: Where the token is found of whoever asks; nothing stands there for the owner at the socket.
+#: The ASGI scope key of the caller's token; it is absent for the owner on the Unix socket.
 TOKEN: Final = "mesh.token"  # noqa: S105 - a name
-#: Nothing is loaded from elsewhere, nothing runs that is not a file of ours, nobody frames it.
+#: The content security policy: only our own resources and script files, and no framing.
 _POLICY: Final = (
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
     "object-src 'none'"
@@ -38,11 +38,11 @@ _HEADERS: Final = {
 @frozen(eq=False)
 class Guard:
     """
-    Stands before the application.
+    Middleware that authenticates requests before they reach the application.
 
     Attributes:
-        hosts: What `Host` may say now.
-        is_open: Whether a path needs no token: the page itself, which has no data in it.
+        hosts: Returns the currently accepted values of `Host`.
+        is_open: Whether a path needs no token, as for the web UI's files, which contain no data.
     """
 
     app: ASGIApp
@@ -74,9 +74,13 @@ class Guard:
     def _look(self, headers: Headers, path: str) -> Token | Response | None:
         host, origin = headers.get("host", "").lower(), headers.get("origin")
         if host not in self.hosts():
-            return _refused(403, f"{host!r:.80} is not this node's", "use the address of `mesh ui`")
+            return _refused(
+                403, f"{host!r:.80} is not this node's host", "use the address from `mesh ui`"
+            )
         if origin is not None and origin.lower() != f"http://{host}":
-            return _refused(403, "a page from elsewhere may not ask", "ask from no page at all")
+            return _refused(
+                403, "cross-origin requests are not allowed", "call the API from a program"
+            )
         if self.is_open(path):
             return None
         kind, _, secret = headers.get("authorization", "").partition(" ")
@@ -86,8 +90,8 @@ class Guard:
         if token is None:
             answer = _refused(
                 401,
-                "no token that holds" if secret else "a token is needed",
-                "make one: mesh token create; send it as Authorization: Bearer TOKEN",
+                "the token is not valid" if secret else "a token is needed",
+                "create one: mesh token create; send it as Authorization: Bearer TOKEN",
             )
             answer.headers["WWW-Authenticate"] = "Bearer"
             return answer

@@ -1,8 +1,8 @@
 """
-Events as server-sent events: `GET /v1/events`.
+Server-sent events: `GET /v1/events`.
 
-The id of each is its cursor, so that a browser goes on by itself where it was. What a reader does
-not take waits on disk and not in memory.
+Each event's id is its cursor, so a browser resumes automatically after reconnecting. Events that a
+slow reader has not received wait on disk rather than in memory.
 
 Source: HTML Standard, "Server-sent events", html.spec.whatwg.org/multipage/server-sent-events.html
 """
@@ -28,7 +28,7 @@ _TYPE: Final = "text/event-stream"
 
 @frozen(eq=False)
 class Events:
-    """The stream of events of one node."""
+    """The event stream endpoint of one node."""
 
     calls: Calls
 
@@ -36,11 +36,11 @@ class Events:
         return [Route("/v1/events", answering(self.follow), methods=["GET"])]
 
     async def follow(self, request: Request) -> Response:
-        """Filters are `under` and `type`; `after` or `Last-Event-ID` say where to go on."""
+        """Stream events, filtered by `under` and `type`, from `after` or `Last-Event-ID`."""
         asked = request.query_params
         given: dict[str, Any] = {"types": asked.getlist("type"), "marks": True}
         if under := asked.get("under"):
-            # Before the first byte a mistake still has its status.
+            # Validate before the first byte is sent, while an error can still set the status.
             found = await ask(self.calls, request, "show", {"node": under, "answer": "short"})
             given["node"] = found["id"]
         after = request.headers.get("last-event-id") or asked.get("after")
@@ -49,7 +49,7 @@ class Events:
         operation = operation_of("watch")
         arguments = admitted(request, operation, given)
         with self.calls.place(operation):
-            pass  # Full is said with a status, too.
+            pass  # So that hitting a limit also gets an error status.
         send, receive = trio.open_memory_channel[bytes](0)
 
         async def tell(event: dict[str, Any]) -> None:
@@ -69,15 +69,15 @@ class Events:
 
 
 def cursor_of(text: str) -> int:
-    """The number of an event. Raises UsageError."""
+    """Parse an event cursor. Raises UsageError."""
     if not text.isdecimal() or len(text) > 18:
-        raise UsageError(f"{text!r:.60} is no cursor", hint="give the id of an event")
+        raise UsageError(f"{text!r:.60} is not a valid cursor", hint="use the id of an event")
     return int(text)
 
 
 def _framed(event: dict[str, Any]) -> bytes:
-    """One event; JSON has no line break in it that would end the line."""
+    """Encode one event; its JSON contains no line break that could end the field."""
     if event["type"] == "mark":
-        # Without data nothing is dispatched, but the id is kept.
+        # Without data the browser dispatches no event, but it does store the id.
         return f": still here\nid: {event['cursor']}\n\n".encode()
     return f"id: {event['cursor']}\nevent: {event['type']}\ndata: ".encode() + dump(event) + b"\n"

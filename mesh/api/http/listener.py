@@ -1,4 +1,4 @@
-"""The door by TCP: opened at the start by `mesh up --http`, or by the first `mesh ui`."""
+"""The TCP listener, opened at startup by `mesh up --http` or by the first `mesh ui`."""
 
 from __future__ import annotations
 
@@ -25,21 +25,20 @@ if TYPE_CHECKING:
 
     from mesh.api.http.auth import Guard
 
-#: Where the page is unless it is told otherwise. Not assigned to anybody.
+#: The web UI's default port, which has no registered use.
 PORT_DEFAULT: Final = 7380
-#: Connections at once; a browser has six, and a program mostly one. A guess.
+#: Maximum concurrent connections. An estimate: a browser opens six, and most programs one.
 CONNECTIONS_MAX: Final = 256
 _LOOPBACK: Final = "127.0.0.1"
-#: Beginnings of paths that need a token.
+#: Path prefixes that require a token.
 _GUARDED: Final = ("/v1/", "/api/", "/mcp")
 
 
 async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.SocketListener]:
     """
-    Listen at *addresses*; nowhere if another program does already.
+    Listen on *addresses*, or on none if another program already uses one.
 
-    `mesh ui` has the page stay at its port, and a node that does not start for the sake of a page
-    would be worse than no page.
+    `mesh ui` remembers its port, and a port conflict must not prevent the node from starting.
     """
     try:
         return await tcp.bind(addresses)
@@ -51,11 +50,11 @@ async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.So
 @define(eq=False)
 class Entrance:
     """
-    Carries connections to the guarded server at *behind*.
+    Forwards TCP connections to the authenticating server at *behind*.
 
     Attributes:
-        accepting: Where listeners run; it ends as soon as the node is to stop.
-        connections: Where those who have come in are served to the end.
+        accepting: The nursery of the listeners, which ends as soon as shutdown begins.
+        connections: The nursery in which accepted connections are served to completion.
     """
 
     calls: Calls
@@ -67,7 +66,7 @@ class Entrance:
     _opening: trio.Lock = field(factory=trio.Lock)
 
     def guard(self, app: ASGIApp) -> Guard:
-        """*app* for those who bring a token."""
+        """Wrap *app* in token authentication."""
         from mesh.api.http import openapi  # noqa: PLC0415 - with the server that asks for it
         from mesh.api.http.auth import Guard  # noqa: PLC0415 - as above
 
@@ -81,7 +80,7 @@ class Entrance:
         )
 
     def _hosts(self) -> frozenset[str]:
-        """What a browser or program may call this door."""
+        """Return the `Host` values by which clients may address this listener."""
         return frozenset(
             f"{name}:{port}"
             for host, port in self._addresses
@@ -89,7 +88,7 @@ class Entrance:
         )
 
     def open(self, listeners: Sequence[trio.SocketListener]) -> None:
-        """Let in whoever connects to these."""
+        """Start accepting connections on *listeners*."""
         if listeners:
             self._addresses += tcp.bound_addresses(listeners)
             self.accepting.start_soon(
@@ -102,7 +101,7 @@ class Entrance:
             )
 
     async def open_page(self) -> str:
-        """Where the page is. Raises AddressUnusable if no port is to be had."""
+        """Return the web UI's address. Raises AddressUnusable if no port is available."""
         async with self._opening:
             if not self._addresses:
                 try:

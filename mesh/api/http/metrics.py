@@ -1,8 +1,8 @@
 """
-What a monitoring system asks by HTTP: `/metrics`, for Prometheus, and `/health`.
+The monitoring endpoints: `/metrics` for Prometheus, and `/health`.
 
-It answers on this machine alone and tells figures and names, nothing that anybody has written. Who
-asks has to name this machine, so that no web page can ask by way of a name that it has turned here.
+They are served only on loopback and expose metrics and names, never user content. The `Host` header
+must name this machine, which prevents DNS rebinding by web pages.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 
 
 async def serve_metrics(node: Node, address: tuple[str, int]) -> None:
-    """Answer at *address* until cancelled. That it is taken is no reason for a node not to run."""
+    """Serve on *address* until cancelled. If it is in use, the node runs without metrics."""
 
     async def metrics(_: Request) -> Response:
         found = await figures(Context(node, is_running=True))
-        # The library takes its time to load, once.
+        # Use a thread, because the first call imports a slow library.
         text = await trio.to_thread.run_sync(prometheus, found)
         return Response(text, media_type=_TEXT)
 
@@ -53,7 +53,7 @@ async def serve_metrics(node: Node, address: tuple[str, int]) -> None:
     guard = Middleware(TrustedHostMiddleware, allowed_hosts=list(_HOSTS))
     app = Starlette(routes=routes, middleware=[guard])
     try:
-        # Starlette's type of an application and the server's differ in name only.
+        # Starlette's and the server's application types differ only in name.
         await serve(app, config)  # type: ignore[arg-type]
     except OSError as error:
         fields = (("address", tcp.text_of(address)), ("error", str(error)))

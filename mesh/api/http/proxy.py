@@ -1,8 +1,8 @@
 """
-Carries a connection that is ours to the HTTP server behind it.
+A relay from a connection that the node accepted to the HTTP server behind it.
 
-The server takes no connection that another has accepted, and waits at its end for whoever has
-stopped reading; what is carried ends when we say so.
+The server cannot adopt an accepted connection, and at shutdown it waits for clients that have
+stopped reading. A relayed connection can be closed at any time.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ READ_BYTES: Final = 64 * 1024
 
 
 async def relay(near: trio.SocketStream, first: bytes, path: Path) -> None:
-    """Carry what is said both ways until the server hangs up."""
+    """Relay data in both directions until the server closes the connection."""
     async with await trio.open_unix_socket(path) as far, trio.open_nursery() as nursery:
         nursery.start_soon(_carry, near, far, first)
         await _carry(far, near)

@@ -1,4 +1,4 @@
-"""What every HTTP request has in common: its body, who asks, the answer and its status."""
+"""Helpers for all HTTP endpoints: the request body, the caller, and the response."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesh.operations.tokens import Token
 from mesh.operations.version import JSON_TYPE, VERSION, VERSION_HEADER
 
 HEADERS: Final = {VERSION_HEADER: VERSION}
-#: When to come again where nothing has happened, in seconds.
+#: The `Retry-After` value, in seconds, for a request that had no effect.
 _RETRY_AFTER_S: Final = "1"
 #: Carries one warning, as a JSON string, where the response has no envelope.
 WARNING_HEADER: Final = "Mesh-Warning"
@@ -62,7 +62,7 @@ def sized(request: Request, operation: Operation) -> Operation:
 
 
 async def body_of(request: Request, bytes_max: int) -> Any:
-    """The JSON value that was sent; an empty object if there is none. Raises UsageError."""
+    """Parse the JSON body; an empty body is an empty object. Raises UsageError."""
     data = bytearray()
     with trio.move_on_after(BODY_S_MAX) as scope:
         async with aclosing(request.stream()) as chunks:
@@ -76,26 +76,26 @@ async def body_of(request: Request, bytes_max: int) -> Any:
 
 
 async def object_of(request: Request, bytes_max: int) -> dict[str, Any]:
-    """The same, where nothing but an object will do."""
+    """Parse the JSON body, which must be an object. Raises UsageError."""
     found = await body_of(request, bytes_max)
     if not isinstance(found, dict):
-        raise UsageError("the body is no JSON object", hint='send one, such as {"title": "x"}')
+        raise UsageError("the body is not a JSON object", hint='send one, such as {"title": "x"}')
     return found
 
 
 def respond(document: Mapping[str, Any], status: int) -> Response:
-    """An envelope."""
+    """Return a response that contains an envelope."""
     headers = {**HEADERS, "Retry-After": _RETRY_AFTER_S} if status == 503 else HEADERS
     return Response(dump(document), status, media_type=JSON_TYPE, headers=headers)
 
 
 def refuse(error: MeshError) -> Response:
-    """An error in its envelope."""
+    """Return a response that contains an error envelope."""
     return respond(failure(error), status_of(error))
 
 
 def answering(endpoint: Endpoint) -> Endpoint:
-    """*endpoint*, whose errors of the mesh become answers."""
+    """Wrap *endpoint* so that a `MeshError` becomes an error response."""
 
     @wraps(endpoint)
     async def answer(request: Request) -> Response:
@@ -113,7 +113,7 @@ def answering(endpoint: Endpoint) -> Endpoint:
 
 
 async def ask(calls: Calls, request: Request, name: str, given: dict[str, Any]) -> Any:
-    """Do one operation for *request*, and return its data. Raises MeshError."""
+    """Perform one operation for *request*, and return its data. Raises MeshError."""
     operation = operation_of(name)
     known = {key: value for key, value in given.items() if value is not None}
     arguments = admitted(request, operation, known)

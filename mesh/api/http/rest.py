@@ -1,11 +1,11 @@
 """
-Paths by thing, as programs expect them that were written for other trackers.
+Resource-style routes, for programs that were written for other trackers.
 
     GET, POST /api/tasks    GET, PUT, DELETE /api/tasks/ID    POST /api/tasks/ID/complete
     GET /api/agents/ID/tasks    POST /api/agents/ID/query
     GET, POST /api/events    GET /api/analytics/progress, /api/analytics/pipeline
 
-Answers are bare: no envelope, except around an error. Each is made of operations of the table.
+Only errors are wrapped in an envelope. Each route is built from operations in the registry.
 """
 
 from __future__ import annotations
@@ -32,18 +32,18 @@ from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.operations.version import JSON_TYPE
 
-#: Events of one answer, and how long the next one is waited for before it ends.
+#: Maximum events per response, and how long to wait for another before responding.
 EVENTS_MAX: Final = 1_000
 _QUIET_S: Final = 0.05
 _BODY_BYTES: Final = 1024 * 1024
-#: What a task is made of besides its fields, by all the names that it is given.
+#: The accepted names of a task's properties that are not fields.
 _TITLE: Final = ("name", "title")
 _PARENT: Final = ("parent_id", "parent", "under")
 
 
 @frozen(eq=False)
 class Paths:
-    """The paths of one node."""
+    """The REST routes of one node."""
 
     calls: Calls
 
@@ -68,7 +68,7 @@ class Paths:
     # -- tasks ----------------------------------------------------------------------------------
 
     async def tasks(self, request: Request) -> Response:
-        """Filters are `status`, `under`, `text` and `assigned_to`; `past` and `limit` page."""
+        """List tasks by `status`, `under`, `text`, `assigned_to`; page with `past` and `limit`."""
         asked = dict(request.query_params)
         who, limit = asked.pop("assigned_to", None), asked.pop("limit", None)
         if limit is not None and not limit.isdecimal():
@@ -91,7 +91,7 @@ class Paths:
         return _bare(_task(await self._do(request, "show")))
 
     async def update(self, request: Request) -> Response:
-        """Change what is not so yet: many send the whole back that they were given."""
+        """Write only the values that differ, since many clients send back the whole object."""
         now = _task(await self._do(request, "show"))
         given = await object_of(request, _BODY_BYTES)
         title, under = _taken(given, _TITLE), _taken(given, _PARENT)
@@ -112,21 +112,21 @@ class Paths:
         return _bare(_task(await self._do(request, "done", result=text)))
 
     async def _do(self, request: Request, operation: str, **given: Any) -> Any:
-        """An operation on the Worknode of the path."""
+        """Perform an operation on the Worknode that the path names."""
         named = {"node": request.path_params["id"], **given}
         return await ask(self.calls, request, operation, named)
 
     # -- agents ---------------------------------------------------------------------------------
 
     async def tasks_of(self, request: Request) -> Response:
-        """What the agent holds or is assigned to."""
+        """List the tasks that the agent has claimed or is assigned to."""
         found = await ask(self.calls, request, "list", {"kind": "task", **request.query_params})
         working = await ask(self.calls, request, "agents", {})
         mine = assigned(found, working, request.path_params["id"])
         return _bare([_task(one) for one in mine])
 
     async def query(self, request: Request) -> Response:
-        """Tasks whose fields have all the values that the body names."""
+        """List the tasks whose fields have all the values in the body."""
         wanted = await object_of(request, _BODY_BYTES)
         found = await ask(self.calls, request, "list", {"status": wanted.pop("status", None)})
         wanted.setdefault("kind", "task")
@@ -135,11 +135,11 @@ class Paths:
     # -- events ---------------------------------------------------------------------------------
 
     async def events(self, request: Request) -> Response:
-        """What has happened since an event's `cursor` or `hlc`, at most `EVENTS_MAX`."""
+        """List at most `EVENTS_MAX` events after an event's `cursor` or `hlc`."""
         since = cursor_of(request.query_params.get("since") or "0")
         admitted(request, operation_of("watch"), {})
         context = Context(self.calls.node, is_running=True, token=token_of(request))
-        # Numbers of events are small, and stamps are milliseconds since 1970 with more behind.
+        # Cursors are small, whereas an HLC is epoch milliseconds followed by a counter.
         is_stamp = since > 1 << 40
         args = WatchArgs(
             node=None,
@@ -173,7 +173,7 @@ class Paths:
     # -- figures --------------------------------------------------------------------------------
 
     async def progress(self, request: Request) -> Response:
-        """How much of all tasks is done; `under` names a part of them."""
+        """Report the share of finished tasks, optionally in the subtree `under`."""
         given = {"under": request.query_params.get("under"), "kind": "task"}
         found = await ask(self.calls, request, "list", given)
         count = Counter(one["status"] for one in found)
@@ -183,7 +183,7 @@ class Paths:
         return _bare(figures)
 
     async def pipeline(self, request: Request) -> Response:
-        """Deals by stage, with what they are worth in each currency."""
+        """List deals by stage, with their total value in each currency."""
         stages: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"count": 0, "value": {}})
         for deal in await ask(self.calls, request, "list", {"kind": "deal"}):
             stage, fields = stages[deal["status"]], deal["fields"]
@@ -195,7 +195,7 @@ class Paths:
 
 
 def _task(view: Mapping[str, Any]) -> dict[str, Any]:
-    """A Worknode with its fields beside what it is, under the names that others use as well."""
+    """Flatten a Worknode and its fields, adding the key names that other trackers use."""
     return {
         **view["fields"],
         **view,
@@ -208,13 +208,13 @@ def _task(view: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _taken(given: dict[str, Any], names: tuple[str, ...]) -> Any:
-    """What stands under the first of *names*; none of them is a field any more."""
+    """Remove all of *names* from *given*, and return the value of the first one present."""
     found = [given.pop(name) for name in names if name in given]
     return next((one for one in found if one is not None), None)
 
 
 def _fields(given: Mapping[str, Any]) -> list[list[Any]]:
-    """Fields as operations take them; what an answer of ours has besides is left out."""
+    """Convert fields to operation arguments, ignoring the extra keys of our own responses."""
     ours = {"id", "short", "path", "archived", "created", "updated", "children", "fields", "kind"}
     ours |= {"created_at", "updated_at", "parent_id", "claim", "result", "alternates", "existed"}
     ours |= {"why", "waits_for", "needed_by"}

@@ -1,4 +1,4 @@
-"""Answers over HTTP that go on while something runs."""
+"""Streaming HTTP responses that are produced by a running task."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from starlette.types import Send
 
 
 class Streamed(StreamingResponse):
-    """What *run* tells, as long as somebody reads it."""
+    """A response that streams the output of *run* for as long as the client reads it."""
 
     def __init__(
         self,
@@ -23,8 +23,8 @@ class Streamed(StreamingResponse):
         self._run = run
 
     async def stream_response(self, send: Send) -> None:
-        # Not within the iterator: who hangs up leaves that at a `yield`, and what it runs to the
-        # garbage collector.
+        # Run it outside the iterator: a disconnect abandons the iterator at a `yield`, which would
+        # leave its tasks to the garbage collector.
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run)
             await super().stream_response(send)

@@ -1,4 +1,4 @@
-"""Operations on who may come in by HTTP."""
+"""Operations on HTTP tokens and web UI sign-in."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from mesh.operations.tokens import CODE_PREFIX, PAGE_PREFIX, Token, Tokens, unkn
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
-#: What the code of `mesh ui` is for, and how long; and the token that a page gets for it.
+#: The permission and lifetime of a `mesh ui` sign-in code, and those of the resulting token.
 ENTER: Final = "enter"
 CODE_MS: Final = 600_000
 PAGE: Final = "page"
 PAGE_MS: Final = 30 * 86_400_000
-#: Browsers with a token; a further one takes the place of the oldest. A guess.
+#: Maximum number of browser tokens; a new one replaces the oldest. An estimate.
 PAGES_MAX: Final = 16
-#: Of a session's name as much as a label holds in any alphabet.
+#: The number of characters of a session name that fit in a label in any script.
 _LABEL_CHARACTERS: Final = 16
 
 
@@ -59,11 +59,12 @@ async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
     may = args["may"] or ("work",)
     if wrong := unknown(may, MAY):
         raise UsageError(
-            f"{wrong[0]!r:.60} is no operation", hint=f"say {', '.join(MAY)} or `create`, `done`, …"
+            f"{wrong[0]!r:.60} is not an operation",
+            hint=f"use {', '.join(MAY)} or `create`, `done`, …",
         )
     ttl_ms = 1_000 * parse_duration(args["ttl"])
     if ttl_ms == 0:
-        raise UsageError("ttl is 0: nobody could use the token")
+        raise UsageError("ttl is 0, so the token would expire immediately")
     now_ms = context.node.now().wall_ms
     name = args["name"] or f"token-{secrets.token_hex(3)}"
     if name.startswith((CODE_PREFIX, PAGE_PREFIX)):
@@ -88,16 +89,17 @@ async def confine_session(
     node: Node, session: str, under: WorknodeId, perms: int, *, exp_ms: int
 ) -> None:
     """
-    Give a session of this node a grant for one part of the mesh, and nothing besides.
+    Give a session of this node a grant for one subtree and nothing else.
 
     Raises:
-        Conflict: The session has worked without such a bound.
-        Denied: This node may pass nothing on there.
+        Conflict: The session has already worked without such a restriction.
+        Denied: This node may not delegate in that subtree.
     """
     standing, held = node.replica.writer.standing, session_id(session)
     if standing.is_free(held):
         raise Conflict(
-            f"the session {session!r:.80} has rights everywhere", hint="take another: --as SESSION"
+            f"the session {session!r:.80} has mesh-wide permissions",
+            hint="use another: --as SESSION",
         )
     mine = next(iter(standing.candidates(b"", node.now())), None)
     await node.issue_grant(
@@ -128,12 +130,10 @@ async def token_revoke(context: Context, args: TokenRevokeArgs) -> TokenView:
 
 async def ui(context: Context, _: UiArgs) -> UiResult:
     """
-    The page's address, with a code behind the `#`, which no server is sent.
+    Return the web UI's URL, with a sign-in code in the fragment, which is never sent to servers.
 
-    Whoever asks for it is at the page who he is at his terminal.
-
-    Others on this machine may see what a browser is started with, so the code is good once: the
-    page has it exchanged for a token of its own.
+    The browser acts as the same user as the terminal. Other local users may see a browser's command
+    line, so the code is single-use: the UI exchanges it for its own token.
     """
     if context.web is None:
         raise Precondition("the node is not running", hint="start it: mesh up")
@@ -150,7 +150,7 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
 
 
 def enter(tokens: Tokens, code: Token, now_ms: int) -> str:
-    """A page's own token in exchange for the *code* of `mesh ui`. Raises NotFound, BackPressure."""
+    """Exchange the *code* from `mesh ui` for a browser token. Raises NotFound, BackPressure."""
     tokens.revoke(code.name, now_ms)
     pages = [token for token in tokens.valid(now_ms) if token.name.startswith(PAGE_PREFIX)]
     for token in pages[: 1 - PAGES_MAX]:

@@ -1,1 +1,8 @@
-"""The mesh in Python: the same methods for a node in this process and for one behind its socket."""
+"""
+The Python SDK, with the same methods for an embedded node, a node's socket and a SQLite file.
+
+`connect` returns a session, which acts as one agent. Its methods (`verbs`) wrap the operations of
+the command line. `work` adds the claim loop, in which each task is a `with` block whose outcome
+completes or fails it, and `events` a resumable event stream. `blocking` offers the same API without
+`await`.
+"""

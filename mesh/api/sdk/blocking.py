@@ -1,4 +1,4 @@
-"""The synchronous twin: the same session, which runs in a thread with an event loop of its own."""
+"""The synchronous API: a session that runs on its own event loop in a background thread."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ _T = TypeVar("_T")
 
 
 class Blocking(BlockingOtherWords):
-    """What `with connect()` gives: the methods of a `Session`, without `await`."""
+    """The result of `with connect()`: the methods of a `Session`, without `await`."""
 
     def __init__(self, session: Session, portal: BlockingPortal) -> None:
         self.session = session
         self._portal = portal
 
     def call(self, function: Callable[..., Coroutine[Any, Any, _T]], *args: Any, **more: Any) -> _T:
-        """Run it there and wait for it; an interrupt ends both."""
+        """Run *function* on the session's event loop and wait for it; an interrupt cancels it."""
         waiting: Future[_T] = self._portal.start_task_soon(partial(function, *args, **more))
         try:
             return waiting.result()
@@ -43,7 +43,7 @@ class Blocking(BlockingOtherWords):
         return self.call(self.session.ask, operation, **arguments)
 
     def claim(self, node: Named) -> BlockingTask:
-        """Take a task. Raises Conflict if it is held, Precondition if it is not ready."""
+        """Claim a task. Raises Conflict if it is claimed, or Precondition if it is not ready."""
         self.session.desk.has_claimed = True
         return BlockingTask(self.ask("claim", node=name_of(node)), self)
 
@@ -54,7 +54,7 @@ class Blocking(BlockingOtherWords):
         skills: Iterable[str] | None = None,
         until_empty: bool = False,
     ) -> BlockingWork:
-        """Tasks one after the other, as `Session.work`."""
+        """Iterate over tasks, claiming each one; see `Session.work`."""
         work = self.session.work(under=under, skills=skills, until_empty=until_empty)
         return BlockingWork(self, work)
 
@@ -65,20 +65,20 @@ class Blocking(BlockingOtherWords):
         types: Iterable[str] = (),
         cursor: int | str | Path | None = None,
     ) -> BlockingEvents:
-        """What happens, as `Session.events`."""
+        """Iterate over events; see `Session.events`."""
         return BlockingEvents(self, self.session.events(under=under, types=types, cursor=cursor))
 
     def wait_synced(self, timeout_s: float = 30.0) -> None:
-        """As `Session.wait_synced`."""
+        """Wait until all connected peers are in sync; see `Session.wait_synced`."""
         self.call(self.session.wait_synced, timeout_s)
 
 
 class BlockingTask(Held):
     """
-    A `Task` with a plain `with`.
+    A `Task` for use in a plain `with` block.
 
-    Nothing can end the block from outside: when the task is lost, `is_lost` is set, and `progress`
-    raises Conflict.
+    The block cannot be cancelled from outside. If the claim is lost, `is_lost` is set and
+    `progress` raises Conflict.
     """
 
     __slots__ = ("_mesh",)
@@ -88,7 +88,7 @@ class BlockingTask(Held):
         self._mesh = mesh
 
     def progress(self, percent: int, note: str | None = None) -> None:
-        """Say how far it is. Raises Conflict if the task is lost."""
+        """Record the task's progress. Raises Conflict if the claim is lost."""
         self._mesh.progress(self, percent, note)
 
     def report(self, percent: int) -> None:
@@ -117,7 +117,7 @@ class BlockingTask(Held):
 
 
 class BlockingWork:
-    """An iterator of tasks, each of which is claimed when it is handed out."""
+    """An iterator that claims each task before yielding it."""
 
     def __init__(self, mesh: Blocking, work: Work) -> None:
         self._mesh = mesh
@@ -134,7 +134,7 @@ class BlockingWork:
 
 
 class BlockingEvents:
-    """An iterator of `Event`; ends never by itself."""
+    """An endless iterator of `Event`."""
 
     def __init__(self, mesh: Blocking, events: Events) -> None:
         self._mesh = mesh

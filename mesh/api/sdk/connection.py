@@ -1,4 +1,4 @@
-"""`connect`: the running node of this machine, for programs on trio, on asyncio, and on neither."""
+"""`connect`, which opens a session with the local node from trio, asyncio or synchronous code."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from mesh.storage.home import Home, default_home
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
-#: A node that restarts is waited for.
+#: How long to wait for a node that is restarting.
 AWAY_S_MAX: Final = 60.0
 _AGAIN_S: Final = 0.2
 
 
 class Connected(Opened):
-    """An agent at the socket of a running node."""
+    """A session over the socket of a running node."""
 
     def __init__(self, home: Home, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
@@ -41,7 +41,7 @@ class Connected(Opened):
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         row = OPERATIONS.get(operation)
-        # What has changed nothing may be asked again.
+        # A read changes nothing, so it is safe to retry.
         is_read = row is not None and row.effect == "read" and not arguments.get("claim")
         patience = Patience()
         while True:
@@ -53,8 +53,8 @@ class Connected(Opened):
             except Broken:
                 if not is_read:
                     raise Unknown(
-                        "the node went away before it answered: it may or may not have happened",
-                        hint="look whether it did before you try again",
+                        "the node disconnected before it answered: it may or may not have happened",
+                        hint="check whether it did before you try again",
                     ) from None
                 await patience.rest()
 
@@ -62,11 +62,11 @@ class Connected(Opened):
         return Followed(self, {**arguments, "marks": True})
 
     def request(self, operation: str, arguments: dict[str, Any]) -> Request:
-        """A connection of its own, to where the node listens now."""
+        """Prepare a request on a new connection to the node's current socket."""
         return Request(self._home.find_socket(), operation, arguments)
 
     async def greet(self) -> None:
-        """Raise Precondition if no node runs."""
+        """Raise Precondition if the node is not running."""
         try:
             async with self.request("status", {}):
                 return
@@ -86,7 +86,7 @@ async def _answer(request: Request) -> Any:
 
 
 class Patience:
-    """Waits for a node that is being restarted, but not for ever."""
+    """Waits a limited time for a node to restart."""
 
     def __init__(self) -> None:
         self._until_s = anyio.current_time() + AWAY_S_MAX
@@ -99,7 +99,7 @@ class Patience:
 
 @define(eq=False)
 class Followed:
-    """Events, also over restarts of the node: none is missed, and none comes twice."""
+    """An event stream that survives node restarts without missing or repeating events."""
 
     _connected: Connected
     _arguments: dict[str, Any]
@@ -140,7 +140,7 @@ class Followed:
 
 
 class Connection:
-    """What `connect` returns: with `async with` a `Session`, with `with` its synchronous twin."""
+    """The result of `connect`: a `Session` under `async with`, or a `Blocking` under `with`."""
 
     def __init__(self, open_: Callable[[TaskGroup], Opened]) -> None:
         self._open = open_
@@ -191,32 +191,35 @@ class Connection:
 
 def connect(to: str = "", /, *, session: str = "", home: Path | str | None = None) -> Connection:
     """
-    Be an agent at the node that runs on this machine, or at a file of tasks.
+    Connect as an agent to this machine's node, or to a SQLite task file.
 
         async with connect(session="fixer") as mesh:
             async for task in mesh.work():
                 ...
 
-    With a plain `with`, in a program without an event loop, the same methods are no coroutines.
+    With a plain `with`, in a program without an event loop, the same methods are synchronous.
 
     Args:
-        to: `sqlite:PATH` is a file of tasks, for which no node need run. Anything else is taken for
-            the *session*.
-        session: A name that outlives processes; without one each connection is an agent of its own,
-            whose claims end with it.
-        home: The node's folder; else `MESH_HOME`, else the user's own.
+        to: `sqlite:PATH` opens a task file, which needs no node. Any other value is used as
+            *session*.
+        session: A name that persists across processes. Without one, each connection is a separate
+            agent whose claims end with it.
+        home: The node's home directory; defaults to `MESH_HOME`, then to the user's default home.
 
     Raises:
-        Precondition: On entering: the node is not running, or the file is another program's.
+        Precondition: On entry, if the node is not running or the file belongs to another program.
     """
     scheme, _, path = to.partition(":")
     if scheme == "sqlite":
         if not path or home is not None:
-            raise UsageError(f"{to!r:.200} names no file of tasks", hint="write sqlite:tasks.db")
+            raise UsageError(
+                f"{to!r:.200} is not a valid task file",
+                hint="use a path such as sqlite:tasks.db, without home",
+            )
         from mesh.api.sdk.sqlite.session import OnFile  # noqa: PLC0415 - most programs have a mesh
 
         return Connection(partial(OnFile, Path(path), session))
     if to and session:
-        raise UsageError(f"two sessions: {to!r:.60} and {session!r:.60}", hint="name one")
+        raise UsageError(f"two sessions: {to!r:.60} and {session!r:.60}", hint="pass only one")
     place = Home(default_home() if home is None else Path(home))
     return Connection(partial(Connected, place, session or to))

@@ -1,7 +1,7 @@
 """
 The JSON objects of docs/reference/json.md, with their common keys as attributes.
 
-They are dictionaries, so that nothing of an answer is hidden, and all of it can be written as JSON.
+They are dictionaries, so every key of a response is accessible and can be serialized as JSON.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from typing import Any, TypeAlias
 
 class Worknode(dict[str, Any]):
     """
-    A Worknode as it was when it was asked for.
+    A snapshot of a Worknode.
 
-    `node["fields"]`, `node["claim"]` and whatever else `mesh show --json` has are keys of it.
+    It has every key of `mesh show --json`, such as `node["fields"]` and `node["claim"]`.
     """
 
     __slots__ = ()
 
     @property
     def id(self) -> str:
-        """What names it on every machine, for ever."""
+        """The permanent id, which is the same on every machine."""
         return str(self["id"])
 
     @property
     def short(self) -> str:
-        """The beginning of its id, as people are shown it."""
+        """The id prefix that is shown to users."""
         return str(self["short"])
 
     @property
@@ -51,20 +51,20 @@ class Worknode(dict[str, Any]):
 
     @property
     def fields(self) -> dict[str, Any]:
-        """All that was set; `title` and `status` are among them."""
+        """All fields that are set, including `title` and `status`."""
         found: dict[str, Any] = self["fields"]
         return found
 
 
-#: How a Worknode is named: by itself, its id, the beginning of that, or its path.
+#: A reference to a Worknode: the object itself, its id, an id prefix or its path.
 Named: TypeAlias = Mapping[str, Any] | str
 
 
 class Event(dict[str, Any]):
     """
-    Something that has happened; its keys are those of `mesh watch --json`.
+    An event, with the keys of `mesh watch --json`.
 
-    Of the type `reset`, which comes when events are missing, only the cursor is there.
+    An event of type `reset` reports that events were missed, and has only a cursor.
     """
 
     __slots__ = ()
@@ -75,12 +75,12 @@ class Event(dict[str, Any]):
 
     @property
     def cursor(self) -> int:
-        """Its number on this node: what follows comes after it."""
+        """The event's position on this node, from which a stream can be resumed."""
         return int(self["cursor"])
 
     @property
     def node(self) -> str:
-        """The id of the Worknode that it is about."""
+        """The id of the Worknode that the event is about."""
         return str(self.get("node") or "")
 
     @property
@@ -94,22 +94,22 @@ class Event(dict[str, Any]):
 
 
 def name_of(node: Named | None) -> str | None:
-    """The argument by which an operation finds *node*."""
+    """Return the argument that identifies *node* to an operation."""
     return node if node is None or isinstance(node, str) else str(node["id"])
 
 
 def joined(skills: Iterable[str] | None) -> str | None:
-    """The argument `skills`; without any, only what asks for none is meant."""
+    """Return the `skills` argument; an empty list selects only tasks that require no skills."""
     return None if skills is None else ",".join(skills)
 
 
 def pairs(fields: Mapping[str, Any] | None, *, is_each: bool = False) -> list[list[Any]] | None:
     """
-    *fields* as operations take them.
+    Convert *fields* to the name-value pairs that operations take.
 
     Args:
-        fields: By name a value; a Worknode stands for its id, and dates may be those of Python.
-        is_each: Whether a list means several members, and not one value.
+        fields: Values by name. A Worknode is replaced by its id, and Python dates are accepted.
+        is_each: Whether a list means several set members rather than one value.
     """
     found: list[list[Any]] = []
     for name, value in (fields or {}).items():
@@ -121,7 +121,7 @@ def pairs(fields: Mapping[str, Any] | None, *, is_each: bool = False) -> list[li
 
 
 def as_json(value: Any) -> Any:
-    """A value as JSON has it: a day or an instant as its text."""
+    """Convert a value for JSON; dates and times become strings."""
     if isinstance(value, Worknode):
         return name_of(value)
     return value.isoformat() if isinstance(value, date) else value
@@ -131,15 +131,15 @@ def assigned(
     tasks: Iterable[Mapping[str, Any]], working: Iterable[Mapping[str, Any]], who: Named
 ) -> list[Any]:
     """
-    Those of *tasks* that somebody holds, or is assigned to.
+    Return the *tasks* that an agent has claimed or is assigned to.
 
     Args:
-        tasks: As `list` has them.
-        working: What `agents` says.
-        who: The agent as a Worknode, its id, or its name.
+        tasks: The result of `list`.
+        working: The result of `agents`.
+        who: The agent, as a Worknode, an id or a name.
     """
     names = {who} if isinstance(who, str) else {str(who["id"]), str(who["title"])}
-    # "ada at laptop" is ada, too.
+    # "ada at laptop" also matches "ada".
     names |= {name.partition(" at ")[0] for name in names}
     held = set()
     for one in working:

@@ -1,4 +1,4 @@
-"""A node inside of a trio program, with the interface that every door has."""
+"""A node embedded in a trio program, with the same methods as a connected session."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _Options = ParamSpec("_Options")
 
 
 class Node(plain.Node, Session):
-    """A running node in this program; `open_node` makes it."""
+    """A node that runs in this process, created by `open_node`."""
 
     def __init__(self, parts: Parts, group: TaskGroup) -> None:
         plain.Node.__init__(self, parts)
@@ -46,7 +46,7 @@ class Node(plain.Node, Session):
                 f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
             )
         if row.is_stream:
-            raise UsageError(f"{operation} has no end", hint="iterate over `events()`")
+            raise UsageError(f"{operation} is an endless stream", hint="iterate over `events()`")
         if row.acts and not self._has_looked:
             self._has_looked = True
             await self.settled()
@@ -78,7 +78,7 @@ class Node(plain.Node, Session):
 
 @frozen(eq=False)
 class Followed:
-    """Events of this very process."""
+    """The event stream of an embedded node."""
 
     following: Following
 
@@ -90,7 +90,9 @@ class Followed:
 
 
 def _refuse_to_stop() -> None:
-    raise Precondition("this node is part of a program", hint="leave the block of `open_node`")
+    raise Precondition(
+        "this node is embedded in a program", hint="exit the `open_node` block to stop it"
+    )
 
 
 def _with_interface(

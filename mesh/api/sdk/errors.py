@@ -1,4 +1,4 @@
-"""Errors that a node has answered, as the classes by which a program tells them apart."""
+"""Conversion of a node's error responses to exception classes."""
 
 from __future__ import annotations
 
@@ -51,13 +51,13 @@ def log_warning(text: str) -> None:
 
 
 def error_of(answer: Mapping[str, Any]) -> MeshError:
-    """The error in an *answer*, with the node's own `code`, `hint` and `retryable`."""
+    """Return the error in *answer*, with the node's own `code`, `hint` and `retryable`."""
     told = answer["error"]
     code = str(told.get("code", "error"))
     kind = _BY_CODE.get(code) or _BY_STATUS.get(int(answer.get("status", 500)), MeshError)
     error = kind(str(told.get("message", "")), hint=str(told.get("hint", "")))
     if error.code != code:
-        # These are the class's own elsewhere.
+        # These are normally class attributes.
         error.code = code  # type: ignore[misc]
     if error.retryable != (retryable := bool(told.get("retryable", False))):
         error.retryable = retryable  # type: ignore[misc]

@@ -1,4 +1,4 @@
-"""Events as one iterates over them, with a cursor that outlives the program."""
+"""Event iteration, with a cursor that can persist across runs of a program."""
 
 from __future__ import annotations
 
@@ -13,19 +13,20 @@ from mesh.core.errors import UsageError
 
 
 class Stream(Protocol):
-    """Where events come from: this process, or a socket."""
+    """A source of events: an embedded node or a socket."""
 
     async def next(self) -> dict[str, Any]:
-        """The next one. Errors of the mesh end the stream."""
+        """Return the next event. A `MeshError` ends the stream."""
 
     async def aclose(self) -> None: ...
 
 
 class Events:
     """
-    An asynchronous iterator of `Event`; ends never by itself.
+    An endless asynchronous iterator of `Event`.
 
-    With `async with` it ends where the block does; else some time after nobody has it any more.
+    With `async with`, the stream closes when the block ends; otherwise some time after the iterator
+    is garbage collected.
     """
 
     def __init__(self, stream: Stream, mark: Mark, leave: Callable[[Stream], None]) -> None:
@@ -34,14 +35,14 @@ class Events:
         self._leave = leave
 
     def __del__(self) -> None:
-        # Perhaps in another thread: it is only said here that the stream may be closed.
+        # This may run in another thread, so only mark the stream for closing.
         self._leave(self._stream)
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Event:
-        # Whoever asks for the next has done with the one before.
+        # Asking for the next event acknowledges the previous one.
         self._mark.keep()
         event = Event(await self._stream.next())
         self._mark.cursor = event.cursor
@@ -59,16 +60,16 @@ class Events:
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Hear nothing more."""
+        """Close the stream."""
         await self._stream.aclose()
 
 
 class Mark:
     """
-    How far somebody has come: a number, or a file that has it.
+    A position in the event stream: a cursor, or a file that stores one.
 
-    An event is kept in the file as soon as the next one is asked for: after a crash the one on
-    which the program was working comes again.
+    An event's cursor is saved when the next event is requested, so after a crash the event that was
+    being handled is delivered again.
     """
 
     def __init__(self, cursor: int | str | Path | None) -> None:
@@ -81,12 +82,12 @@ class Mark:
         with suppress(FileNotFoundError):
             text = self._path.read_text(encoding="utf-8").strip()
             if not text.isdecimal():
-                raise UsageError(f"{self._path} has no cursor in it", hint="name another file")
+                raise UsageError(f"{self._path} does not contain a cursor", hint="use another file")
             return int(text)
         return None
 
     def keep(self) -> None:
-        """Write it down, if it is to be and has changed."""
+        """Save the cursor if there is a file and the cursor has changed."""
         if self._path is None or self.cursor == self._kept:
             return
         new = self._path.with_name(f"{self._path.name}.new")

@@ -1,4 +1,4 @@
-"""Tasks that help a block and end with it, and leave its own errors as they are."""
+"""Background tasks that end with a block and do not wrap its exceptions."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import anyio
 
 class Helpers:
     """
-    A task group that is cancelled where the block ends.
+    A task group that is cancelled when the block ends.
 
-    A plain one would wrap what the block raises into a group, and nobody's `except Conflict` would
-    find it.
+    A plain task group would wrap the block's exception in an exception group, which the caller's
+    `except Conflict` would not catch.
     """
 
     def __init__(self) -> None:

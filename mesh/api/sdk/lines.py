@@ -1,4 +1,4 @@
-"""One request at a node's socket: a line of JSON out, lines of JSON back."""
+"""The client side of one JSON Lines request on a node's socket."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ _READ_BYTES: Final = 256 * 1024
 
 
 class Away(Exception):
-    """Nobody listens there; nothing was sent."""
+    """No node is listening; nothing was sent."""
 
 
 class Broken(Exception):
-    """The connection ended before the answer did."""
+    """The connection closed before the response was complete."""
 
 
 class Request:
-    """A connection for one operation. Raises Away where it cannot be made."""
+    """A connection for one operation. Raises Away if it cannot be established."""
 
     def __init__(self, path: Path | None, operation: str, arguments: Mapping[str, Any]) -> None:
         self._path = path
@@ -58,14 +58,14 @@ class Request:
             await anyio.aclose_forcefully(self._stream)
 
     async def send(self) -> None:
-        """Ask. Who refuses early does not read to the end, and its answer is there all the same."""
+        """Send the request. A node that refuses early stops reading, but has still responded."""
         try:
             await self._stream.send(self._line.encode() + b"\n")
         except (anyio.BrokenResourceError, anyio.ClosedResourceError):
             return
 
     async def read(self) -> dict[str, Any]:
-        """The next line: something `told`, or the answer. Raises Broken."""
+        """Return the next line: a streamed `told` item or the response. Raises Broken."""
         parts = [self._rest]
         while b"\n" not in parts[-1]:
             try:
@@ -73,7 +73,7 @@ class Request:
             except (anyio.EndOfStream, anyio.BrokenResourceError) as error:
                 raise Broken from error
             except anyio.ClosedResourceError:
-                raise Unavailable("this connection has been left") from None
+                raise Unavailable("this connection is closed") from None
         last, _, self._rest = parts[-1].partition(b"\n")
         found: dict[str, Any] = json.loads(b"".join([*parts[:-1], last]))
         return found

@@ -1,4 +1,4 @@
-"""One agent's view of the mesh: what it asks, the tasks that it holds, and what it is told."""
+"""Sessions: one agent's operations, claimed tasks and event streams."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ from mesh.operations.specs import OPERATIONS
 if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
-#: Operations after which a task is nobody's business here any more.
+#: Operations that end this session's claim on a task.
 _ENDINGS: Final = frozenset({"ask", "done", "fail", "release"})
-#: Events after which there may be work, or a task may be lost.
+#: Events that may make work available or end a claim.
 _EVENTS: Final = ("node.created", "node.updated", "node.moved", "node.archived")
 _STEPS: Final = ("task.claimed", "task.released", "task.completed", "task.failed")
-#: How long is waited before events are asked for again.
+#: The delay before resubscribing to events.
 _AGAIN_S: Final = 1.0
 _numbers: Final = count(1)
 
 
 @frozen
 class Caller:
-    """Who asks: a session that somebody has named, or one that ends with this process."""
+    """The caller's identity: a named session, or an anonymous one that ends with this process."""
 
     named: str
     found: str
@@ -46,7 +46,7 @@ class Caller:
 
     @classmethod
     def of(cls, session: str) -> Caller:
-        """The caller called *session*; without a name each is somebody of its own."""
+        """Return the caller named *session*, or a new anonymous caller if the name is empty."""
         here = look(os.getpid())
         if session or here is None:
             return cls(session, "", "")
@@ -54,7 +54,7 @@ class Caller:
         return cls("", name, here.process.text())
 
     def arguments(self, operation: str, given: dict[str, Any]) -> dict[str, Any]:
-        """What is *given*, and who asks."""
+        """Return the arguments *given*, with the caller's identity added."""
         row = OPERATIONS.get(operation)
         found = {name: value for name, value in given.items() if value is not None}
         if self.named:
@@ -67,18 +67,18 @@ class Caller:
 
 
 class Session(OtherWords):
-    """The methods that need more than one question, over whatever door."""
+    """The methods that take more than one operation, independent of the transport."""
 
     desk: Desk
     caller: Caller
 
     @abstractmethod
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
-        """Do one operation."""
+        """Perform one operation."""
 
     @abstractmethod
     async def follow(self, arguments: dict[str, Any]) -> Stream:
-        """Begin the operation `watch`."""
+        """Start the `watch` operation."""
 
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         given = self.caller.arguments(operation, arguments)
@@ -95,26 +95,26 @@ class Session(OtherWords):
         cursor: int | str | Path | None = None,
     ) -> Events:
         """
-        What happens, as it happens.
+        Iterate over events as they happen.
 
         Args:
-            under: Only what happens there and below.
-            types: Only of these types: `task.failed`, …
-            cursor: Go on after this event; or a file in which the program's place is kept.
+            under: Only events in this subtree.
+            types: Only events of these types, such as `task.failed`.
+            cursor: The event after which to resume, or a file in which to persist the position.
         """
         mark = Mark(cursor)
         late = _Late(self, name_of(under), [*types], mark)
         return Events(late, mark, self.desk.left.append)
 
     async def claim(self, node: Named) -> Task:
-        """Take a task. Raises Conflict if it is held, Precondition if it is not ready."""
+        """Claim a task. Raises Conflict if it is claimed, or Precondition if it is not ready."""
         self.desk.has_claimed = True
         return Task(await self.ask("claim", node=name_of(node)), self)
 
     async def claim_best(self, **chosen: Any) -> dict[str, Any] | None:
-        """Take the most urgent task that is to be had."""
+        """Claim the most urgent available task, if there is one."""
         self.desk.has_claimed = True
-        # Two loops of one session would else take the same.
+        # Without the lock, two loops in one session could claim the same task.
         async with self.desk.choosing:
             found: dict[str, Any] | None = await self.ask("ready", claim=True, **chosen)
         return found
@@ -127,32 +127,34 @@ class Session(OtherWords):
         until_empty: bool = False,
     ) -> Work:
         """
-        Tasks one after the other, the most urgent first; waits while there are none.
+        Claim and yield tasks, most urgent first, waiting whenever none is ready.
 
         Args:
-            under: Only from below this.
-            skills: Only what asks for no others.
-            until_empty: End when nothing is ready, claimed or put off.
+            under: Only tasks in this subtree.
+            skills: Only tasks that require no skills beyond these.
+            until_empty: Stop when no task is ready, claimed or deferred.
         """
         return Work(self, under=under, skills=skills, until_empty=until_empty)
 
     async def wait_synced(self, timeout_s: float = 30.0) -> None:
-        """Return when all connected peers hold the same. Raises Unavailable if they do not."""
+        """Wait until all connected peers are in sync. Raises Unavailable after the timeout."""
         found = await self.ask("sync", wait=True, timeout=timeout_s)
         if found["in_sync"]:
             return
         late = [peer["name"] or peer["node"][:8] for peer in found["peers"] if not peer["in_sync"]]
         about = f"not in sync with {', '.join(late)}" if late else "no peer is connected"
-        raise Unavailable(f"{about} after {timeout_s:g} s", hint="it goes on in the background")
+        raise Unavailable(
+            f"{about} after {timeout_s:g} s", hint="syncing continues in the background"
+        )
 
     def agent(self, session: str = "") -> Agent:
-        """Another agent over the same door; without a name one that ends with this program."""
+        """Return another agent on this connection; an unnamed one ends with this program."""
         other = Agent(self, session)
         self.desk.others.add(other)
         return other
 
     async def leave(self) -> None:
-        """The program is done: what agents hold that nobody has named is free now."""
+        """Release the claims of anonymous agents, because the program is finished."""
         for other in list(self.desk.others):
             await other.leave()
         self.desk.left += self.desk.streams
@@ -169,7 +171,7 @@ class Session(OtherWords):
 
 
 class Agent(Session):
-    """One of several that share a node or a connection."""
+    """One of several agents that share a node or a connection."""
 
     def __init__(self, door: Session, session: str) -> None:
         self._door = door
@@ -185,7 +187,7 @@ class Agent(Session):
 
 @define(eq=False)
 class _Late:
-    """A stream that begins when its first event is asked for."""
+    """An event stream that starts when its first event is requested."""
 
     session: Session
     under: str | None
@@ -210,15 +212,15 @@ class _Late:
 @define(eq=False)
 class Desk:
     """
-    What a session has under way in this program.
+    The in-process state of a session.
 
     Attributes:
-        choosing: Held while a task is looked for.
-        running: By its id each task whose block is entered.
-        has_claimed: Whether there may be something to give back.
-        others: Agents that came of it.
-        streams: Events that somebody follows.
-        left: Those that nobody has any more; they are closed when there is time.
+        choosing: The lock that is held while choosing a task.
+        running: The tasks whose blocks are active, by id.
+        has_claimed: Whether there may be claims to release.
+        others: The agents created from this session.
+        streams: The open event streams.
+        left: Abandoned streams, to be closed at the next opportunity.
     """
 
     session: Session
@@ -233,15 +235,15 @@ class Desk:
     _is_listening: bool = False
 
     def news(self) -> anyio.Event:
-        """Set when something has changed that may be work."""
+        """An event that is set by the next change that may make work available."""
         self._listen()
         return self._news
 
     def begin(self, task: Held) -> None:
-        """Cancel the block of *task* when that is lost."""
+        """Watch *task*, and cancel its block if the claim is lost."""
         self._listen()
         self.running[task.id] = task
-        # It may have been lost before anybody listened.
+        # The claim may have been lost before the subscription started.
         self.group.start_soon(self._doubt, task)
 
     def end(self, task: Held) -> None:
@@ -249,7 +251,7 @@ class Desk:
 
     @contextmanager
     def ending(self, node: str) -> Iterator[None]:
-        """Within the block of a task its own end is no loss."""
+        """Keep the session's own ending of a task from being treated as a lost claim."""
         task = self.running.get(node)
         if task is not None:
             task.is_ended = True
@@ -261,7 +263,7 @@ class Desk:
             raise
 
     async def sweep(self) -> None:
-        """Close what nobody follows any more."""
+        """Close abandoned event streams."""
         while self.left:
             await self.left.pop().aclose()
 
@@ -283,19 +285,19 @@ class Desk:
             await anyio.sleep(_AGAIN_S)
 
     async def _doubt(self, task: Held) -> None:
-        """Look whether *task* is held still."""
+        """Check whether this session still holds *task*."""
         try:
             await self.session.ask("renew", node=task.id)
         except (Conflict, NotFound):
             if not task.is_ended and self.running.get(task.id) is task:
                 task.lose()
         except MeshError:
-            return  # Nobody has said that it is lost.
+            return  # There is no evidence that the claim is lost.
 
 
 class Opened(Session):
-    """A session over whatever `connect` was given."""
+    """A session on the target that was passed to `connect`."""
 
     @abstractmethod
     async def greet(self) -> None:
-        """Raise Precondition if nobody is there."""
+        """Raise Precondition if the target is unavailable."""

@@ -18,15 +18,15 @@ Fields: TypeAlias = Mapping[str, Any]
 
 
 class Verbs:
-    """What can be asked of a mesh. Errors are those of `mesh.core.errors`."""
+    """The operations of a mesh. They raise the errors of `mesh.core.errors`."""
 
     @abstractmethod
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         """
-        Do any operation of docs/reference/cli.md, and return its data.
+        Perform any operation of docs/reference/cli.md, and return its data.
 
-        *operation* is called as its command, with `_` between two words; the arguments as its
-        options and places. None is the same as left out.
+        *operation* is the command's name with `_` between words. The keyword arguments are named
+        after its options and positional arguments; passing None is the same as omitting one.
         """
 
     # -- Worknodes ------------------------------------------------------------------------------
@@ -43,7 +43,7 @@ class Verbs:
         after: Iterable[Named] = (),
         key: str | None = None,
     ) -> Worknode:
-        """Make a Worknode. One with the same *key* and parent is found, and left as it is."""
+        """Create a Worknode. If the parent has one with the same *key*, return it unchanged."""
         found = await self.ask(
             "create",
             title=title,
@@ -58,7 +58,7 @@ class Verbs:
         return Worknode(found)
 
     async def show(self, node: Named) -> Worknode:
-        """A Worknode as it is now; of a task also who holds it, and what it waits for."""
+        """Return a Worknode; for a task, this includes its claim and dependencies."""
         return Worknode(await self.ask("show", node=name_of(node)))
 
     async def list(
@@ -72,7 +72,7 @@ class Verbs:
         past: Named | None = None,
         limit: int | None = None,
     ) -> Worknodes:
-        """Worknodes in the order of the tree; after the last of an answer go on with *past*."""
+        """List Worknodes in tree order. For the next page, pass the last one as *past*."""
         found = await self.ask(
             "list",
             under=name_of(under),
@@ -96,10 +96,11 @@ class Verbs:
         expect: Fields | None = None,
     ) -> Worknode:
         """
-        Set fields (None unsets one), add to and remove from sets, where a list is several members.
+        Set fields, and add or remove set members.
 
-        With *local* it is coalesced with later ones before it spreads. With *expect* it is done
-        only if the field holds that, else Conflict is raised: of one about which voters decide.
+        None unsets a field; in *add* and *remove*, a list means several members. With *local*, the
+        write is coalesced with later ones before it replicates. With *expect*, a field that voters
+        decide is changed only if it has that value; otherwise Conflict is raised.
         """
         found = await self.ask(
             "update",
@@ -113,15 +114,15 @@ class Verbs:
         return Worknode(found)
 
     async def move(self, node: Named, *, under: Named) -> Worknode:
-        """Put a Worknode, and all below it, under another."""
+        """Move a Worknode and its subtree to another parent."""
         return Worknode(await self.ask("move", node=name_of(node), under=name_of(under)))
 
     async def archive(self, node: Named) -> Worknode:
-        """Take a Worknode out of the tree; it is kept."""
+        """Archive a Worknode: remove it from the tree but keep its data."""
         return Worknode(await self.ask("archive", node=name_of(node)))
 
     async def history(self, node: Named, *, limit: int | None = None) -> Documents:
-        """Everything that was written to a Worknode, the last entries."""
+        """Return the most recent writes to a Worknode."""
         found: Documents = await self.ask("history", node=name_of(node), limit=limit)
         return found
 
@@ -134,26 +135,26 @@ class Verbs:
         skills: Iterable[str] | None = None,
         limit: int | None = None,
     ) -> Worknodes:
-        """What can be started now, the most urgent first."""
+        """List the tasks that can be started now, most urgent first."""
         found = await self.ask("ready", under=name_of(under), skills=joined(skills), limit=limit)
         return [Worknode(one) for one in found]
 
     async def progress(self, node: Named, percent: int, note: str | None = None) -> Worknode:
-        """Say how far a task is. Raises Conflict if the claim on it is over."""
+        """Record a task's progress. Raises Conflict if the claim has ended."""
         return Worknode(await self.ask("progress", node=name_of(node), percent=percent, note=note))
 
     async def done(self, node: Named, *, result: str | None = None) -> Worknode:
-        """Finish a task; a free one is claimed and finished in one."""
+        """Finish a task. An unclaimed task is claimed and finished in one step."""
         return Worknode(await self.ask("done", node=name_of(node), result=result))
 
     async def fail(self, node: Named, *, reason: str | None = None) -> Worknode:
-        """Say that a task could not be done; `known` has what solved such an error before."""
+        """Report that a task failed; the result's `known` lists fixes for similar errors."""
         return Worknode(await self.ask("fail", node=name_of(node), reason=reason))
 
     async def release(
         self, node: Named, *, later: str | None = None, note: str | None = None
     ) -> Worknode:
-        """Give a task back; it is offered again at once, or *later*: `5m`, `2h`."""
+        """Release a claim. The task is offered again at once, or after *later*: `5m`, `2h`."""
         return Worknode(await self.ask("release", node=name_of(node), later=later, note=note))
 
     async def ask_question(self, node: Named, text: str) -> Worknode:
@@ -165,14 +166,14 @@ class Verbs:
         return Worknode(await self.ask("answer", node=name_of(node), text=text))
 
     async def agents(self) -> Documents:
-        """Who works on what."""
+        """List the agents and the tasks that they are working on."""
         found: Documents = await self.ask("agents")
         return found
 
     async def backlog(
         self, *, under: Named | None = None, skills: Iterable[str] | None = None
     ) -> dict[str, int]:
-        """How much there is to do: `ready, claimed, later, waiting, stuck`."""
+        """Count the open tasks: `ready`, `claimed`, `later`, `waiting` and `stuck`."""
         found: dict[str, int] = await self.ask(
             "backlog", under=name_of(under), skills=joined(skills)
         )
@@ -221,7 +222,7 @@ def _absolute(path: str | Path) -> str:
 
 
 class OtherWords(Verbs):
-    """Second names for the same, as programs have them that were written for other libraries."""
+    """Aliases for programs that were written for other libraries."""
 
     async def create_agent(
         self,
@@ -231,7 +232,7 @@ class OtherWords(Verbs):
         role: str | None = None,
         model: str | None = None,
     ) -> Worknode:
-        """Say what the agent with the session *name* is; `connect(session=name)` works as it."""
+        """Register the agent of the session *name*; `connect(session=name)` acts as it."""
         found = await self.ask(
             "agent_register", session=name, capabilities=[*capabilities], role=role, model=model
         )
@@ -244,7 +245,7 @@ class OtherWords(Verbs):
         status: str | None = None,
         under: Named | None = None,
     ) -> Worknodes:
-        """Tasks of this status that somebody holds or is assigned to."""
+        """List the tasks with this status that an agent has claimed or is assigned to."""
         found = await self.list(kind="task", status=status, under=under)
         if assigned_to is None:
             return found
@@ -253,20 +254,20 @@ class OtherWords(Verbs):
     async def create_document(
         self, title: str, content: str = "", *, under: Named | None = None
     ) -> Worknode:
-        """Keep a text where others find it."""
+        """Store a document that other members can find."""
         return await self.create(title, kind="document", under=under, set={"body": content})
 
     async def add_child(self, parent: Named, child: Named) -> Worknode:
-        """Put *child* under *parent*."""
+        """Move *child* under *parent*."""
         return await self.move(child, under=parent)
 
     async def set_status(self, node: Named, status: str) -> Worknode:
-        """Say by hand what has become of something: `completed`, `blocked`, `pending`."""
+        """Set a Worknode's status directly, such as `completed`, `blocked` or `pending`."""
         return await self.update(node, set={"status": status})
 
     async def emit_event(
         self, event_type: str, data: Any = None, *, about: Named | None = None
     ) -> Worknode:
-        """Tell everybody who follows that something has happened; *data* is any JSON."""
+        """Emit a custom event to all subscribers; *data* is any JSON value."""
         found = await self.ask("emit", type=event_type, data=json.dumps(data), about=name_of(about))
         return Worknode(found)

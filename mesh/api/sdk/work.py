@@ -1,7 +1,7 @@
 """
-Tasks one after the other, each as a block: leaving it completes the task, an exception fails it.
+The work loop, in which leaving a task's block completes it and an exception fails it.
 
-Classes and not generators: trio forbids to yield within a scope that somebody else may close.
+These are classes rather than generators, because trio forbids yielding inside a cancel scope.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from mesh.core.errors import Conflict, MeshError, Precondition, Unknown, UsageEr
 if TYPE_CHECKING:
     from mesh.api.sdk.session import Session
 
-#: Without an event it is looked again so often: a retry is due, or somebody has fallen silent.
+#: The polling interval without events, which notices due retries and expired leases.
 LOOK_S: Final = 5.0
-#: Not all programs at once: those that hear of a claim in time spare theirs.
+#: Random delay before claiming, so that programs that see another's claim can skip theirs.
 _SPREAD_S: Final = 0.1
-#: What a program that is being stopped may take to give a task back.
+#: How long a program that is being stopped may take to release its task.
 GIVE_BACK_S: Final = 5.0
 #: The least time between two best-effort progress reports; nodes gossip them no more often.
 REPORT_S: Final = 1.0
@@ -37,7 +37,7 @@ _log: Final = logging.getLogger("mesh")
 
 
 class Snooze(Exception):
-    """Raised within a task's block: offer the task again after *seconds*, with a *note*."""
+    """Raise this in a task's block to offer the task again after *seconds*, with a *note*."""
 
     def __init__(self, seconds: float = 300, note: str | None = None) -> None:
         super().__init__(f"later, in {seconds:g} s")
@@ -46,28 +46,28 @@ class Snooze(Exception):
 
 
 class Held(Worknode):
-    """A task that is held, and what becomes of it."""
+    """A claimed task and its outcome."""
 
     __slots__ = ("is_ended", "is_lost", "reported_s", "result", "session")
 
     def __init__(self, found: dict[str, Any], session: Session) -> None:
         super().__init__(found)
         self.session = session
-        #: A text, or whatever can be written as JSON.
+        #: A string, or any JSON-serializable value.
         self.result: Any = None
-        #: Whether somebody has said within the block what became of it.
+        #: Whether the block has already reported the outcome itself.
         self.is_ended = False
         self.is_lost = False
         self.reported_s = -math.inf
 
     @property
     def attempt(self) -> int:
-        """The how manieth attempt at this task it is."""
+        """The number of this attempt at the task."""
         return int(self["claim"]["attempt"])
 
     @property
     def token(self) -> str:
-        """For resources outside: they refuse whoever brings a lesser one than they have seen."""
+        """The fencing token. External systems should reject one lower than they have seen."""
         return str(self["claim"]["token"])
 
     def is_report_due(self, percent: int) -> bool:
@@ -90,11 +90,11 @@ class Held(Worknode):
             _log.debug("progress of task %s was not reported: %s", self.short, error)
 
     def lose(self) -> None:
-        """Take note that it is nobody's business here any more."""
+        """Mark the claim as lost."""
         self.is_lost = True
 
     async def settle(self, error: BaseException | None) -> bool:
-        """Say what became of it, as its block was left; whether *error* is dealt with by that."""
+        """Report the outcome when the block ends, and return whether *error* was handled."""
         if self.is_ended:
             return error is None
         if error is None:
@@ -115,12 +115,12 @@ class Held(Worknode):
         except UsageError as error:
             await self._fail(error.message)
         except Unknown:
-            # It is refused if it had happened.
+            # The retry is refused if the first call took effect.
             with suppress(Conflict, Precondition):
                 await self.session.done(self, result=result)
 
     async def _explain(self, error: Exception) -> None:
-        """Put it off, or say why it failed."""
+        """Defer the task after a `Snooze`, or fail it with *error* as the reason."""
         snooze = _find_snooze(error)
         try:
             if snooze is not None:
@@ -130,7 +130,7 @@ class Held(Worknode):
             _log.error("task %s failed: %s", self.short, self.title, exc_info=error)
             await self._fail(f"{type(error).__name__}: {error}")
         except Conflict:
-            # Whoever has it now says what becomes of it.
+            # The task's new holder reports its outcome.
             self.is_lost = True
 
     async def _fail(self, reason: str) -> None:
@@ -141,19 +141,20 @@ class Held(Worknode):
             try:
                 await self.session.release(self)
             except MeshError as error:
-                _log.warning("task %s was not given back: %s", self.short, error)
+                _log.warning("task %s was not released: %s", self.short, error)
 
 
 class Task(Held):
     """
-    A task that is held, and a block in which to work on it.
+    A claimed task, used as an asynchronous context manager.
 
         async with task:
             task.result = await build(task.title)
 
-    Leaving the block completes the task with `result`. An exception fails it, is logged and goes no
-    further; `Snooze` puts it off. When the task is lost, because a person has freed it or somebody
-    else was offered it, the block is cancelled. If the block itself is, the task is given back.
+    Leaving the block completes the task with `result`. An exception fails the task, and is logged
+    and suppressed; `Snooze` defers it instead. If the claim is lost, because a person released it
+    or another agent took it over, the block is cancelled. If the block is cancelled from outside,
+    the claim is released.
     """
 
     __slots__ = ("_scope",)
@@ -161,7 +162,7 @@ class Task(Held):
     _scope: anyio.CancelScope
 
     async def progress(self, percent: int, note: str | None = None) -> None:
-        """Say how far it is. Raises Conflict if the task is lost."""
+        """Record the task's progress. Raises Conflict if the claim is lost."""
         await self.session.progress(self, percent, note)
 
     async def report(self, percent: int) -> None:
@@ -197,14 +198,14 @@ class Task(Held):
 
 
 def _find_snooze(error: BaseException) -> Snooze | None:
-    """A snooze may come out of a nursery, in a group."""
+    """Return the `Snooze` in *error*, which a nursery may have wrapped in an exception group."""
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(_find_snooze, error.exceptions)), None)
     return error if isinstance(error, Snooze) else None
 
 
 class Work:
-    """An asynchronous iterator of tasks, each of which is claimed when it is handed out."""
+    """An asynchronous iterator that claims each task before yielding it."""
 
     def __init__(
         self,
@@ -228,7 +229,7 @@ class Work:
         return Task(found, self._session)
 
     async def take(self) -> dict[str, Any] | None:
-        """Claim the next; None when there will be none."""
+        """Wait for the next task and claim it; return None if there will be no more."""
         session = self._session
         while True:
             news = session.desk.news()

@@ -1,12 +1,12 @@
 """
-Operations without HTTP: a request is one line of JSON, and so is its answer.
+The JSON Lines protocol, in which each request and each response is one line.
 
     {"op": "show", "arguments": {"node": "/"}}
     {"schema_version": 1, "data": …, "version": …}
 
-With `"tell": true` what the operation tells on its way comes before, as lines {"told": …}. An error
-carries its `status`, as in HTTP. Requests on one connection are answered one after the other. HTTP
-costs several times what most operations do.
+With `"tell": true`, streamed items precede the response as {"told": …} lines. An error carries its
+HTTP `status`. Requests on one connection are answered in order. This protocol exists because HTTP
+costs several times as much as most operations.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ from mesh.operations.spec import Operation
 from mesh.operations.version import VERSION
 
 _READ_BYTES: Final = 64 * 1024
-#: What stands around the arguments.
+#: The allowance for the rest of a request besides its arguments.
 _FRAME_BYTES: Final = 1024
-#: A line of more than a megabyte names its operation first, since few may be so long.
+#: A line over a megabyte must start with its operation, since few operations allow that size.
 _NAMED: Final = re.compile(rb'\s*\{\s*"op"\s*:\s*"(\w{1,64})"')
 
 
 class _Hopeless(Exception):
-    """Where the next request would begin is not known: this is the last answer."""
+    """The start of the next request cannot be found, so the connection ends after this error."""
 
     def __init__(self, error: MeshError) -> None:
         self.error = error
@@ -49,16 +49,16 @@ class _Hopeless(Exception):
 
 @define(eq=False)
 class Lines:
-    """One connection; *read* is what has come of it already."""
+    """One connection; *read* holds the bytes already received."""
 
     calls: Calls
     stream: trio.SocketStream
     read: bytearray
-    #: Nothing is under way: at a stop it need not be waited for.
+    #: Whether no call is in progress, so that shutdown need not wait for it.
     is_idle: bool = field(default=True, init=False)
 
     async def serve(self) -> None:
-        """Answer one request after the other until the caller hangs up, or the node stops."""
+        """Answer requests in order until the caller disconnects or the node stops."""
         while not self.calls.stop.is_set():
             with ExitStack() as places:
                 try:
@@ -115,7 +115,7 @@ class Lines:
             await self._send(*found)
 
     async def _line(self, places: ExitStack) -> bytes | None:
-        """The next line; None when the caller has hung up. A long one takes its place first."""
+        """Return the next line, or None at end of input. A long line first reserves a slot."""
         if not self.read and not await self._more():
             return None
         looked, bytes_max = 0, LARGE_BYTES
@@ -147,7 +147,7 @@ class Lines:
         return operation.bytes_max
 
     async def _more(self) -> bool:
-        """Whether there was more to read."""
+        """Read more data, and return False at end of input."""
         data = await self.stream.receive_some(_READ_BYTES)
         self.read += data
         return bool(data)

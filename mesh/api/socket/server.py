@@ -1,11 +1,10 @@
 """
-The node's socket, which only its owner can open, and the two ways of speaking there.
+The node's Unix socket, which only its owner can open, and its two protocols.
 
-The first byte tells them apart: a line of JSON begins with a brace, HTTP with a letter. The HTTP
-server takes no connection that another has accepted, so it has a socket of its own behind this one.
-It takes a fifth of a start to load, so a start does not wait for it.
-
-Both are bound here, under the home's lock, so that their mode and place are ours.
+The first byte selects the protocol: a brace for JSON Lines, a letter for HTTP. The HTTP server
+cannot adopt an accepted connection, so it listens on a second socket behind this one. Importing it
+would take a fifth of the startup time, so startup does not wait for it. Both sockets are bound
+here, under the home's lock, so that this module controls their path and mode.
 """
 
 from __future__ import annotations
@@ -32,8 +31,8 @@ from mesh.node.node import Node
 from mesh.operations.dispatch import OPERATIONS, handler_of
 from mesh.storage.home import Home
 
-#: What no call has needed until so long after the start is loaded then, and not when the first one
-#: comes: an upgrade may have put other files there by that time. A guess.
+#: Modules that no call has needed are imported this long after startup, because an upgrade may
+#: replace their files before the first call does. An estimate.
 LOAD_S: Final = 60.0
 #: Connections that may wait to be accepted. Workers all reconnect at once after a restart.
 _BACKLOG: Final = 1_024
@@ -42,9 +41,9 @@ _BACKLOG: Final = 1_024
 @contextmanager
 def bind_socket(home: Home) -> Iterator[socket.socket]:
     """
-    The home's socket, 0600, bound by us; removed when the block ends.
+    Bind the home's socket with mode 0600, and remove it when the block ends.
 
-    Only the holder of the home's lock may do this. Raises StorageError if it cannot be made.
+    The caller must hold the home's lock. Raises StorageError if the socket cannot be created.
     """
     with _bound(home.prepare_socket_folder()) as listener:
         yield listener
@@ -55,8 +54,8 @@ def _bound(path: Path) -> Iterator[socket.socket]:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     made = None
     try:
-        # The mode is right from the first moment, not from a later chmod on. The umask is the
-        # whole process's; nothing else makes files at this point of the start.
+        # Use the umask rather than chmod, so that the mode is never too open. It is process-wide,
+        # but nothing else creates files at this point of startup.
         before = os.umask(0o177)
         try:
             listener.bind(str(path))
@@ -67,7 +66,7 @@ def _bound(path: Path) -> Iterator[socket.socket]:
         yield listener
     finally:
         listener.close()
-        # Where the home was replaced, the name is another node's by now.
+        # If the home was replaced, the path now belongs to another node.
         with suppress(OSError):
             if made is not None and os.path.samestat(path.lstat(), made):
                 path.unlink()
@@ -79,7 +78,7 @@ async def serve(
     stop: trio.Event,
     web: Sequence[trio.SocketListener] = (),
 ) -> None:
-    """Answer until *stop* is set; the operation `down` sets it. By TCP as well, at *web*."""
+    """Serve calls, also over TCP at *web*, until *stop* is set, for example by `down`."""
     place = Path(listener.getsockname())
     behind, beyond = place.with_suffix(".http"), place.with_suffix(".web")
     behind.unlink(missing_ok=True)
@@ -92,7 +91,7 @@ async def serve(
             async with trio.open_nursery() as accepting:
                 entrance = Entrance(calls, beyond, accepting, connections)
                 calls.web = entrance.open_page
-                # What cannot be loaded, since an upgrade has taken it away, does not end the node.
+                # An import that fails because an upgrade removed the module does not stop the node.
                 later: dict[str, Callable[[], Awaitable[None]]] = {
                     "operations": _load_operations,
                     "http": partial(_serve_http, connections, calls, http),
@@ -119,7 +118,7 @@ async def _load_operations() -> None:
 async def _serve_http(
     connections: trio.Nursery, calls: Calls, at: socket.socket, *how: Any
 ) -> None:
-    """Have the HTTP server take connections once there is one, or soon after the start."""
+    """Start the HTTP server at the first HTTP connection, or soon after startup."""
     with trio.move_on_after(LOAD_S):
         await trio.lowlevel.wait_readable(at)
     server = await trio.to_thread.run_sync(import_module, "mesh.api.http.app")
@@ -133,7 +132,7 @@ class _Door:
     _open: dict[Lines, trio.CancelScope] = field(factory=dict)
 
     async def open(self, stream: trio.SocketStream) -> None:
-        """Serve one connection, in the way that it begins."""
+        """Serve one connection with the protocol that its first byte selects."""
         try:
             async with stream:
                 if first := await stream.receive_some(READ_BYTES):
@@ -142,7 +141,7 @@ class _Door:
                     else:
                         await relay(stream, first, self.behind)
         except (OSError, trio.BrokenResourceError):
-            # Whoever called has gone, or the node is on its way down.
+            # The caller has disconnected, or the node is shutting down.
             return
         except Exception as error:  # noqa: BLE001 - one connection's mistake is not the node's end
             fields = (("operation", "?"), ("error", f"{type(error).__name__}: {error}"))
@@ -157,7 +156,7 @@ class _Door:
                 del self._open[lines]
 
     def close_idle(self) -> None:
-        """Hang up on those to whom no answer is due."""
+        """Close the connections that have no call in progress."""
         for lines, scope in self._open.items():
             if lines.is_idle:
                 scope.cancel()

@@ -1,4 +1,4 @@
-"""Writing fields, each at its level: at once, with later ones, or when voters have agreed."""
+"""Field writes by consistency level: immediate, buffered, or after a majority of voters agrees."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Expected = Sequence[tuple[str, Json]]
 
 @frozen
 class _Levelled:
-    """A write, what was said of its field, and how it is written now."""
+    """A write with its field's configured level and the level that applies now."""
 
     write: Write
     level: Level | None
@@ -52,25 +52,25 @@ async def submit(
     context: Context, writes: Sequence[Write], *, expect: Expected = (), local: bool = False
 ) -> None:
     """
-    Make the *writes* of one update.
+    Apply the *writes* of one update.
 
     With *local*, fields that need no vote are replicated with a later batch.
 
     Raises:
-        Conflict: Somebody else has changed a field about which voters decide; nothing is written.
-        Unavailable: No majority of them can be asked.
-        Unknown: None has answered, and they may still let it through.
+        Conflict: A field that voters decide was changed concurrently; nothing is written.
+        Unavailable: No majority of the voters is reachable.
+        Unknown: The voters did not respond in time, and may still accept the write.
     """
     every = [_Levelled.of(context, write) for write in writes]
     decided = [one for one in every if one.now == "consensus"]
     if expect and len(decided) != 1:
         raise UsageError(
-            "--if is for one field about which voters decide", hint="see `mesh levels list`"
+            "--if needs exactly one field that voters decide", hint="see `mesh levels list`"
         )
     if len(decided) > 1:
         names = ", ".join(one.write.name for one in decided if isinstance(one.write, SetRegister))
         raise UsageError(f"voters decide about {names}", hint="change one of them at a time")
-    # Who goes away in the middle shall not keep from others what was decided; it takes a second.
+    # A caller that disconnects must not keep a decision from being published; this is brief.
     with trio.CancelScope(shield=bool(decided)):
         await _write(context, expect, every, local=local)
 
@@ -87,10 +87,10 @@ async def _write(
             made.append(write)
             if level is not None and level.name == "auto" and isinstance(write, SetRegister):
                 made.append(counted(context.node.replica.store, write.node, write.name))
-    # Beside what is signed or counted there is more than can wait here.
+    # A signed decision or a contention count comes with writes that cannot be buffered.
     can_wait = not any(one.level is not None and one.level.name in DECIDED for one in every)
     is_local = can_wait and (local or all(one.now == "local" for one in every))
-    # Somebody may have written down what was decided here.
+    # Another node may already have recorded this decision.
     if made:
         versions = [] if is_local else _text_versions(context, every)
         await context.submit([*made, *versions], level=LOCAL if is_local else EVENTUAL)
@@ -111,14 +111,14 @@ def _text_versions(context: Context, every: Sequence[_Levelled]) -> list[Write]:
 async def _decide(
     context: Context, expect: Expected, write: SetRegister, level: Level
 ) -> list[Write]:
-    """Have the voters let *write* through; what is to be written then."""
+    """Ask the voters to accept *write*, and return the writes that record their decision."""
     store, is_auto = context.node.replica.store, level.name == "auto"
     try:
         found = await _ask(context, expect, write, level)
     except (Unavailable, Unknown):
         if not is_auto or expect:
             raise
-        # Nobody can be asked any more: it falls to the usual level.
+        # No voter can be asked any more, so fall back to the default level.
         return [write, counted(store, write.node, write.name)]
     store = context.node.replica.store
     stands = published(store, write.node, level, found.decision)
@@ -127,7 +127,7 @@ async def _decide(
     decision = Decision.decode(found.decision)
     is_as_wanted = decision.value == write.value and not expect
     if not found.by or is_as_wanted:
-        # Also when somebody else wanted the same, or this node itself, and heard no answer then.
+        # This includes the same value from another member, or from our own unanswered request.
         return stands
     if stands:
         await context.submit(stands)
@@ -136,20 +136,20 @@ async def _decide(
     short = short_id(context.node.replica, write.node)
     raise Conflict(
         f"{who} was first: {write.name} is {now} now",
-        hint=f"look at it, and say again what you want: mesh show {short}",
+        hint=f"check the current value, then retry: mesh show {short}",
     )
 
 
 async def _ask(context: Context, expect: Expected, write: SetRegister, level: Level) -> Stands:
     store, group, value = context.node.replica.store, level.voters, encode(write.value)
     if group is None:
-        raise Precondition(f"nobody decides about {write.name}", hint="mesh levels set")
+        raise Precondition(f"no voters are set for {write.name}", hint="mesh levels set")
     if len(value) > VALUE_BYTES_MAX:
         raise UsageError(
-            f"{write.name}: a value of {len(value)} bytes; voters decide about {VALUE_BYTES_MAX}",
+            f"{write.name}: {len(value)} bytes exceed the voters' limit of {VALUE_BYTES_MAX}",
             hint="keep a long text in another field",
         )
-    # In one step: what is compared is what was seen at that decision.
+    # Do not yield here: the condition must be checked against the state of that decision.
     _refuse_other(context, expect, write)
     after = seen(store, write.node, level, write.ns, write.name)
     found = await context.node.request(
@@ -159,17 +159,19 @@ async def _ask(context: Context, expect: Expected, write: SetRegister, level: Le
     )
     assert isinstance(found, Stands), "as DecideValue says"
     if checked(level.groups[-1], write.node, found.decision) is None:
-        # Any member can send an answer.
-        raise Unknown("an answer came that no majority has signed", hint="say it again to be sure")
+        # Any member can send a response, so trust only one that a majority has signed.
+        raise Unknown(
+            "the response is not signed by a majority", hint="repeat the update to be sure"
+        )
     return found
 
 
 def _refuse_other(context: Context, expect: Expected, write: SetRegister) -> None:
-    """What `--if` says has to be so."""
+    """Raise an error unless the `--if` conditions name this field and are true."""
     replica, door = context.node.replica, door_of(context)
     stands = to_json(look(replica, write.node).register(write.ns, write.name))
     kind = door.registry.get(kind_of(replica.store, write.node))
     for name, expected in expect:
         if field_of(kind, name).name != write.name:
-            raise UsageError(f"--if {name}: it is {write.name} that is changed")
+            raise UsageError(f"--if names {name}, but the update changes {write.name}")
         refuse_other(kind, name, expected, stands, door)

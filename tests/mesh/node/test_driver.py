@@ -230,7 +230,7 @@ async def test_requests_that_wait_are_bounded(
             for _ in range(2):
                 asking.start_soon(made.submit)
             await trio.testing.wait_all_tasks_blocked()
-            with pytest.raises(BackPressure, match="2 requests wait already"):
+            with pytest.raises(BackPressure, match="2 requests are already waiting"):
                 await made.submit()
             await nursery.start(made.driver.run)
         assert await made.submit() == 3

@@ -63,7 +63,7 @@ async def test_who_is_lent_the_state_works_and_the_log_comes_behind(
             await agree(alpha, beta)
             with pytest.raises(NotHereYet, match="new member"):
                 beta.replica.held.touching(some_task(beta))
-            with pytest.raises(NotHereYet, match="would lack it"):
+            with pytest.raises(NotHereYet, match="would be incomplete"):
                 back_up(beta.home, tmp_path / "copy", wall_ms())
             assert not (tmp_path / "copy").exists()
             assert beta.status()["lent_by"] == alpha.node_key.hex()

@@ -98,7 +98,7 @@ async def test_who_stands_between_shows_each_another_code() -> None:
 
 
 async def _denied(newcomer: Newcomer, listeners: list[trio.SocketListener]) -> None:
-    with pytest.raises(Denied, match="not agreed on"):
+    with pytest.raises(Denied, match="not confirmed"):
         await newcomer.ticket(listeners)
 
 

@@ -1,1 +1,7 @@
-"""Tasks in one SQLite file: the interface of the mesh without a node, as a small start."""
+"""
+The SQLite backend: the SDK's task methods on a single file, without a node.
+
+It is a small way to start on one machine. Each operation is one transaction and returns the same
+documents as a node would, so a program runs unchanged after `migrate` has moved the file into a
+mesh.
+"""

@@ -1,4 +1,4 @@
-"""Moves a file of tasks into a mesh: all that is in it as items, and nobody writes it after."""
+"""Migration of a task file into a mesh, after which the file accepts no more writes."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from mesh.core.errors import Precondition
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.exported import item_of
 
-#: Of the source of the import: a file that was moved or renamed is the same one.
+#: The import's source name. It omits the path, so a moved or renamed file is the same source.
 SOURCE: Final = "SQLite"
 
 
 def leave(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
     """
-    All that is in the file, which takes no more work from then on.
+    Return the file's contents as import items, and close the file to further work.
 
     Args:
-        path: The file.
-        is_forced: Whether tasks that somebody holds are moved, too; they are free then.
-        is_dry: Only look.
+        path: The task file.
+        is_forced: Also migrate claimed tasks, which become unclaimed.
+        is_dry: Do not modify the file.
 
     Raises:
-        Precondition: Somebody works on a task.
+        Precondition: A task is claimed, and *is_forced* is false.
     """
     file = TaskFile(path, may_create=False, may_have_moved=True)
     try:
@@ -41,7 +41,7 @@ def leave(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
                 who = ", ".join(sorted({called(row["session"]) for row in held}))
                 raise Precondition(
                     f"{who:.200} has not finished {len(held)} of the tasks",
-                    hint="wait for that, or give it up: --force",
+                    hint="wait for them, or drop the claims with --force",
                 )
             if not is_dry:
                 database.execute("INSERT OR REPLACE INTO notes VALUES ('moved', ?)", (desk.now_ms,))
@@ -62,7 +62,7 @@ def _items(desk: Desk) -> Iterator[Item]:
 
 
 def _needs(desk: Desk) -> dict[str, set[str]]:
-    """What each waits for, whichever of the two says so, and nobody has waived."""
+    """Return each task's unwaived dependencies, whichever end of the link declared them."""
     links = {(row["name"], row["node"], row["other"]) for row in desk.ask("SELECT * FROM links")}
     found: dict[str, set[str]] = {}
     for name, node, other in links:
@@ -74,12 +74,12 @@ def _needs(desk: Desk) -> dict[str, set[str]]:
 
 
 def _free(row: sqlite3.Row) -> str | None:
-    """Its state; what somebody held is free."""
+    """Return the status to import; a claimed task becomes pending."""
     return "pending" if row["holder"] is not None else row["status"]
 
 
 def _results(desk: Desk, row: sqlite3.Row) -> Iterator[Item]:
-    """What the task came to, as documents below it; those that did not stand are superseded."""
+    """Yield a task's results as child documents; the losing ones are marked as superseded."""
     found = desk.ask(
         "SELECT * FROM claims WHERE node = ? AND is_delivered ORDER BY ended", row["id"]
     )

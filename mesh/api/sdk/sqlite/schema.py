@@ -1,7 +1,7 @@
 """
-The SQLite file that holds tasks where there is no mesh: its tables, and transactions on it.
+The task file's tables and transactions.
 
-Whoever can write the file may do everything: there are no keys, and nothing in it is signed.
+There are no keys or signatures: anyone who can write the file can do everything.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from mesh.core.errors import (
     Unavailable,
 )
 
-#: "mesh" in ASCII: by this a file is told from those of other programs.
+#: "mesh" in ASCII: the application id that distinguishes a task file from other databases.
 APPLICATION: Final = 0x6D657368
 FORMAT: Final = 1
-#: How long a transaction waits for those of others. A guess: a thousand agents take seconds.
+#: How long to wait for other transactions. An estimate: a thousand agents take seconds.
 BUSY_S_MAX: Final = 30.0
 
-#: `urgency` is that of tasks, and NULL of everything else. `is_open` is what others wait for.
-#: `holder` and `result` are claims: the one that holds, and the one whose result stands.
+#: `urgency` is NULL for anything but a task. Dependants wait while `is_open` is set. `holder` is
+#: the active claim, and `result` the claim whose result won.
 _TABLES: Final = """
 CREATE TABLE worknodes (
     number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, parent TEXT NOT NULL, kind TEXT NOT NULL,
@@ -66,52 +66,52 @@ CREATE VIEW waits (node, other) AS
 
 
 class TaskFile:
-    """One connection to such a file. Any thread may use it; one at a time does."""
+    """A connection to a task file. Any thread may use it; access is serialized."""
 
     def __init__(
         self, path: Path, *, may_create: bool = True, may_have_moved: bool = False
     ) -> None:
         """
-        Open it, or make it.
+        Open or create the file.
 
         Raises:
-            LocalError: There is no such folder, or the file is another program's.
+            LocalError: The folder does not exist, or the file belongs to another program.
         """
         self.path = path
         self._may_have_moved = may_have_moved
         self._lock = threading.Lock()
         if not path.exists() and not may_create:
-            raise NotFound(f"{path} does not exist", hint="name the file that has the tasks")
+            raise NotFound(f"{path} does not exist", hint="check the path of the task file")
         try:
             self.database = sqlite3.connect(
                 path, timeout=BUSY_S_MAX, isolation_level=None, check_same_thread=False
             )
         except sqlite3.Error as error:
-            raise LocalError(f"{path} cannot be opened: {error}", hint="look at its folder") from (
+            raise LocalError(f"{path} cannot be opened: {error}", hint="check its folder") from (
                 error
             )
         self.database.row_factory = sqlite3.Row
         try:
-            with _told(path):
+            with _translate_errors(path):
                 self._prepare()
         except BaseException:
             self.database.close()
             raise
 
     def _prepare(self) -> None:
-        if self._told_format() is None:
-            # Another one may have opened it a moment ago, too.
+        if self._stored_format() is None:
+            # Another process may be opening the file concurrently.
             self.database.execute("PRAGMA journal_mode = WAL")
             with self._transaction("BEGIN IMMEDIATE"):
-                if self._told_format() is None:
+                if self._stored_format() is None:
                     for statement in _TABLES.split(";"):
                         self.database.execute(statement)
                     self.database.execute(f"PRAGMA application_id = {APPLICATION}")
                     self.database.execute(f"PRAGMA user_version = {FORMAT}")
         self.database.execute("PRAGMA synchronous = FULL")
 
-    def _told_format(self) -> int | None:
-        """The format; None of an empty file. Raises Precondition where it is somebody else's."""
+    def _stored_format(self) -> int | None:
+        """Return the format version, or None if empty. Raises Precondition for a foreign file."""
         ask = self.database.execute
         application = ask("PRAGMA application_id").fetchone()[0]
         if application == APPLICATION:
@@ -124,29 +124,29 @@ class TaskFile:
         if application or ask("SELECT count(*) FROM sqlite_master").fetchone()[0]:
             raise Precondition(
                 f"{self.path} is a database of another program",
-                hint="name a new file; `mesh import` reads those of other trackers",
+                hint="use a new file; `mesh import` reads the databases of other trackers",
             )
         return None
 
     @contextmanager
     def reading(self) -> Iterator[sqlite3.Connection]:
-        """A transaction that sees one state."""
-        with self._lock, _told(self.path), self._transaction("BEGIN"):
+        """Open a read transaction with a consistent snapshot."""
+        with self._lock, _translate_errors(self.path), self._transaction("BEGIN"):
             yield self.database
 
     @contextmanager
     def writing(self) -> Iterator[sqlite3.Connection]:
-        """A transaction that no other writes beside; on disk when it is left."""
-        with self._lock, _told(self.path), self._transaction("BEGIN IMMEDIATE"):
+        """Open an exclusive write transaction, which is durable when the block ends."""
+        with self._lock, _translate_errors(self.path), self._transaction("BEGIN IMMEDIATE"):
             if not self._may_have_moved and self.noted("moved"):
                 raise Precondition(
                     f"the tasks of {self.path} have moved into a mesh",
-                    hint="work there: mesh.connect() without a file",
+                    hint="use the mesh: call mesh.connect() without a file",
                 )
             yield self.database
 
     def noted(self, name: str) -> int:
-        """When something was done to the file last, in ms; 0 if never."""
+        """Return when the maintenance step *name* last ran, in ms, or 0 if it never did."""
         row = self.database.execute("SELECT at FROM notes WHERE name = ?", (name,)).fetchone()
         return 0 if row is None else row[0]
 
@@ -156,21 +156,21 @@ class TaskFile:
         try:
             yield
         except BaseException:
-            # A disk that is full has ended it already.
+            # A full disk has already rolled the transaction back.
             if self.database.in_transaction:
                 self.database.execute("ROLLBACK")
             raise
         self.database.execute("COMMIT")
 
     def close(self) -> None:
-        """Have nothing more to do with it."""
+        """Close the connection."""
         with self._lock:
             self.database.close()
 
 
 @contextmanager
-def _told(path: Path) -> Iterator[None]:
-    """SQLite's errors as those of the mesh."""
+def _translate_errors(path: Path) -> Iterator[None]:
+    """Convert SQLite's errors to `MeshError`."""
     try:
         yield
     except MeshError:
@@ -178,14 +178,18 @@ def _told(path: Path) -> Iterator[None]:
     except sqlite3.OperationalError as error:
         if "locked" in str(error) or "busy" in str(error):
             raise Unavailable(
-                f"{path} is busy: others write all the time",
-                hint="try again; so many agents need a mesh: mesh migrate",
+                f"{path} is busy: other processes keep it locked",
+                hint="try again; for this many agents, use a mesh: mesh migrate",
             ) from error
-        raise StorageError(f"{path}: {error}", hint="look at the disk and its rights") from error
+        raise StorageError(
+            f"{path}: {error}", hint="check the disk and the file's permissions"
+        ) from error
     except sqlite3.DatabaseError as error:
         if "not a database" in str(error):
             raise StorageError(
-                f"{path} is no file of tasks",
-                hint="`mesh import` reads lists, and what other trackers export",
+                f"{path} is not a task file",
+                hint="`mesh import` reads lists and the exports of other trackers",
             ) from error
-        raise StorageError(f"{path} is damaged: {error}", hint="take a back-up") from error
+        raise StorageError(
+            f"{path} is damaged: {error}", hint="restore it from a backup"
+        ) from error

@@ -1,4 +1,4 @@
-"""The interface of the mesh on one file of tasks: no node, no keys, one machine."""
+"""A session on a task file, which needs no node or keys and is limited to one machine."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 LOOK_S: Final = 0.2
 #: Interval between checks for claims whose process has exited.
 GIVE_BACK_S: Final = 1.0
-#: Events that are read at once.
+#: Events per read.
 _EVENTS_AT_ONCE: Final = 256
 
 Handler = Callable[[Desk, dict[str, Any]], Any]
@@ -48,7 +48,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "agents": work.agents,
     "backlog": work.backlog,
 }
-#: Arguments that only a mesh can follow, by their operations.
+#: Arguments that need a mesh, by operation.
 _NOT_HERE: Final = {
     "list": (
         "mine",
@@ -73,7 +73,7 @@ _NOT_HERE: Final = {
 
 
 class OnFile(Opened):
-    """An agent at a file of tasks."""
+    """An agent's session on a task file."""
 
     def __init__(self, path: Path, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
@@ -83,7 +83,7 @@ class OnFile(Opened):
         self._looked_s = -GIVE_BACK_S
 
     async def greet(self) -> None:
-        """Open the file, or make it."""
+        """Open or create the file."""
         self._file = await to_thread.run_sync(TaskFile, self._path)
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
@@ -93,19 +93,19 @@ class OnFile(Opened):
                     f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
                 )
             raise Precondition(
-                f"a file of tasks has no {operation!r}",
-                hint=f"a mesh has: mesh migrate {self._path}",
+                f"a task file does not support {operation!r}",
+                hint=f"it needs a mesh: mesh migrate {self._path}",
             )
         given = check(OPERATIONS[operation].arguments, arguments)
         for name in _NOT_HERE.get(operation, ()):
             if given[name]:
                 raise Precondition(
-                    f"{operation} on a file of tasks takes no {name!r}",
-                    hint=f"a mesh does: mesh migrate {self._path}",
+                    f"{operation} on a task file does not support {name!r}",
+                    hint=f"it needs a mesh: mesh migrate {self._path}",
                 )
         if isinstance(given.get("node"), tuple):
-            raise UsageError("node is a list", hint="name one at a time")
-        # Not abandoned when it is cancelled: what is written is written.
+            raise UsageError("node is a list", hint="pass one at a time")
+        # Cancellation waits for the thread, because its write cannot be undone.
         return await to_thread.run_sync(self._perform, operation, given)
 
     def _perform(self, operation: str, given: dict[str, Any]) -> Any:
@@ -115,7 +115,7 @@ class OnFile(Opened):
             return HANDLERS[operation](Desk.of(database, given, self._path.stem), given)
 
     def _free_the_dead(self, given: dict[str, Any]) -> None:
-        """Look for processes that have ended, if nobody has done so lately."""
+        """Release the claims of exited processes, unless that was checked recently."""
         if time.monotonic() - self._looked_s < GIVE_BACK_S:
             return
         self._looked_s = time.monotonic()
@@ -136,7 +136,7 @@ class OnFile(Opened):
 
 @define(eq=False)
 class Followed:
-    """Events of the file, whoever writes it."""
+    """The file's events, from all processes that write it."""
 
     _file: TaskFile
     _name: str
@@ -147,7 +147,7 @@ class Followed:
 
     @classmethod
     def begin(cls, file: TaskFile, name: str, given: dict[str, Any]) -> Followed:
-        """Go on after the cursor that is *given*, or with what happens from now on."""
+        """Start after the cursor in *given*, or from now on if there is none."""
         with file.reading() as database:
             desk = Desk.of(database, given, name)
             last = desk.one("SELECT coalesce(max(cursor), 0) FROM events")
@@ -180,7 +180,7 @@ class Followed:
             return found
 
     async def aclose(self) -> None:
-        """There is nothing to close."""
+        """Do nothing; the stream holds no resources."""
 
 
 def _event(desk: Desk, row: Any) -> dict[str, Any]:

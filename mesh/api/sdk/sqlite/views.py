@@ -1,4 +1,4 @@
-"""Rows of a file of tasks as the documents that a mesh answers with."""
+"""Conversion of a task file's rows to the documents that a node returns."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from mesh.worknode.names import safe_name
 from mesh.worknode.resolve import PREFIX_CHARACTERS_MIN
 from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, iso
 
-#: What has no parent stands below this; `/` and `.` name it.
+#: The parent of top-level Worknodes, named by `/` or `.`.
 ROOT: Final = ""
-_HINT: Final = "give its id, or the first characters of that"
+_HINT: Final = "use its id, or a prefix of it"
 _HOLDS: Final = "holds"
 _BELOW: Final = """
 WITH RECURSIVE below (id) AS (
@@ -29,32 +29,32 @@ SELECT id FROM below
 
 @frozen
 class Desk:
-    """One transaction, and who asks in it."""
+    """One transaction and its caller."""
 
     database: sqlite3.Connection
     session: str
     process: str | None
     now_ms: int
-    #: What the root is called in paths.
+    #: The root's name in paths.
     name: str
 
     @classmethod
     def of(cls, database: sqlite3.Connection, given: dict[str, Any], name: str) -> Desk:
-        """The desk of a request that was *given* these arguments."""
+        """Create the transaction context for a request with the arguments *given*."""
         process = given.get("process")
         return cls(database, given["session"] or "", process, round(time.time() * 1000), name)
 
     def ask(self, statement: str, *values: object) -> list[sqlite3.Row]:
-        """All rows of an answer."""
+        """Run a statement and return all its rows."""
         return self.database.execute(statement, values).fetchall()
 
     def one(self, statement: str, *values: object) -> Any:
-        """The first value of an answer; None if there is none."""
+        """Run a statement and return its first value, or None if there are no rows."""
         row = self.database.execute(statement, values).fetchone()
         return None if row is None else row[0]
 
     def tell(self, type_: str, node: str, data: object) -> None:
-        """Write down an event."""
+        """Record an event."""
         self.database.execute(
             "INSERT INTO events (at, type, node, session, data) VALUES (?, ?, ?, ?, ?)",
             (self.now_ms, type_, node, self.session or None, json.dumps(data)),
@@ -64,11 +64,11 @@ class Desk:
 
     def find(self, text: str) -> sqlite3.Row:
         """
-        The Worknode whose id is *text*, or begins so.
+        Return the Worknode whose id is or starts with *text*.
 
         Raises:
-            NotFound: There is none.
-            UsageError: There are several.
+            NotFound: None matches.
+            UsageError: Several match.
         """
         word = text.strip().lower()
         if len(word) < PREFIX_CHARACTERS_MIN or len(word) > ID_CHARACTERS or not word.isalnum():
@@ -79,21 +79,23 @@ class Desk:
         if not found:
             raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
         if len(found) > 1:
-            raise UsageError(f"{text!r} means several Worknodes", hint="give more of the id")
+            raise UsageError(
+                f"{text!r} is ambiguous: it matches several items", hint="use a longer prefix"
+            )
         return found[0]
 
     def place(self, text: str | None) -> str:
-        """The id of a Worknode below which something is; of the root it is empty."""
+        """Resolve *text* to the id of a subtree; the root's id is empty."""
         return ROOT if text is None or text.strip() in {"/", "."} else str(self.find(text)["id"])
 
     def below(self, place: str) -> frozenset[str]:
-        """The ids of all that stands below a Worknode. Cost: O(these)."""
+        """Return the ids of a Worknode's descendants. Cost: O(descendants)."""
         return frozenset(row["id"] for row in self.ask(_BELOW, place))
 
     # -- showing --------------------------------------------------------------------------------
 
     def view(self, node: str) -> dict[str, Any]:
-        """One Worknode as `mesh show` has it."""
+        """Return a Worknode in the format of `mesh show`."""
         row = self.ask("SELECT * FROM worknodes WHERE id = ?", node)[0]
         fields = json.loads(row["fields"])
         if row["status"] is not None:
@@ -124,7 +126,7 @@ class Desk:
         return "/".join(["", self.name, *reversed(names)])
 
     def task_view(self, node: str) -> dict[str, Any]:
-        """A task with its claim and its results, as the caller sees them."""
+        """Return a task with its claim and results, as the caller sees them."""
         row = self.ask("SELECT holder, result FROM worknodes WHERE id = ?", node)[0]
         claims = self.ask("SELECT * FROM claims WHERE node = ? ORDER BY attempt", node)
         by_number = {claim["number"]: claim for claim in claims}
@@ -171,5 +173,5 @@ def _who(session: str | None) -> str | None:
 
 
 def called(session: str) -> str:
-    """What people call whoever asks under this name."""
+    """Return the display name of a session."""
     return sessions.label(session) or "somebody"

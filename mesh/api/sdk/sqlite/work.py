@@ -1,4 +1,4 @@
-"""Work on tasks in a file: one takes each, and what a process held that has ended is free again."""
+"""Task operations on a task file: claiming, finishing, and freeing the claims of dead processes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX
 from mesh.worknode.task_state import MARKS
 from mesh.worknode.text import id_text, instant_value, iso, parse_duration
 
-#: What is ready, but for its time. The terms of `worknodes_free` stand as they do there.
+#: Tasks that are ready unless deferred. The terms match the index `worknodes_free` exactly.
 _READY: Final = """
 SELECT w.* FROM worknodes AS w
 WHERE w.urgency IS NOT NULL AND w.holder IS NULL AND w.status IN ('pending', 'ready')
@@ -39,12 +39,12 @@ ORDER BY w.urgency, w.number
 def _chosen(
     desk: Desk, given: dict[str, Any], statement: str, *values: object
 ) -> Iterator[sqlite3.Row]:
-    """Tasks below `under` that ask for no skill but `skills`."""
+    """Yield the tasks below `under` that require no skills beyond `skills`."""
     place = desk.place(given["under"]) if given["under"] else ROOT
     below = None if place == ROOT else desk.below(place)
     known = given["skills"]
     skills = None if known is None else {word.strip() for word in known.split(",")}
-    # A file has no gates, and so no checks.
+    # A task file has no gates, and therefore no checks.
     for row in () if given["checks"] else desk.database.execute(statement, values):
         if below is not None and row["id"] not in below:
             continue
@@ -53,7 +53,7 @@ def _chosen(
 
 
 def ready(desk: Desk, given: dict[str, Any]) -> Any:
-    """What can be started now, the most urgent first; with `claim` the best is taken."""
+    """List the ready tasks, most urgent first; with `claim`, claim the first."""
     offered = (
         row["id"]
         for row in _chosen(desk, given, _READY, desk.now_ms, desk.now_ms)
@@ -66,7 +66,7 @@ def ready(desk: Desk, given: dict[str, Any]) -> Any:
 
 
 def backlog(desk: Desk, given: dict[str, Any]) -> dict[str, int]:
-    """How much there is to do."""
+    """Count the open tasks by state."""
     found = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
     statement = "SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"
     for row in _chosen(desk, given, statement):
@@ -80,7 +80,7 @@ def backlog(desk: Desk, given: dict[str, Any]) -> dict[str, int]:
 
 
 def show(desk: Desk, given: dict[str, Any]) -> Any:
-    """One Worknode; of a task also who holds it, and what it waits for."""
+    """Return a Worknode; for a task, include its holder and dependencies."""
     row = desk.find(given["node"])
     if row["kind"] not in CLAIMABLE:
         return desk.view(row["id"])
@@ -105,7 +105,7 @@ def show(desk: Desk, given: dict[str, Any]) -> Any:
 
 
 def _own(desk: Desk, node: str) -> sqlite3.Row | None:
-    """The caller's last claim on a task."""
+    """Return the caller's latest claim on a task."""
     found = desk.ask(
         "SELECT * FROM claims WHERE node = ? AND session = ? ORDER BY attempt DESC LIMIT 1",
         *(node, desk.session),
@@ -129,7 +129,7 @@ def _refuse_lost(desk: Desk, row: sqlite3.Row) -> None:
 
 
 def _take(desk: Desk, node: str) -> Any:
-    """Claim a task that is free."""
+    """Claim an unclaimed task."""
     last = desk.one("SELECT max(attempt) FROM claims WHERE node = ?", node) or 0
     made = desk.database.execute(
         "INSERT INTO claims (node, session, process, attempt, since, fate)"
@@ -145,7 +145,7 @@ def _take(desk: Desk, node: str) -> Any:
 
 
 def claim(desk: Desk, given: dict[str, Any]) -> Any:
-    """Take a task, so that nobody else does it."""
+    """Claim a task exclusively."""
     row = desk.find(given["node"])
     if row["kind"] not in CLAIMABLE:
         raise Precondition(f"{row['id'][:8]} is a {row['kind']}, and only tasks are claimed")
@@ -163,14 +163,14 @@ def claim(desk: Desk, given: dict[str, Any]) -> Any:
 
 
 def renew(desk: Desk, given: dict[str, Any]) -> Any:
-    """Whether the caller's claim holds."""
+    """Check that the caller's claim is still valid."""
     row = desk.find(given["node"])
     _refuse_lost(desk, row)
     return desk.task_view(row["id"])
 
 
 def progress(desk: Desk, given: dict[str, Any]) -> Any:
-    """Percent and a note; whoever has lost the task is told instead."""
+    """Record a percentage and a note. Raises Conflict if the caller has lost the claim."""
     row = desk.find(given["node"])
     _refuse_lost(desk, row)
     node = WorknodeId(bytes(NONCE_BYTES))
@@ -186,7 +186,7 @@ def _note(node: WorknodeId, given: dict[str, Any]) -> list[Any]:
 
 
 def _end(desk: Desk, row: sqlite3.Row, fate: str, status: str, *, not_before: int = 0) -> None:
-    """Nobody holds the task now."""
+    """End the task's current claim."""
     desk.database.execute(
         "UPDATE claims SET fate = ?, ended = ? WHERE number = ?", (fate, desk.now_ms, row["holder"])
     )
@@ -202,10 +202,10 @@ def _requeued(row: sqlite3.Row) -> str:
 
 
 def release(desk: Desk, given: dict[str, Any]) -> Any:
-    """Give a task back, so that others are offered it."""
+    """Release a claim, so that the task is offered to others."""
     row, own = desk.find(given["node"]), _own(desk, given["node"])
     if row["holder"] is None and row["status"] not in MARKS:
-        raise Precondition(f"nobody holds {row['id'][:8]}", hint="agents() says who holds what")
+        raise Precondition(f"nobody holds {row['id'][:8]}", hint="agents() lists the claims")
     own = _own(desk, row["id"])
     is_own = row["holder"] is None or (own is not None and own["number"] == row["holder"])
     if not given["force"] and not is_own:
@@ -226,9 +226,9 @@ def release(desk: Desk, given: dict[str, Any]) -> Any:
 
 
 def done(desk: Desk, given: dict[str, Any]) -> Any:
-    """Deliver the caller's work; a free task is claimed and finished in one."""
+    """Deliver the caller's work; an unclaimed task is claimed and finished in one step."""
     if given["claim_next"]:
-        raise UsageError("a file of tasks has no claim_next", hint="ask for it: ready(claim=True)")
+        raise UsageError("a task file does not support claim_next", hint="use ready(claim=True)")
     row = desk.find(given["node"])
     if row["status"] == "blocked":
         raise Precondition(f"{row['id'][:8]} is blocked", hint="release it, or change its status")
@@ -241,7 +241,7 @@ def done(desk: Desk, given: dict[str, Any]) -> Any:
         "UPDATE claims SET is_delivered = 1, ended = ?, result = ? WHERE number = ?",
         (desk.now_ms, (given["result"] or "").strip() or None, own["number"]),
     )
-    # Of work that was done twice the first result stands.
+    # If a task was done twice, the first result wins.
     if row["result"] is None:
         _end(desk, row, "completed", "completed")
         desk.database.execute(
@@ -252,7 +252,7 @@ def done(desk: Desk, given: dict[str, Any]) -> Any:
 
 
 def fail(desk: Desk, given: dict[str, Any]) -> Any:
-    """Say that it cannot be done this way; it is offered again after a while."""
+    """Record a failed attempt; the task is offered again after a delay."""
     row = desk.find(given["node"])
     _refuse_lost(desk, row)
     own = _own(desk, row["id"])
@@ -286,7 +286,7 @@ WHERE w.holder IS NOT NULL ORDER BY w.urgency, w.number
 
 
 def agents(desk: Desk, _: dict[str, Any]) -> Any:
-    """Who works on what."""
+    """List the agents and the tasks that they are working on."""
     found = []
     for claim_ in desk.ask(_HELD):
         shown = desk.view(claim_["node"])
@@ -308,7 +308,7 @@ def agents(desk: Desk, _: dict[str, Any]) -> Any:
 
 
 def give_back(desk: Desk) -> None:
-    """Free what processes held that have ended. Cost: a look at each process that holds a task."""
+    """Release the claims of exited processes. Cost: one check per process that has a claim."""
     refresh_urgency(desk)
     living: dict[str, bool] = {}
     desk.database.execute("INSERT OR REPLACE INTO notes VALUES ('looked', ?)", (desk.now_ms,))

@@ -1,4 +1,4 @@
-"""Worknodes in a file of tasks: making, finding and changing them. Fields are those of the mesh."""
+"""Creating, listing and updating Worknodes in a task file, with the same fields as in a mesh."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from mesh.worknode.task_state import ENDED, FREE
 from mesh.worknode.text import id_bytes, id_text, iso, node_of, parse_nanoseconds, to_json
 from mesh.worknode.urgency import PRIORITY_DEFAULT, urgency_of
 
-#: Fields that a node looks after, and a file cannot.
+#: Fields that only a running node can enforce.
 _UNKEPT: Final = frozenset(
     {"max_duration", "region", "tasks_max", "agents_max", "depth_max", "capacity"}
 )
@@ -51,7 +51,7 @@ def _door(desk: Desk) -> Door:
 
 
 def create(desk: Desk, given: dict[str, Any]) -> Any:
-    """A new Worknode, or the one that has this key below this parent."""
+    """Create a Worknode, or return the parent's existing one with this key."""
     fields = changes_of(given, called(desk.session), is_create=True).initial()
     place = desk.place(given["under"])
     composed = create_writes(
@@ -71,7 +71,7 @@ def create(desk: Desk, given: dict[str, Any]) -> Any:
         made = composed.writes[0]
         assert isinstance(made, Create), "a create comes first"
         status = SHIPPED[made.kind].field("status")
-        # `apply` says how urgent it is; that it is a task must be known before.
+        # `apply` computes the urgency; a non-NULL value first marks the row as a task.
         urgency = desk.now_ms if made.kind in CLAIMABLE else None
         desk.database.execute(
             "INSERT INTO worknodes (id, parent, kind, status, is_open, urgency, fields, created,"
@@ -87,7 +87,7 @@ def create(desk: Desk, given: dict[str, Any]) -> Any:
 
 
 def update(desk: Desk, given: dict[str, Any]) -> Any:
-    """Set fields, add to and remove from sets."""
+    """Set fields, and add or remove set members."""
     row = desk.find(given["node"])
     changes, add, remove = changes_of(given, called(desk.session))
     node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
@@ -96,14 +96,14 @@ def update(desk: Desk, given: dict[str, Any]) -> Any:
         refuse_other(SHIPPED[row["kind"]], name, expected, stands, _door(desk))
     writes = update_writes(_door(desk), row["kind"], node, set=changes, add=add, remove=remove)
     if not writes and not changes:
-        raise UsageError("nothing to update", hint="give --set, --add or --remove")
+        raise UsageError("nothing to update", hint="use --set, --add or --remove")
     whole = {field.name for field in SHIPPED[row["kind"]].fields if field.type == "set"}
     apply(desk, row["id"], writes, emptied=whole & changes.keys())
     return desk.view(row["id"])
 
 
 def apply(desk: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[str] = ()) -> None:
-    """Write fields as a mesh would show them. Of *emptied* sets nothing older stays."""
+    """Apply field writes as a mesh would. The *emptied* sets lose their previous members."""
     row = desk.ask("SELECT * FROM worknodes WHERE id = ?", node)[0]
     fields: dict[str, Any] = json.loads(row["fields"])
     status, names = row["status"], list(emptied)
@@ -116,7 +116,7 @@ def apply(desk: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[s
         names.append(name)
         if name in _UNKEPT or (name == "expires_after" and row["kind"] == "swarm"):
             raise Precondition(
-                f"nobody looks after {name!r} in a file of tasks", hint="a mesh does: mesh migrate"
+                f"a task file cannot enforce {name!r}", hint="it needs a mesh: mesh migrate"
             )
         if name == "status" and isinstance(write, SetRegister):
             status = _word(desk, row, str(write.value or "pending"))
@@ -147,7 +147,7 @@ def _change(desk: Desk, fields: dict[str, Any], write: Write) -> None:
 
 
 def _relate(desk: Desk, node: str, write: Write) -> None:
-    """Keep links where SQL finds them; what would wait for itself is refused."""
+    """Mirror a link in the link tables, and refuse a dependency cycle."""
     if not isinstance(write, AddToSet | RemoveFromSet) or write.name not in _LINKS:
         return
     other = id_text(node_of(write.value) or WorknodeId(b""))
@@ -159,13 +159,13 @@ def _relate(desk: Desk, node: str, write: Write) -> None:
     waits, needed = (other, node) if write.name == "blocks" else (node, other)
     if write.name != "waived" and desk.one(_WAY, needed, waits):
         raise Precondition(
-            "it would wait for itself", hint="take one of these dependencies out first"
+            "it would wait for itself", hint="remove one of these dependencies first"
         )
     desk.database.execute("INSERT OR IGNORE INTO links VALUES (?, ?, ?)", (node, write.name, other))
 
 
 def _word(desk: Desk, row: sqlite3.Row, status: str) -> str:
-    """A status that somebody sets by hand: whoever holds the task is told."""
+    """Handle a manually set status, notifying the task's holder."""
     if row["urgency"] is not None and (status in FREE or status in ENDED):
         fate = "freed" if status in FREE else status
         desk.database.execute(
@@ -181,7 +181,7 @@ def _word(desk: Desk, row: sqlite3.Row, status: str) -> str:
 
 
 def _keep(desk: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str | None) -> None:
-    """Write the row, and what follows from its fields."""
+    """Store the row, with the columns that are derived from its fields."""
     is_task = row["kind"] in CLAIMABLE
     born_ms = _instant(fields.get("created_at")) or row["created"]
     life_s, wait = fields.get("expires_after"), _instant(fields.get("not_before"))
@@ -221,7 +221,7 @@ def refresh_urgency(desk: Desk) -> None:
 
 
 def is_open(kind: str, status: str | None) -> bool:
-    """Whether what waits for it has to go on waiting."""
+    """Whether dependants of a Worknode with this kind and status must keep waiting."""
     if kind in CLAIMABLE:
         return status not in {"completed", "cancelled"}
     return bool(status) and status not in SETTLED
@@ -232,7 +232,7 @@ def _instant(text: str | None) -> int | None:
 
 
 def list_(desk: Desk, given: dict[str, Any]) -> Any:
-    """Worknodes in the order in which they were made."""
+    """List Worknodes in creation order."""
     kind = given["kind"] and KindRegistry().meant(given["kind"])
     words, past = unaccented(given["text"] or ""), 0
     if given["past"]:

@@ -93,7 +93,7 @@ async def test_a_door_that_forgets_to_ask_does_not_help_it(tmp_path: Path) -> No
 async def test_who_has_worked_everywhere_is_not_confined_afterwards(tmp_path: Path) -> None:
     async with site(tmp_path, name="boss") as at:
         mine = (await at.do("create", title="mine", session="coder"))["id"]
-        with pytest.raises(Conflict, match="rights everywhere"):
+        with pytest.raises(Conflict, match="mesh-wide permissions"):
             await at.do("token_create", under=mine, **{"as": "coder"})
 
 
