@@ -20,6 +20,12 @@ WAIT_S_MAX = 90.0
 #: Key presses within which a control must be reachable.
 KEYS_MAX = 60
 _BY_CSS = "css selector"
+_CLICK = "const [element] = arguments; return element.isConnected && !element.click()"
+#: Keeps notices, which last ten seconds, on the screen however slowly a test runs.
+_KEEP_NOTICES = """
+const later = setTimeout;
+window.setTimeout = (action, ms) => (ms === 10000 ? 0 : later(action, ms));
+"""
 _COLUMN = """
 for (const card of document.querySelectorAll(".card")) {
   if (card.querySelector(".title").textContent === arguments[0]) return card.dataset.in;
@@ -107,6 +113,7 @@ class Page:
             driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", script)
         driver.get(url)
         self.until(lambda: self.all("main > div"), "the first view")
+        self.run(_KEEP_NOTICES)
         if view:
             self.go(view)
 
@@ -123,7 +130,16 @@ class Page:
         return list(self.run(script, selector))
 
     def click(self, selector: str, text: str = "") -> None:
-        self.until(lambda: [self.one(selector, text).click()], f"a click on {selector} {text!r}")
+        """Click the element itself, not its coordinates, which a redraw may give to another."""
+
+        def click() -> bool:
+            element = self.one(selector, text)
+            if element.tag_name == "option":
+                element.click()
+                return True
+            return bool(self.run(_CLICK, element))
+
+        self.until(click, f"a click on {selector} {text!r}")
 
     def type(self, selector: str, keys: str) -> None:
         self.until(lambda: [self.one(selector).send_keys(keys)], f"typing into {selector}")
@@ -204,10 +220,21 @@ class Page:
         self.click("#menu button", to)
 
     def drag(self, title: str, column: str) -> None:
-        """Move a card with the mouse."""
+        """Move a card with the mouse, again if the layout has shifted under it."""
+
+        def has_arrived() -> bool:
+            self._drag(title, column)
+            time.sleep(0.3)
+            return self.column(title) == column
+
+        self.until(has_arrived, f"{title!r} dragged to {column}")
+
+    def _drag(self, title: str, column: str) -> None:
         card = self.one(f'.card:has([aria-label="Move: {title}"])')
         over = self.one(f'.column[data-column="{column}"] ul')
         begin, end = card.rect, over.rect
+        if card.get_attribute("data-in") == column:
+            return
         x, y = begin["x"] + 30, begin["y"] + begin["height"] - 8
         way_x, way_y = end["x"] + 40 - x, end["y"] + 20 - y
         for kind, part in (

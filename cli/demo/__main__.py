@@ -55,6 +55,9 @@ def main() -> int:
 def _serve_ui(machines: list[Machine]) -> None:
     """Print a new sign-in link, because each works once, and wait for Ctrl-C."""
     survivor = next(machine for machine in machines if machine.pid is not None)
+    # Closing the terminal must stop the nodes too.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
     with suppress(KeyboardInterrupt):
         print(f"\nThe web UI is at {survivor.call('ui')['url']}\nPress Ctrl-C to stop.", flush=True)
         signal.pause()

@@ -430,6 +430,10 @@ class HealthArgs(TypedDict):
     pass
 
 
+class HeartbeatsArgs(TypedDict):
+    pass
+
+
 class HistoryArgs(TypedDict):
     node: str
     limit: int

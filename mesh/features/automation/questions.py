@@ -32,6 +32,7 @@ from mesh.worknode.names import above, short_id
 from mesh.worknode.reading import look
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import QUESTION
 from mesh.worknode.task_state import ENDED
@@ -164,16 +165,14 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
 
 
 async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
-    """Return the questions on which tasks are parked, oldest first. Cost: O(open tasks)."""
+    """Return the questions on which tasks are parked, oldest first."""
     await caught_up(context.node, Turns(context.node))
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
     parked = (
         task_id
-        for task_id in backlog.open()
-        if (row := backlog.row(task_id)) is not None
-        and row.status == _BLOCKED
-        and root in (task_id, *above(replica.store, task_id))
+        for task_id in backlog.parked(Stage.NEEDS_ANSWER)
+        if root in (task_id, *above(replica.store, task_id))
     )
     unanswered: list[OpenQuestion] = [
         {"task": reference(replica, task_id), "text": one["text"], "by": one["by"], "at": one["at"]}

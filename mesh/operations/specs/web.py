@@ -79,4 +79,14 @@ _GRAPH: Final = Operation(
     may="read",
 )
 
-FAMILY: Final = Family("web", "Work", (_BOARD, _SUMMARY, _GRAPH))
+_HEARTBEATS: Final = Operation(
+    "heartbeats",
+    "mesh.features.query.heartbeats:heartbeats",
+    effect="read",
+    is_command=False,
+    help="List the latest heartbeat of each other member, whether or not it is a direct peer.",
+    answer="a list of `node_id, name, region, last_heard_s, alive`",
+    may="read",
+)
+
+FAMILY: Final = Family("web", "Work", (_BOARD, _SUMMARY, _GRAPH, _HEARTBEATS))

@@ -249,7 +249,15 @@ def test_the_inbox_and_the_alerts_can_be_cleared(driver: Browser, running: Machi
     failed = [fail(running, title, "no disk space") for title in ("one", "two")]
     running.ok("escalation", "set", "@anna")
     running.ok("escalate", failed[0], "--reason", "buy a disk")
+    conflict = "<<<<<<< concurrent edit\nred\n=======\nblue\n>>>>>>> concurrent edit\n"
+    edited = create(running, "edited", set={"description": f"Paint it\n{conflict}today"})
     page = Page(driver, call(running, "ui")["url"])
+    page.click('[aria-label="Resolve edited"]')
+    page.click(".conflict button", "Keep the right")
+    page.one("#notice", "Conflict resolved")
+    assert call(running, "show", node=edited)["fields"]["description"] == "Paint it\nblue\ntoday"
+    page.click("dialog .close")
+    page.until(lambda: "Conflicts" not in page.texts(".inbox")[0], "no conflicts")
     page.click(".alerts summary", "Buy a disk")
     page.click('[aria-label="Acknowledge: buy a disk"]')
     page.until(lambda: not page.all('[data-act="acknowledge"]'), "no escalation")
@@ -282,6 +290,7 @@ def test_filters_saved_views_and_bulk_actions(driver: Browser, running: Machine)
     page.click("button", "Save view")
     page.type("#menu input", "Web work\n")
     page.type("#filter", "foot")
+    page.until(lambda: "text=foot" in driver.current_url, "the filter in the address")
     wait_for_rows("footer")
     page.click(".filters a", "Clear")
     wait_for_rows("header", "footer", "database")
@@ -307,7 +316,7 @@ def test_the_keyboard_is_enough(driver: Browser, running: Machine) -> None:
     page.type("dialog [name=title]", "Draw the logo" + ENTER)
     page.one("dialog h2", "Draw the logo")
     page.press(ESCAPE)
-    page.until(lambda: not page.all('dialog[open], .card a[href*="tab="]'), "the closed sheet")
+    page.until(lambda: "task=" not in driver.current_url, "the closed sheet")
     page.wait_for("Draw the logo", "ready")
     assert page.press("j") == "Draw the logo"
     page.press("x")

@@ -1,7 +1,7 @@
 // A task's change: the result of its check, and the patch file by file.
 
 import { call } from './api.js';
-import { h, island, sleep } from './dom.js';
+import { describe, h, island, sleep } from './dom.js';
 import { plural } from './format.js';
 import { highlighter } from './highlight.js';
 import { stripEscapes } from './log.js';
@@ -11,6 +11,7 @@ import { stageIcon } from './parts.js';
 const BLOCK_LINES = 100;
 /** Files start collapsed once this many lines are shown. */
 const EXPANDED_LINES_MAX = 2000;
+const RETRY_MS = 3000;
 const HUNK = /^@@ -(\d+)(?:,\d+)? \+(\d+)/;
 
 /** The patch and the check are attached as files, so the view is reloaded when those change. */
@@ -18,7 +19,13 @@ export const changes = (task, files) => island('div.changes',
   [task.id, task.stage, task.fields.delivered?.commit, ...files.filter(isEvidence).map(({ id }) => id)].join(),
   async (element) => {
     element.append(h('p.none', {}, 'Loading…'));
-    element.replaceChildren(h('div.stack', {}, content(await call('diff', { node: task.id }))));
+    // The files may be on a machine that is not reachable yet.
+    while (element.isConnected) {
+      const found = await call('diff', { node: task.id }).catch((error) => ({ error }));
+      element.replaceChildren(h('div.stack', {}, found.error ? h('p.none', {}, describe(found.error)) : content(found)));
+      if (!found.error && !(found.unavailable && files.some(isEvidence))) return;
+      await sleep(RETRY_MS);
+    }
   });
 
 export const isEvidence = ({ role }) => role === 'patch' || role === 'check';

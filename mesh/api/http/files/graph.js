@@ -3,7 +3,7 @@
 import { alertLine } from './alerts.js';
 import { call } from './api.js';
 import { canvas, curve, layOut, place, shorten } from './diagram.js';
-import { h, svg } from './dom.js';
+import { h, island, svg } from './dom.js';
 import { plural } from './format.js';
 import { STAGES, empty, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { toTask } from './router.js';
@@ -36,7 +36,12 @@ export async function graph({ under, show = 'open' }) {
       svg('g', {}, edges.map((edge, index) => svg('path.edge', {
         d: curve(layout, edge, index), 'marker-end': 'url(#arrow)', 'data-met': !byId.get(edge.from).blocks,
       }))),
-      tasks.map((task) => node(task, layout.node(task.id), task.id === found.blockers[0])))),
+      tasks.map((task) => node(task, layout.node(task.id), task.id === found.blockers[0]))),
+    // A graph that is larger than the window opens at its worst blocker.
+    island('span', show, ({ parentNode: frame }) => {
+      const { x, y } = layout.node(found.blockers[0] ?? tasks[0].id);
+      frame.scrollTo(x - SIZE.width, y - frame.clientHeight / 2);
+    })),
   ];
 }
 

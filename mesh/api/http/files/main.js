@@ -4,6 +4,7 @@ import * as alerts from './alerts.js';
 import { follow, signIn } from './api.js';
 import * as attachments from './attachments.js';
 import * as board from './board.js';
+import * as conflicts from './conflicts.js';
 import * as decisions from './decisions.js';
 import { draw, h, showError } from './dom.js';
 import * as filters from './filters.js';
@@ -33,7 +34,8 @@ const VIEWS = {
   search: search.search,
 };
 const ACTIONS = Object.assign({}, ...[
-  alerts, attachments, board, decisions, filters, form, keyboard, log, overview, search, selection, sidebar, task, tree,
+  alerts, attachments, board, conflicts, decisions, filters, form, keyboard, log, overview,
+  search, selection, sidebar, task, tree,
 ].map((module) => module.actions));
 
 const main = document.getElementById('main');
@@ -44,7 +46,6 @@ async function render(address) {
   const view = Object.hasOwn(VIEWS, address.view) ? VIEWS[address.view] : VIEWS.overview;
   const place = `${address.view} ${address.under} ${address.q}`;
   if (place !== drawnPlace) selection.clear();
-  sidebar.drawSidebar(address);
   let content;
   try {
     [content] = await Promise.all([view(address), task.showTask(address)]);
@@ -63,6 +64,7 @@ async function render(address) {
   drawnPlace = place;
   main.dataset.view = address.view;
   draw(main, content);
+  sidebar.drawSidebar(address);
   selection.sync();
   return true;
 }

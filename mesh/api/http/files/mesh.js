@@ -7,7 +7,7 @@ import { h } from './dom.js';
 import { ago, compact, duration, money, time } from './format.js';
 import { panel, segments, taskLink, viewHeading } from './parts.js';
 import { background } from './router.js';
-import { linkState, machineName, topology } from './topology.js';
+import { linkState, machineName, otherMachines, topology } from './topology.js';
 
 const PERIODS = { '1h': '1 hour', '1d': '24 hours', '7d': '7 days', '30d': '30 days' };
 const STEPS = { '1h': 30, '1d': 24, '7d': 28, '30d': 30 };
@@ -19,7 +19,8 @@ export async function mesh(address) {
   const summary = background('charts', 'period_summary', { since, steps: STEPS[since] });
   const regions = background('regions', 'regions') ?? [];
   const budgets = background('budgets', 'budget_show') ?? [];
-  const [agents, status] = await Promise.all([call('agents'), call('status')]);
+  const [agents, own, heartbeats] = await Promise.all([call('agents'), call('status'), call('heartbeats')]);
+  const status = { ...own, peers: otherMachines(own.peers, heartbeats) };
   const totalsOf = (machine) => totals(summary?.machines.find((one) => one.machine === machineName(machine)));
   return [
     viewHeading('Mesh', null, segments('since', PERIODS, since)),

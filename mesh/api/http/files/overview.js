@@ -3,6 +3,7 @@
 import { alertLine, healthProblems } from './alerts.js';
 import { call } from './api.js';
 import { hasFailed, noTasks } from './cards.js';
+import { conflicted } from './conflicts.js';
 import { answerForm } from './decisions.js';
 import { button, h } from './dom.js';
 import { compact, duration, lastLine, money, plural, sentence, time } from './format.js';
@@ -16,6 +17,7 @@ const SHOWN_MAX = 10;
 const AWAY_MS = 30 * 60_000;
 const VISIT_KEY = 'mesh-visit';
 const PERIODS = { '1d': '24 hours', '7d': '7 days', '30d': '30 days' };
+const CONFLICT_ICON = 'M8 14V8.5L3.5 4M8 8.5 12.5 4M3 6.5v-3h3M13 6.5v-3h-3';
 const MESSAGE_ICON = 'M2.5 3h11v8H8l-3 2.5V11H2.5z';
 
 /** Record that the user is here, and return when the previous visit ended; null on the first. */
@@ -42,12 +44,12 @@ export async function overview({ under, since }) {
   const periods = { ...(previousVisit && { visit: 'Since last visit' }), ...PERIODS };
   const period = since in periods ? since : Object.keys(periods)[0];
   const start = period === 'visit' ? new Date(previousVisit).toISOString() : period;
-  const summary = background('summary', 'period_summary', { under, since: start, steps: 1 });
   const [questions, reviews, board] = await Promise.all([
     call('questions', { under }),
     call('review', { node: under }),
     call('board', { under, review: true, state: 'stuck', limit: 10 * SHOWN_MAX }),
   ]);
+  const summary = background('summary', 'period_summary', { under, since: start, steps: 1 });
   const { columns } = board;
   const items = inbox(questions, reviews, columns.stuck, under);
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
@@ -98,6 +100,7 @@ function inbox(questions, reviews, stuck, under) {
   const groups = [
     ['Questions', questions, questionItem],
     ['Reviews', forPeople, reviewItem],
+    ['Conflicts', conflicted(under), conflictItem],
     ['Paused workers', workers, workerItem],
     ['Failed or blocked', blocked, stuckItem, blockedCount,
       blocked.filter(hasFailed).length > 1 && button('.ghost', 'retry', 'Retry all failed', { node: under })],
@@ -126,6 +129,10 @@ const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
     button('', 'approve', 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
   ],
   task.result && h('p.summary', {}, excerpt(task.result)));
+
+const conflictItem = (task) => item(`conflict ${task.id}`, icon(CONFLICT_ICON), taskLink(task),
+  h('a.button', { href: toTask(task.id), 'aria-label': `Resolve ${task.title}` }, 'Resolve'),
+  h('p.summary', {}, 'The description has conflicting edits.'));
 
 const workerItem = ({ found, remedy }) => item(`worker ${found}`, stageIcon('paused'),
   h('span.title', {}, sentence(found)), null, h('p.summary', {}, sentence(remedy)));

@@ -86,9 +86,12 @@ function setConnection(text) {
   live.dataset.state = text;
 }
 
-/** A background query waits at least this long, and ten times its own duration, before it repeats. */
+/** Before it repeats, a background query waits ten times its own duration, within these bounds. */
 const BACKGROUND_MS_MIN = 1000;
+const BACKGROUND_MS_MAX = 30_000;
 const queries = new Map();
+/** Counts this page's own writes. Their effects are shown without that wait. */
+let writes = 0;
 
 /**
  * The latest result of a query that no view should wait for; undefined until there is one.
@@ -97,26 +100,25 @@ const queries = new Map();
  */
 export function background(name, operation, args = {}) {
   const key = JSON.stringify([operation, args]);
-  if (queries.get(name)?.key !== key) queries.set(name, { key, nextAt: 0 });
+  if (queries.get(name)?.key !== key) queries.set(name, { key });
   const query = queries.get(name);
-  if (query.generation !== generation && !query.isPending) {
-    query.isPending = true;
-    setTimeout(async () => {
-      const began = performance.now();
-      query.generation = generation;
-      query.result = await call(operation, args).catch(() => query.result);
-      query.nextAt = performance.now() + Math.max(BACKGROUND_MS_MIN, 10 * (performance.now() - began));
-      query.isPending = false;
-      refresh();
-    }, query.nextAt - performance.now());
-  }
+  if (query.generation === generation || query.isRunning) return query.result;
+  clearTimeout(query.timer);
+  query.timer = setTimeout(async () => {
+    const began = performance.now();
+    Object.assign(query, { generation, writes, isRunning: true });
+    query.result = await call(operation, args).catch(() => query.result);
+    const pause = Math.min(BACKGROUND_MS_MAX, Math.max(BACKGROUND_MS_MIN, 10 * (performance.now() - began)));
+    Object.assign(query, { nextAt: performance.now() + pause, isRunning: false });
+    refresh();
+  }, query.writes === writes ? query.nextAt - performance.now() : 0);
   return query.result;
 }
 
 /** Draw the page again after one of its own writes. */
 export function written() {
   generation += 1;
-  for (const query of queries.values()) query.nextAt = 0;
+  writes += 1;
   refresh();
 }
 

@@ -2,6 +2,7 @@
 
 import { call } from './api.js';
 import { attachments, isAttachment } from './attachments.js';
+import { MERGED_FIELDS, mergedText } from './conflicts.js';
 import { answerForm } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
 import { button, draw, h, notify, showError } from './dom.js';
@@ -10,7 +11,7 @@ import { compact, duration, money, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
 import { markdown, output } from './markdown.js';
 import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
-import { perform, to, toTask } from './router.js';
+import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
 
 const sheet = document.getElementById('sheet');
@@ -20,7 +21,7 @@ const RELATED_MAX = 50;
 const BODY = /^body(_\d+)?$/;
 const INSTANT = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/;
 /** Fields that have a place of their own, or that only record how the task is being processed. */
-const SHOWN_ELSEWHERE = new Set(['title', 'description', 'status', 'priority', 'comments', 'depends_on', 'waived', 'blocks',
+const SHOWN_ELSEWHERE = new Set([...MERGED_FIELDS, 'title', 'status', 'priority', 'comments', 'depends_on', 'waived', 'blocks',
   'labels', 'delivered', 'attested', 'reviewed']);
 let shown;
 
@@ -47,7 +48,8 @@ export async function showTask({ task: node, tab, attempt }) {
     task.stage ? call('file_list', { node }) : [],
     task.stage === 'review' ? call('review', { node }) : [],
   ]);
-  if (sheet.dataset.form) return;
+  // The user may have closed the sheet or opened something else meanwhile.
+  if (sheet.dataset.form || route().task !== node || (shown && !sheet.open)) return;
   const isNew = shown !== task.id;
   if (isNew) inside.replaceChildren();
   shown = task.id;
@@ -130,9 +132,11 @@ function tabs(task, files, chosen, attempt) {
 function activity(task) {
   const { fields, result, alternates } = task;
   const body = Object.keys(fields).filter((name) => BODY.test(name)).sort((a, b) => a.localeCompare(b, 'en', { numeric: true }));
-  const text = [fields.description, body.map((name) => fields[name]).join('')].filter(Boolean).map(plain).join('\n\n');
+  const section = (name) => h('div.description', { 'data-key': `field ${name}` },
+    name !== 'description' && name !== 'body' && h('h3', {}, sentence(name.replaceAll('_', ' '))),
+    name === 'body' && body.length > 1 ? markdown(body.map((part) => fields[part]).join('')) : mergedText(task.id, name, plain(fields[name])));
   return [
-    text && h('div.description', { 'data-key': 'description' }, markdown(text)),
+    MERGED_FIELDS.filter((name) => fields[name]).map(section),
     result && [result, ...alternates].map((one, index) => (one.text || one.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${one.by}, `, time(one.at))),
       one.text ? markdown(one.text) : h('a.link', { href: toTask(one.document) }, 'Read the full result'))),
@@ -151,7 +155,8 @@ function properties(task) {
     ['Labels', fields.labels && h('span.tags', {}, [fields.labels].flat().map(plain).map(label))],
     ['Claimed by', isHeld && [claim.name, ' ', time(claim.since),
       claim.lease === 'silent' ? h('p.warn', {}, 'Unresponsive; others may take over') : claim.away && h('p.warn', {}, 'Offline')]],
-    ['Attempts', usage?.runs > 0 && `${usage.runs.toLocaleString()}, ${duration(usage.seconds)} in total`],
+    ['Attempts', usage?.runs > 0 && usage.runs.toLocaleString()],
+    ['Time', usage?.seconds > 0 && duration(usage.seconds)],
     ['Cost', usage?.cost_usd != null && money(usage.cost_usd)],
     ['Tokens', usage?.tokens != null && compact(usage.tokens)],
     ...task.budgets.map(({ of, percent }) => ['Budget', `${percent}% used in ${of.title}`]),

@@ -6,20 +6,31 @@ import { ago, plural } from './format.js';
 
 const SIZE = { width: 176, height: 52 };
 const LABEL = { width: 132, height: 18 };
-/** Further machines appear only in the table. Those without a link are drawn first. */
+/** Further machines appear only in the table. Unreachable ones are drawn first. */
 const PEERS_MAX = 16;
 
 export const machineName = ({ name, node_id: id }) => name || id.slice(0, 8);
 
 /** The tone and the description of this node's link to a peer. */
-export function linkState({ state, in_sync: isInSync, rtt_ms: rtt }) {
-  if (state !== 'connected') return ['bad', 'No link'];
+export function linkState({ state, in_sync: isInSync, rtt_ms: rtt, behind, alive }) {
+  if (state !== 'connected') return alive ? ['muted', 'Through other machines'] : ['bad', 'Unreachable'];
   const delay = rtt == null ? '' : ` · ${rtt < 10 ? rtt.toFixed(1) : Math.round(rtt)} ms`;
-  return isInSync === false ? ['warn', `Catching up${delay}`] : ['good', `${isInSync ? 'In sync' : 'Connected'}${delay}`];
+  return isInSync === false ? ['warn', `${behind > 0 ? `${behind.toLocaleString()} behind` : 'Catching up'}${delay}`] : ['good', `${isInSync ? 'In sync' : 'Connected'}${delay}`];
+}
+
+/** The direct peers, and the members that are known only from their heartbeats. */
+export function otherMachines(peers, heartbeats) {
+  const machines = new Map(heartbeats.map((beat) => [beat.node_id, beat]));
+  for (const peer of peers) {
+    const measured = Object.entries(peer).filter(([, value]) => value != null);
+    machines.set(peer.node_id, { ...machines.get(peer.node_id), ...Object.fromEntries(measured) });
+  }
+  return [...machines.values()];
 }
 
 export async function topology(status, regions, agents) {
-  const peers = status.peers.toSorted((a, b) => (a.state === 'connected') - (b.state === 'connected')).slice(0, PEERS_MAX);
+  const isReachable = (peer) => linkState(peer)[0] !== 'bad';
+  const peers = status.peers.toSorted((a, b) => isReachable(a) - isReachable(b)).slice(0, PEERS_MAX);
   const machines = [status, ...peers.sort((a, b) => a.node_id.localeCompare(b.node_id))];
   const regionOf = (machine) => machine.region ?? '';
   const names = [...new Set(machines.map(regionOf))];
@@ -37,14 +48,14 @@ export async function topology(status, regions, agents) {
   const note = (machine) => {
     const running = plural(agents.filter(({ node }) => node === machineName(machine)).length, 'task');
     if (machine === status) return `This machine · ${running}`;
-    if (machine.state === 'connected') return `${running} running`;
-    return machine.last_heard_s == null ? 'Not reachable' : `Last heard ${ago(machine.last_heard_s)}`;
+    if (machine.state === 'connected' || machine.alive) return `${running} running`;
+    return machine.last_heard_s == null ? 'No heartbeat seen' : `Last heard ${ago(machine.last_heard_s)}`;
   };
   return h('div.canvas.topology', { 'data-key': 'topology', tabindex: '0' }, canvas(layout, 'Machines and links',
     names.map((name) => {
       const box = layout.node(`region ${name}`);
       return svg('g.region', { transform: place(box) }, svg('rect', { width: box.width, height: box.height, rx: 12 }),
-        svg('text.note', { x: 4, y: -6 }, shorten(name || (names.length > 1 ? 'Region not known' : 'No regions set'), 30)));
+        svg('text.note', { x: box.width - 4, y: -6, 'text-anchor': 'end' }, shorten(name || (names.length > 1 ? 'Region not known' : 'No regions set'), 30)));
     }),
     links.map(([from, to, tone, text], index) => {
       const { x, y } = layout.edge(from, to, String(index));

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.features.query.dependency_graph import count_blocked
-from tests.mesh.features.members import Member, mesh_of
+from tests.mesh.features.members import Member, mesh_of, until
 
 
 async def columns(member: Member, **args: Any) -> dict[str, list[str]]:
@@ -105,6 +105,16 @@ async def test_the_graph_ranks_blockers_and_drops_finished_work(tmp_path: Path) 
         assert (await anna.do("dependency_graph"))["count"] == 4
         found = await anna.do("dependency_graph", finished=True)
         assert found["count"] == 5 and found["blockers"] == [other]
+
+
+async def test_a_member_is_still_listed_after_its_link_has_closed(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        key = (await mesh.join("ben")).node.node_key
+        await until(lambda: mesh.anna.node.beats.last_beat(key) is not None)
+        await mesh.close("ben")
+        (beat,) = await mesh.anna.do("heartbeats")
+        assert (beat["node_id"], beat["name"]) == (key.hex(), "ben")
+        assert beat["last_heard_s"] >= 0
 
 
 @given(st.dictionaries(st.integers(0, 7), st.frozensets(st.integers(0, 7), max_size=3)))

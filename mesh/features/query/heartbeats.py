@@ -1,0 +1,34 @@
+"""The latest heartbeats of other members, including those to which this node has no link."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from mesh.operations.args import HeartbeatsArgs
+from mesh.operations.context import Context
+
+
+class Heartbeat(TypedDict):
+    """A member's region, the age of its latest heartbeat, and whether that is recent."""
+
+    node_id: str
+    name: str
+    region: str
+    last_heard_s: float | None
+    alive: bool
+
+
+async def heartbeats(context: Context, _: HeartbeatsArgs) -> list[Heartbeat]:
+    beats, now, label = context.node.beats, context.node.now(), context.labels()
+    alive = beats.alive(now)
+    return [
+        {
+            "node_id": author.hex(),
+            "name": label(author),
+            "region": beat.region,
+            "last_heard_s": beats.last_heard_s(author, now),
+            "alive": author in alive,
+        }
+        for author in sorted(beats.heard)
+        if (beat := beats.last_beat(author)) is not None
+    ]
