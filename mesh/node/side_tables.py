@@ -54,7 +54,7 @@ def why_unreadable(store: SqliteStore) -> str:
     for key, read in _NAMED.items():
         data = store.meta(key)
         if data is not None and not _is_read(read, data):
-            return f"{store.path}: what stands under {key!r} cannot be read"
+            return f"{store.path}: the stored value {key!r} cannot be read"
     after = 0
     while events := store.events(after, _PAGE_EVENTS):
         after = events[-1].cursor

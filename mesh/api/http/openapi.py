@@ -1,7 +1,5 @@
 """
-What programs can ask, as a document from which clients are made: `GET /v1/openapi.json`.
-
-It follows from the table of operations.
+The OpenAPI document at `GET /v1/openapi.json`, generated from the operation registry.
 
 Source: OpenAPI Specification 3.1.0, spec.openapis.org/oas/v3.1.0
 """
@@ -66,7 +64,7 @@ _ERROR: Final = {
 
 
 def routes() -> list[Route]:
-    """Where the document is."""
+    """Return the route that serves the document."""
 
     async def show(_: Request) -> Response:
         return Response(dump(document()), media_type=JSON_TYPE)
@@ -76,7 +74,7 @@ def routes() -> list[Route]:
 
 @cache
 def document() -> dict[str, Any]:
-    """The whole document."""
+    """Build the OpenAPI document."""
     paths = {
         f"{OPERATIONS_PATH}{operation.name}": {"post": _operation(operation, _TAGS[family.name])}
         for family in FAMILIES
@@ -125,7 +123,7 @@ def _operation(row: Operation, title: str) -> dict[str, Any]:
         "description": " ".join(filter(None, (row.text, row.needs and f"Needs {row.needs}."))),
         "requestBody": {"required": bool(needed), "content": {JSON_TYPE: {"schema": body}}},
         "responses": {
-            "200": _json("Done, and on disk.", _answer(row)),
+            "200": _json("The operation succeeded, and any writes are durable.", _answer(row)),
             **refused,
             "default": {"$ref": "#/components/responses/Error"},
         },
@@ -173,15 +171,15 @@ def _query(name: str, text: str, schema: dict[str, Any]) -> dict[str, Any]:
 _EVENTS: Final = {
     "operationId": "events",
     "tags": ["Worknodes"],
-    "summary": "What happens, as it happens.",
+    "summary": "Stream events as they happen.",
     "parameters": [
-        _query("under", "Only what happens there and below.", {"type": "string"}),
+        _query("under", "Only events in this subtree.", {"type": "string"}),
         _query(
             "type",
-            "Only of this type; repeatable.",
+            "Only events of this type; repeatable.",
             {"type": "array", "items": {"type": "string", "enum": list(EVENT_TYPES)}},
         ),
-        _query("after", "Go on after this event.", {"type": "integer", "minimum": 0}),
+        _query("after", "Resume after this event.", {"type": "integer", "minimum": 0}),
     ],
     "responses": {
         "200": {

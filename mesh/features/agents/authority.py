@@ -1,4 +1,4 @@
-"""What the caller may do, asked before a write instead of found out by it."""
+"""Permission checks that tell what the caller may do before it attempts a write."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def target_of(context: Context, words: str) -> Target:
         )
     if len(found) > 1:
         named = ", ".join(f"{each.name}" for each in found)
-        raise Conflict(f"{words!r:.80} is ambiguous: {named}", hint="give the id instead")
+        raise Conflict(f"{words!r:.80} is ambiguous: {named}", hint="use the id instead")
     (target,) = found
     if not target.grants:
         leads = target.node is not None and context.node.replica.held.ledger.leads(target.node)
@@ -75,10 +75,10 @@ def _why_nothing_to_revoke(context: Context, target: Target) -> str:
     if ledger.rotation is not None and ledger.retires(target.node):
         return revoked_by(ledger, ledger.rotation)
     if target.node in ledger.links.roots:
-        return f"{target.name} has founded this mesh: nobody stands above its key"
+        return f"{target.name} founded this mesh, so no member can revoke its key"
     cuts = (cut for act in ledger.grants_held(target.node) for cut in ledger.cuts_of(act.id))
     cut = next(cuts, None)
-    return revoked_by(ledger, cut) if cut else f"{target.name} is no member"
+    return revoked_by(ledger, cut) if cut else f"{target.name} is not a member"
 
 
 def _ticket(replica: Replica, words: str) -> Target:
