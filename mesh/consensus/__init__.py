@@ -1,4 +1,15 @@
-"""Floor 4: what a group of named voters decides by majority."""
+"""
+Majority decisions by a named group of voters, for exclusive tasks and consensus fields.
+
+Most of the mesh needs no coordination. Where two concurrent winners are unacceptable, a group runs
+Raft (`raft`, `election`, `leader`, `log`) over a small state machine: task holders (`holdings`) and
+compare-and-set fields (`registers`).
+
+Each voter signs the outcome of a decision (`group`). A majority of signatures forms a quorum
+certificate, called a permit, which the requester writes to the ordinary log, so any replica can
+verify it without asking the voters. `voting` connects groups and requests to the engine. A "lot" is
+the key by which the voters identify a task or field.
+"""
 
 from mesh.consensus.effects import (
     Append,

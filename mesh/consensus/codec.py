@@ -1,8 +1,8 @@
 """
-How plain classes of messages stand on the wire and on disk: a number for the class, then fields.
+Encoding of plain message classes for the wire and disk: a class number, then the fields.
 
-Fields are numbers, flags, bytes, sequences of these, and other such classes; the classes say which.
-What has another form is refused before anything is made of it.
+Fields are numbers, flags, bytes, sequences and nested classes, as the class declares. Data of any
+other shape is rejected before an instance is created.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _PLAIN: Final = frozenset({int, bool, bytes, NodeKey, WorknodeId})
 
 
 def write(value: Any) -> Value:
-    """A message, or a field of one, as a value of the codec."""
+    """Convert a message or field to a codec value."""
     kind: Any = type(value)
     found: Value = _writer(kind)(value)
     return found
@@ -34,17 +34,17 @@ def write(value: Any) -> Value:
 
 def read(value: Value, kind: Any) -> Any:
     """
-    What *value* is as a *kind*: a class of messages, or the type of one of their fields.
+    Convert *value* to *kind*, a message class or a field type.
 
     Raises:
-        FormError: It has another form.
+        FormError: The value has a different shape.
     """
     return _reader(kind)(value)
 
 
 @cache
 def _writer(kind: Any) -> Callable[[Any], Any]:
-    """Looks at *kind* once, as `_reader` does."""
+    """Build the encoder for *kind* once, like `_reader`."""
     if kind is tuple:
         return lambda value: tuple(map(write, value))
     if not has(kind):
@@ -58,7 +58,7 @@ def _writer(kind: Any) -> Callable[[Any], Any]:
 
 @cache
 def _reader(kind: Any) -> Callable[[Value], Any]:
-    """Looks at *kind* once, since the same few are read for every decision."""
+    """Build the decoder for *kind* once, since every decision reads the same few classes."""
     if has(kind):
         return _message(kind)
     if get_origin(kind) is tuple:
@@ -89,11 +89,11 @@ def _flag(value: Value) -> bool:
 
 
 def write_one(value: Any, kinds: Sequence[type]) -> Value:
-    """A message of one of *kinds*."""
+    """Encode a message whose class is one of *kinds*."""
     return (kinds.index(type(value)), write(value))
 
 
 def read_one(value: Value, kinds: Sequence[type]) -> Any:
-    """What `write_one` wrote. Raises FormError."""
+    """Decode the output of `write_one`. Raises FormError."""
     number, fields_ = record(value, 2, "message")
     return read(fields_, kinds[unsigned(number, "message", most=len(kinds) - 1)])

@@ -1,4 +1,4 @@
-"""What Raft's voters say to each other, and what they want done. All are plain values."""
+"""Raft's messages and effects, all plain values."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from mesh.consensus.log import Entry, Snapshot
 @frozen
 class AskVote:
     """
-    The sender wants to lead `term`; its log ends with the entry `index` of `log_term`.
+    RequestVote: the sender wants to lead `term`, and its log ends at `index` in `log_term`.
 
-    A trial asks only whether there would be a vote (PreVote). Who was handed the leadership by the
-    leader itself gets votes in spite of that leader.
+    A trial (PreVote) only asks whether the vote would be granted. A candidate that the leader has
+    handed over to gets votes even though that leader is alive.
     """
 
     term: int
@@ -25,7 +25,7 @@ class AskVote:
 
 @frozen
 class Vote:
-    """The answer; a trial's is of the term that was asked for if granted, else of the voter's."""
+    """The response to `AskVote`. A granted trial has the requested term; others, the voter's."""
 
     term: int
     is_granted: bool
@@ -35,9 +35,9 @@ class Vote:
 @frozen
 class Append:
     """
-    The leader's entries after `index`, which is of `log_term`; none of them, and it is a beat.
+    AppendEntries: the leader's entries after `index` in `log_term`. Empty for a heartbeat.
 
-    `number` grows, and comes back in the answer: what is answered was said no earlier than that.
+    `number` increases and is echoed in the response, which lets the leader recognize stale ones.
     """
 
     term: int
@@ -51,10 +51,10 @@ class Append:
 @frozen
 class Appended:
     """
-    The sender's log is the leader's up to `index`.
+    The sender's log matches the leader's up to `index`.
 
-    Without `is_matching` it is not so where the leader thought; it may be up to `index`, which is
-    of `log_term` here.
+    Without `is_matching`, the logs differ where the leader expected them to match. They may match
+    up to `index`, whose entry here is in `log_term`.
     """
 
     term: int
@@ -66,7 +66,7 @@ class Appended:
 
 @frozen
 class Install:
-    """A piece of a snapshot, whose `state` is only what stands at `offset`."""
+    """A chunk of a snapshot, whose `state` contains only the bytes at `offset`."""
 
     term: int
     number: int
@@ -77,7 +77,7 @@ class Install:
 
 @frozen
 class Installed:
-    """So many bytes of the snapshot at `index` are here."""
+    """The number of bytes received of the snapshot at `index`."""
 
     term: int
     number: int
@@ -87,7 +87,7 @@ class Installed:
 
 @frozen
 class TakeOver:
-    """The leader of `term` wants the receiver to lead the next one, now."""
+    """The leader of `term` asks the receiver to start an election immediately."""
 
     term: int
 
@@ -97,7 +97,7 @@ RaftMessage = AskVote | Vote | Append | Appended | Install | Installed | TakeOve
 
 @frozen
 class KeepVote:
-    """Keep both before anything that follows; they take the place of the last ones."""
+    """Persist the term and vote before any later effect, replacing the previous ones."""
 
     term: int
     vote: NodeKey
@@ -105,21 +105,21 @@ class KeepVote:
 
 @frozen
 class KeepLog:
-    """Keep these; whatever was kept at and above the first one's index is dropped."""
+    """Persist these entries, dropping any stored at or after the first one's index."""
 
     entries: tuple[Entry, ...]
 
 
 @frozen
 class KeepSnapshot:
-    """Keep this in place of the last one; entries up to its index may be dropped."""
+    """Persist this snapshot in place of the last. Entries up to its index can be dropped."""
 
     snapshot: Snapshot
 
 
 @frozen
 class Tell:
-    """Send it; it may be lost, doubled, late or out of order."""
+    """Send a message. It may be lost, duplicated, delayed or reordered."""
 
     to: NodeKey
     message: RaftMessage
@@ -127,14 +127,14 @@ class Tell:
 
 @frozen
 class Decided:
-    """An entry is committed. Each comes once, in order, after the snapshot's index."""
+    """An entry is committed. Each entry after the snapshot is reported once, in order."""
 
     entry: Entry
 
 
 @frozen
 class Restored:
-    """The state machine begins anew from this state."""
+    """Reset the state machine to this state."""
 
     snapshot: Snapshot
 

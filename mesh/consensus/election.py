@@ -1,11 +1,11 @@
 """
-Who leads: terms, votes, and how long a voter waits for a leader.
+Leader election: terms, votes and election timeouts.
 
-A voter first asks whether it would get votes (a trial, PreVote), and nobody who hears a leader
-gives one. So who comes back after a partition, or has left the group, disturbs nobody.
+A candidate first runs a trial (PreVote), which voters that hear a leader reject. So a node that
+returns from a partition, or has left the group, cannot disrupt it.
 
 Source: Ongaro, Ousterhout, extended version, 2014, §5.2, §5.4.1, https://raft.github.io/raft.pdf;
-Ongaro: Consensus: Bridging Theory and Practice, 2014, §3.10, §4.2.3, §9.6.
+    Ongaro: Consensus: Bridging Theory and Practice, 2014, §3.10, §4.2.3, §9.6.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from mesh.consensus.timing import ELECTION_MS_MAX, ELECTION_MS_MIN
 
 @define
 class Ballot:
-    """Who would vote for this node, or does."""
+    """The votes that this node has received in a trial or an election."""
 
     is_trial: bool
     votes: set[NodeKey]
 
 
 class Election:
-    """What one node knows of terms and leaders."""
+    """One node's term, vote and known leader."""
 
     __slots__ = ("_led_ms", "_log", "_own", "_rng", "ballot", "due_ms", "leader", "term", "vote")
 
@@ -47,23 +47,23 @@ class Election:
         self.wait(now_ms)
 
     def wait(self, now_ms: int) -> None:
-        """Give a leader, or who may become one, a whole election time."""
+        """Restart the election timeout."""
         self.due_ms = now_ms + self._rng.randint(ELECTION_MS_MIN, ELECTION_MS_MAX)
 
     def see(self, term: int) -> None:
-        """Nobody is known to lead; in a later term this node has not voted yet."""
+        """Forget the leader. In a later term, also reset the vote."""
         if term > self.term:
             self.term, self.vote = term, NO_KEY
         self.leader = self.ballot = None
 
     def led_by(self, leader: NodeKey, term: int, now_ms: int) -> None:
-        """The leader of the term has spoken."""
+        """Record a message from the leader of *term*."""
         self.see(term)
         self.leader, self._led_ms = leader, now_ms
         self.wait(now_ms)
 
     def call(self, now_ms: int, *, is_trial: bool, is_handed: bool = False) -> list[Tell]:
-        """Ask for votes, the own one first."""
+        """Start a ballot, with this node's own vote."""
         self.see(self.term if is_trial else self.term + 1)
         self.ballot = Ballot(is_trial, {self._own})
         if not is_trial:
@@ -74,7 +74,7 @@ class Election:
         return [Tell(node, ask) for node in log.voters if node != self._own]
 
     def asked(self, sender: NodeKey, ask: AskVote, now_ms: int) -> Vote:
-        """The answer to who wants to lead."""
+        """Respond to a candidate."""
         if self._is_led(now_ms) and not ask.is_handed:
             return Vote(self.term, False, ask.is_trial)
         if ask.term > self.term and not ask.is_trial:
@@ -93,7 +93,7 @@ class Election:
         return self.leader is not None and now_ms - self._led_ms < ELECTION_MS_MIN
 
     def voted(self, sender: NodeKey, vote: Vote) -> None:
-        """Count a vote of the ballot that is under way."""
+        """Count a vote in the current ballot."""
         if not vote.is_granted:
             if vote.term > self.term:
                 self.see(vote.term)
@@ -106,7 +106,7 @@ class Election:
 
     @property
     def is_won(self) -> bool:
-        """Whether a majority of the voters is for this node."""
+        """Whether a majority has voted for this node."""
         voters = self._log.voters
         votes = self.ballot.votes if self.ballot is not None else ()
         return 2 * sum(node in votes for node in voters) > len(voters)

@@ -1,4 +1,4 @@
-"""What can go wrong between voters."""
+"""Consensus errors."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mesh.core.errors import Unavailable
 
 
 class NotLeader(Unavailable):
-    """Only the leader decides; nothing happened. It is `leader`, as far as this node knows."""
+    """This node is not the leader, so nothing happened. `leader` is the presumed one."""
 
     code: ClassVar[str] = "not_leader"
 

@@ -1,10 +1,12 @@
 """
-One group of voters as one of them sees it: Raft, what was decided, and signatures under it.
+One voter's view of a group: Raft, the decided state, and signatures on the outcomes.
 
-A voter signs what an entry will come to as soon as it has the entry on disk, so that the leader has
-a majority's signatures when it has their word that it is decided. It hands them out only then: what
-was signed, and is not decided after all, nobody else has seen. One of three voters that has asked
-itself knows as soon as the leader has the entry on disk, too, in the same term: two are a majority.
+A voter signs an entry's outcome as soon as it has persisted the entry, so the leader has a majority
+of signatures by the time the entry commits. The leader releases them only then, so signatures on an
+entry that never commits do not become a certificate.
+
+In a group of three, a voter that made the request itself knows the outcome as soon as it and the
+leader have persisted the entry in the same term, because two are a majority.
 """
 
 from __future__ import annotations
@@ -40,28 +42,29 @@ from mesh.consensus.state import Came, State, asker_of
 from mesh.core.effects import Effect, Persist
 from mesh.core.errors import BackPressure
 
-#: Requests of a group that wait for a majority. More are told to try again.
+#: Requests per group that wait for a majority. Further ones are told to retry.
 WAITING_MAX: Final = 256
-#: Lots that one claim lets the voters forget. The bound keeps a single decision small.
+#: Ended lots that one claim can remove from the state. The limit keeps each decision small.
 ENDED_MAX: Final = 16
-#: So many tasks are held before those that ended are looked for.
+#: The number of held tasks at which the search for ended ones starts.
 TIDY_FROM: Final = 1_024
-#: So many fields are known by value before some fade.
+#: The number of stored field values at which old ones start to fade.
 FADING_FROM: Final = REGISTERS_MAX - 64
-#: Of so many voters the leader and one other are a majority.
+#: The group size at which the leader and one follower are a majority.
 _TWO_DECIDE: Final = 3
 
 
 @frozen
 class MeshLog:
     """
-    What voters look up where all replicas have it, sooner or later.
+    The lookups that voters make in the mesh's eventually consistent log.
 
-    `is_over`: whether a holder is known to have let go.
-    `may_claim`: whether a claim of this node on this task would count, and the lot is the task's.
-    `may_leave`: whether the voters that it asks for are those that are named for the task.
-    `may_change`: whether this node's change of a field would, and whether it is theirs to decide.
-    `decided`: the last decision about such a field; beyond all if it is not theirs any more.
+    Attributes:
+        is_over: Whether a holder's claim is known to have ended.
+        may_claim: Whether the node's claim would be valid, and the lot matches the task.
+        may_leave: Whether the requested voters are the ones configured for the task.
+        may_change: Whether the node's change would be valid, and this group decides the field.
+        decided: The field's last decision, or a maximal value if another group now decides it.
     """
 
     is_over: Callable[[Held], bool]
@@ -73,7 +76,7 @@ class MeshLog:
 
 @frozen
 class Says:
-    """To be told to a node: by its link, or to this one itself."""
+    """A message for a node, which may be this one."""
 
     to: NodeKey
     said: Said
@@ -81,13 +84,13 @@ class Says:
 
 @define
 class _Request:
-    """What was proposed here, what came of it, and the signatures under that."""
+    """A local proposal, its outcome, and the signatures on it."""
 
     asker: NodeKey
     number: int
     is_change: bool = False
     term: int = 0
-    #: What it comes to, as far as the log stands already.
+    #: The outcome, given the log so far.
     came: Came | None = None
     is_decided: bool = False
     signatures: dict[NodeKey, bytes] = field(factory=dict)
@@ -95,11 +98,7 @@ class _Request:
 
 @define
 class Group:
-    """
-    What this voter knows of its group.
-
-    `log` is what the mesh's own log says.
-    """
+    """This voter's state in one group. `log` provides lookups in the mesh's log."""
 
     signer: Signer
     voters: tuple[NodeKey, ...]
@@ -107,11 +106,11 @@ class Group:
     raft: Raft
     kept: Kept
     state: State = field(factory=State)
-    #: What will be if the log is decided as it stands here up to the entry `foreseen`; 0: unknown.
+    #: The speculative state if the log commits up to entry `foreseen`; 0 means unknown.
     ahead: State = field(factory=State)
     foreseen: int = 0
     requests: dict[int, _Request] = field(factory=dict)
-    #: The same of what this node has asked the leader for.
+    #: The requests that this node has sent to the leader.
     own: dict[int, _Request] = field(factory=dict)
     applied: int = 0
     compacted: int = 0
@@ -129,7 +128,7 @@ class Group:
         rng: random.Random,
         now_ms: int,
     ) -> Group:
-        """Go on from what is on disk. Raises FormError if that is damaged."""
+        """Restore the group from storage. Raises FormError if the data is damaged."""
         saved = kept.load(meta, voters)
         raft = Raft.load(signer.public, saved, rng, now_ms)
         found = cls(signer, voters, log, raft, kept, used_ms=now_ms)
@@ -140,7 +139,7 @@ class Group:
     # -- requests -------------------------------------------------------------------------------
 
     def asked(self, asker: NodeKey, ask: Question, now_ms: int) -> list[Effect | Says]:
-        """A node wants something to be decided."""
+        """Handle a node's request for a decision."""
         match ask:
             case Ask():
                 return self.ask(asker, ask, now_ms)
@@ -150,9 +149,9 @@ class Group:
                 return self.leave_to(asker, ask, now_ms)
 
     def ask(self, asker: NodeKey, ask: Ask, now_ms: int) -> list[Effect | Says]:
-        """A node wants a task for one of its sessions, or takes that back."""
+        """Handle a request for a task, or its withdrawal."""
         if ask.wants and not self.log.may_claim(asker, ask):
-            # Its claim would not count, and nobody shall wait for it.
+            # The claim would be invalid, and must not block others.
             return []
         if (answer := self._cannot(asker, ask, now_ms)) is not None:
             return answer
@@ -170,7 +169,7 @@ class Group:
         return self._propose(command_of(claim), _Request(asker, ask.number), now_ms)
 
     def leave_to(self, asker: NodeKey, ask: AskSuccession, now_ms: int) -> list[Effect | Says]:
-        """A node wants others to decide about a task from now on."""
+        """Handle a request to hand a task over to other voters."""
         if not self.log.may_leave(ask):
             return []
         if (answer := self._cannot(asker, ask, now_ms)) is not None:
@@ -179,19 +178,19 @@ class Group:
         return self._propose(command_of(leaving), _Request(asker, ask.number), now_ms)
 
     def _cannot(self, asker: NodeKey, ask: Question, now_ms: int) -> list[Effect | Says] | None:
-        """What is said at once to who asks what cannot be proposed here; None if it can."""
+        """Return the immediate response if the request cannot be proposed here; else None."""
         self.used_ms = now_ms
         if not self.raft.is_leader or len(self.requests) >= WAITING_MAX:
             return [Says(asker, Answer(ask.number, leader=self.raft.leader or NO_KEY))]
         return [] if self._is_under_way(asker, ask.number) else None
 
     def _over(self, lot: bytes) -> int:
-        """The decision who holds a task, if its holder is known to have let go."""
+        """Return the decision that assigned a task if that claim has ended; else 0."""
         known = self.state.holdings.held.get(lot)
         return known.index if known is not None and self.log.is_over(known) else 0
 
     def change(self, asker: NodeKey, ask: AskChange, now_ms: int) -> list[Effect | Says]:
-        """A node wants a field to hold something else."""
+        """Handle a request to change a field."""
         if not self.log.may_change(asker, ask):
             return []
         if (answer := self._cannot(asker, ask, now_ms)) is not None:
@@ -202,14 +201,14 @@ class Group:
             ask.after != fields.faded.get(key, last)
             or len(fields.known) >= REGISTERS_MAX + len(ended)
         ):
-            # He, or this node, has not seen the last decision yet, and will in a moment.
+            # The requester or this node has not seen the last decision yet, but soon will.
             return [Says(asker, Answer(ask.number))]
         change = Change(asker, ask, is_last=ask.after == last, ended=ended)
         request = _Request(asker, ask.number, is_change=True)
         return self._propose(command_of_change(change), request, now_ms)
 
     def _published(self) -> Iterator[Ended]:
-        """Fields that were not changed for long, whose values are in the mesh's log."""
+        """Yield the least recently changed fields whose values are in the mesh's log."""
         known = self.state.registers.known
         if len(known) < FADING_FROM:
             return
@@ -221,11 +220,11 @@ class Group:
         yield from islice(found, ENDED_MAX)
 
     def _is_under_way(self, asker: NodeKey, number: int) -> bool:
-        """Whether it was asked before, and is not decided yet, as on a slow disk."""
+        """Whether the request is a retry of one that is still undecided, as on a slow disk."""
         for index, known in self.requests.items():
             if (known.asker, known.number) == (asker, number):
                 if known.is_decided:
-                    # Signatures were lost on their way, and are gathered anew.
+                    # Signatures were lost in transit, so collect them again.
                     del self.requests[index]
                 return not known.is_decided
         return False
@@ -252,7 +251,7 @@ class Group:
                 return
 
     def vouched(self, voter: NodeKey, said: Vouched) -> list[Effect | Says]:
-        """Another voter has come to the same, and signed it."""
+        """Record another voter's signature on an outcome."""
         own = None if said.index in self.requests else self.own.get(said.index)
         request = own or self.requests.get(said.index)
         if request is None or request.came is None or request.term != said.term:
@@ -260,12 +259,12 @@ class Group:
         if not verify(voter, request.came.signed, said.signature):
             return []
         request.signatures[voter] = said.signature
-        # Each of them has kept it in this term, the leader among them.
+        # Each of them, including the leader, has persisted it in this term.
         request.is_decided |= own is not None
         return self._answer(said.index, request)
 
     def leave(self, reachable: Collection[NodeKey], now_ms: int) -> list[Effect | Says]:
-        """Let one of those who can be reached lead, if this voter does."""
+        """If this voter leads, transfer leadership to a reachable voter."""
         gone = {self.signer.public, *self.raft.missing(now_ms)}
         heirs = [key for key in self.voters if key in reachable and key not in gone]
         if not (self.raft.is_leader and heirs):
@@ -275,11 +274,11 @@ class Group:
     # -- raft -----------------------------------------------------------------------------------
 
     def hear(self, sender: NodeKey, message: RaftMessage, now_ms: int) -> list[Effect | Says]:
-        """What another voter has said."""
+        """Handle a Raft message from another voter."""
         return self._do(self.raft.handle(sender, message, now_ms))
 
     def tick(self, now_ms: int) -> list[Effect | Says]:
-        """Time has passed."""
+        """Run Raft's timers."""
         return self._do(self.raft.tick(now_ms))
 
     def _do(self, steps: list[Step]) -> list[Effect | Says]:
@@ -303,7 +302,7 @@ class Group:
             self.compacted = self.applied
             found += self._do(self.raft.compact(self.applied, self.state.encode()))
         if not self.raft.is_leader and self.requests:
-            # Whoever leads now is asked again. Of a change nobody knows yet whether it is made.
+            # Redirect to the new leader, except for changes, whose outcome is still unknown.
             again = [r for r in self.requests.values() if not r.is_change]
             found += [Says(r.asker, Answer(r.number)) for r in again]
             self.requests.clear()
@@ -317,7 +316,7 @@ class Group:
         if request is None:
             return []
         if came is None:
-            # Whoever has asked asks again.
+            # The requester will retry.
             del self.requests[entry.index]
             return []
         if not isinstance(came, Came):
@@ -329,10 +328,10 @@ class Group:
         return self._answer(entry.index, request)
 
     def _foresee(self, entries: tuple[Entry, ...]) -> list[Says]:
-        """Sign what *entries*, which are being kept, come to if they are decided."""
+        """Sign the outcomes that *entries*, which are being persisted, will have if committed."""
         first, leader, own = entries[0].index, self.raft.leader, self.signer.public
         if not self.foreseen or first != self.foreseen + 1:
-            # Others stood there, or nobody has looked yet.
+            # The speculative state is missing, or was based on entries since replaced.
             self.ahead = self.state.copy()
             for entry in self.raft.between(self.applied, first - 1):
                 self.ahead.apply(entry.index, entry.command)
@@ -346,7 +345,7 @@ class Group:
                 request.came = came
                 to = request.asker if len(self.voters) == _TWO_DECIDE else own
             else:
-                # Nobody waits for what an earlier leader was asked.
+                # Nobody is waiting for a request made to an earlier leader.
                 to = leader if leader is not None and entry.term == self.raft.term else own
             if to == own or to not in self.voters:
                 continue

@@ -1,9 +1,9 @@
 """
-Who holds which exclusive task: what the decisions of a group of voters amount to.
+The holders of exclusive tasks, as decided by a group of voters.
 
-Every voter applies the same claims in the same order, so all of them come to the same answer. What
-follows from the mesh's log, such as that a holder has given back, is looked up by the one who
-proposes, and stands in the claim.
+Every voter applies the same claims in the same order, and so reaches the same result. Facts from
+the mesh's log, such as a holder's release, are looked up by the proposer and included in the claim,
+which keeps this deterministic.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from mesh.consensus.codec import ITEMS_MAX, read, write
 
 #: Tasks of one group that are held at once.
 HELD_MAX: Final = ITEMS_MAX
-#: Tasks that a group has left to others, which it remembers for good. Further ones stay with it.
+#: Tasks that a group can hand over to other voters; each is remembered permanently.
 LEFT_MAX: Final = 256
 
 
 @frozen
 class Held:
-    """A task, and who has it since which decision; `number` is that of his last request for it."""
+    """A task, its holder, and the decision that assigned it. `number` is the latest request's."""
 
     lot: bytes
     node: WorknodeId
@@ -38,12 +38,11 @@ class Held:
 @frozen
 class Claim:
     """
-    *session* of the node *holder* wants the task *node*, which is known by its *lot*.
+    A command: *session* of the node *holder* requests the task *node*, identified by *lot*.
 
-    `over` is the decision that is known to hold no more, 0 if there is none. With `is_alone` no
-    other session of its node has the task or may still get it. Without `wants` it has not waited
-    for the answer to the request of this `number`, and takes back what came of it. `ended` are lots
-    whose tasks ended since the decisions beside them.
+    `over` is a decision known to have ended, or 0. With `is_alone`, no other session of that node
+    holds the task or may still get it. Without `wants`, the command withdraws the timed-out request
+    with this `number`. `ended` lists lots whose tasks have ended since the given decisions.
     """
 
     lot: bytes
@@ -59,7 +58,7 @@ class Claim:
 
 @frozen
 class Ended:
-    """What decision *index* said of a lot is over, and nobody need remember it."""
+    """A lot whose decision *index* has ended and can be forgotten."""
 
     lot: bytes
     index: int
@@ -67,7 +66,7 @@ class Ended:
 
 @frozen
 class Leaving:
-    """Others, *keys*, shall decide about the task of this *lot*; `over` is as in a claim."""
+    """A command: hand the task with this *lot* over to the voters *keys*. `over` as in a claim."""
 
     lot: bytes
     over: int
@@ -76,7 +75,7 @@ class Leaving:
 
 @frozen
 class Left:
-    """Since decision *index* others, *keys*, decide about the task of this *lot*."""
+    """Since decision *index*, the voters *keys* decide the task with this *lot*."""
 
     lot: bytes
     index: int
@@ -85,7 +84,7 @@ class Left:
 
 @define
 class Holdings:
-    """The state of a group."""
+    """The task holders and handovers of one group."""
 
     held: dict[bytes, Held] = field(factory=dict)
     left: dict[bytes, Left] = field(factory=dict)
@@ -94,7 +93,7 @@ class Holdings:
         return Holdings(dict(self.held), dict(self.left))
 
     def leave(self, index: int, leaving: Leaving) -> Left | Held | None:
-        """Decision *index*: who decides about the task now, or who holds it; None: no room."""
+        """Apply handover *index*. Return the successors or the holder; None if there is no room."""
         lot = leaving.lot
         if lot in self.left:
             return self.left[lot]
@@ -108,7 +107,7 @@ class Holdings:
         return self.left[lot]
 
     def apply(self, index: int, claim: Claim) -> Held | None:
-        """Decision *index*: who holds the task now; None if nobody does."""
+        """Apply claim *index*. Return the task's holder, or None if it has none."""
         for one in claim.ended:
             if one.lot in self.held and self.held[one.lot].index == one.index:
                 del self.held[one.lot]
@@ -116,7 +115,7 @@ class Holdings:
         if known is None or known.holder != claim.holder:
             return self._other(index, claim, known)
         if claim.number < known.number:
-            # Its node has asked again since; this is an echo.
+            # A delayed duplicate: its node has made a newer request since.
             return None if known.session == claim.session else known
         if not claim.wants:
             if known.number == claim.number:
@@ -129,7 +128,7 @@ class Holdings:
         return self._take(index, claim) if is_over or claim.is_alone else known
 
     def _other(self, index: int, claim: Claim, known: Held | None) -> Held | None:
-        """Another node than the holder's asks."""
+        """Apply a claim from a node other than the holder's."""
         if not claim.wants:
             return None
         if known is None and len(self.held) >= HELD_MAX:
@@ -145,11 +144,11 @@ class Holdings:
 
 
 def command_of(claim: Claim | Leaving) -> bytes:
-    """What is to be decided, as it stands in the group's log."""
+    """Encode a command for the group's log."""
     return encode(write(claim))
 
 
 def claim_of(value: Value) -> Claim:
-    """What `command_of` wrote, decoded. Raises FormError."""
+    """Parse the decoded output of `command_of`. Raises FormError."""
     found: Claim = read(value, Claim)
     return found

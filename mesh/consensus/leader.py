@@ -1,11 +1,8 @@
 """
-What a leader knows of those it tells the log, and what it makes of their answers.
-
-It lasts for one term: who leads again begins anew.
+Log replication: a leader's record of each follower's progress, for one term.
 
 Source: Ongaro, Ousterhout, extended version, 2014, §5.3, §5.4.2, https://raft.github.io/raft.pdf;
-Ongaro: Consensus: Bridging Theory and Practice, 2014, §10.2 (the next batch does not wait for the
-last answer).
+    Ongaro: Consensus: Bridging Theory and Practice, 2014, §10.2 (pipelining).
 """
 
 from __future__ import annotations
@@ -19,32 +16,32 @@ from crdt.classes import define
 from mesh.consensus.effects import Append, Appended, Install, Installed, RaftMessage, Tell
 from mesh.consensus.log import Log, Snapshot
 
-#: Entries of one `Append`, in bytes, if it has more than one. A guess: some ms of a slow link.
+#: Entry bytes in an `Append` with several entries. An estimate: a few ms on a slow link.
 APPEND_BYTES_MAX: Final = 64 * 1024
-#: `Append`s with entries that one follower has not answered; more wait, and go together.
-#: The bound avoids flooding a slow follower.
+#: Unacknowledged non-empty `Append`s per follower, to avoid flooding a slow one. Further entries
+#: wait and are sent together.
 FLIGHTS_MAX: Final = 8
-#: A piece of a snapshot; the next one follows the answer. A few milliseconds on a slow link.
+#: Size of a snapshot chunk, a few ms on a slow link. The next is sent after the response.
 PIECE_BYTES_MAX: Final = 64 * 1024
 
 
 @define
 class Follower:
-    """How far one that is told the log has it (`match`), and what it is told next."""
+    """How much of the log a follower has (`match`), and what to send it next."""
 
     next: int
     match: int = 0
-    #: An answer to what was said before this number tells nothing new about `next`.
+    #: Responses to messages before this number are too old to affect `next`.
     since: int = 0
-    #: The last entry of each `Append` that is not answered. At most FLIGHTS_MAX.
+    #: The last index of each unacknowledged `Append`. At most FLIGHTS_MAX.
     flights: list[int] = Factory(list)
-    #: The snapshot that is on its way, and how much of it is there.
+    #: The snapshot in transit, and how much of it has arrived.
     snapshot: Snapshot | None = None
     offset: int = 0
 
 
 class Leading:
-    """The leader's side of one term."""
+    """The leader's state for one term."""
 
     __slots__ = ("_log", "_own", "_term", "first", "followers", "number")
 
@@ -52,21 +49,21 @@ class Leading:
         self._own = own
         self._term = term
         self._log = log
-        #: The first entry of this term: until it is decided nothing else is known to be.
+        #: The first entry of this term. Until it commits, the commit index is not known.
         self.first = log.last + 1
         self.number = 0
         others = (node for node in log.voters if node != own)
         self.followers = {node: Follower(log.last + 1) for node in others}
 
-    # What is said
+    # Sending
 
     def beat(self) -> list[Tell]:
-        """Tell everybody that this node leads, and what they lack."""
+        """Send every follower a heartbeat, with any entries that it lacks."""
         self.number += 1
         return [Tell(node, self._next(each)) for node, each in self.followers.items()]
 
     def spread(self) -> list[Tell]:
-        """Tell new entries to all who are not behind with their answers."""
+        """Send new entries to the followers that have room in their pipeline."""
         said = []
         for node, each in self.followers.items():
             while self._is_owed(each):
@@ -91,7 +88,7 @@ class Leading:
 
     def _piece(self, follower: Follower) -> Install:
         whole = follower.snapshot
-        # One that is on its way goes on, if the entries after it are still here.
+        # Continue a snapshot in transit if the entries after it are still retained.
         if whole is None or self._log.term_at(whole.index) is None:
             whole = follower.snapshot = self._log.snapshot
             follower.offset = 0
@@ -100,10 +97,10 @@ class Leading:
         is_last = end >= len(whole.state)
         return Install(self._term, self.number, piece, follower.offset, is_last)
 
-    # What is answered
+    # Responses
 
     def appended(self, sender: NodeKey, answer: Appended) -> list[Tell]:
-        """A follower's log agrees up to somewhere, or does not."""
+        """Handle a follower's response to an `Append`."""
         follower = self.followers.get(sender)
         if follower is None:
             return []
@@ -116,7 +113,7 @@ class Leading:
             return []
         if answer.number < follower.since:
             return []
-        # Whatever else is under way will be refused, too: one answer to it is enough.
+        # The other appends in flight will be rejected too, so ignore their responses.
         self.number += 1
         follower.since = self.number
         follower.flights.clear()
@@ -125,7 +122,7 @@ class Leading:
         return [Tell(sender, self._next(follower))]
 
     def installed(self, sender: NodeKey, answer: Installed) -> list[Tell]:
-        """A piece of the snapshot has come: the next one."""
+        """Send the next snapshot chunk after an acknowledgement."""
         follower = self.followers.get(sender)
         if follower is None:
             return []
@@ -133,20 +130,20 @@ class Leading:
             return []
         has_more = answer.offset > follower.offset
         follower.offset = answer.offset
-        # Of two equal answers one is followed by a piece; the beats repeat what is lost.
+        # A duplicate response triggers no chunk; heartbeats repeat lost ones.
         return [Tell(sender, self._next(follower))] if has_more else []
 
     def decided(self) -> int:
         """
-        The last entry that a majority has.
+        Return the last index that a majority has.
 
-        One of an earlier term counts only with one of this term after it (figure 8).
+        An entry from an earlier term commits only with a later one from this term (figure 8).
         """
         matches = {node: each.match for node, each in self.followers.items()}
         index = self._majority(matches, own=self._log.last)
         return max(index, self._log.commit) if index >= self.first else self._log.commit
 
     def _majority(self, reached: dict[NodeKey, int], *, own: int) -> int:
-        """What a majority of the voters has reached; this node is one of them, or not any more."""
+        """Return the value that a majority has reached, counting this node if it is a voter."""
         order = sorted((reached.get(node, own) for node in self._log.voters), reverse=True)
         return order[len(order) // 2]

@@ -1,10 +1,8 @@
 """
-The log that voters decide: the state after its first entries, then the entries themselves.
-
-Up to `commit` nothing changes any more.
+The Raft log: a snapshot followed by entries. Entries up to `commit` never change.
 
 Source: Ongaro, Ousterhout: In Search of an Understandable Consensus Algorithm (extended version),
-2014, §5.3, §7, https://raft.github.io/raft.pdf.
+    2014, §5.3, §7, https://raft.github.io/raft.pdf.
 """
 
 from __future__ import annotations
@@ -20,19 +18,19 @@ from mesh.core.errors import StorageError
 
 #: Encodes "no vote", "no leader" or "no holder" in messages and on disk.
 NO_KEY: Final = NodeKey(b"")
-#: What an entry takes beside its command, where bytes are counted. A guess.
+#: The overhead charged per entry in addition to its command. An estimate.
 ENTRY_BYTES: Final = 64
-#: Entries that a snapshot stands for and that are still told to who is a little behind. A guess:
-#: thousands of decisions, made while a large state is on its way to somebody.
+#: Compacted entries retained for followers that are slightly behind. An estimate: the thousands of
+#: decisions made while a large snapshot is in transit.
 BEHIND_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 @frozen
 class Entry:
     """
-    One command at its place in the log; a no-op has none.
+    One command and its position in the log. A no-op has an empty command.
 
-    Term 0 is that of no leader: on disk such an entry says that the log ends before it.
+    Term 0 has no leader. On disk, an entry with that term marks the end of the log.
     """
 
     index: int
@@ -42,7 +40,7 @@ class Entry:
 
 @frozen
 class Snapshot:
-    """The state after the entry `index`, which stands for all entries up to there."""
+    """The state after entry `index`, which replaces all entries up to it."""
 
     index: int
     term: int
@@ -52,7 +50,7 @@ class Snapshot:
 
 @frozen
 class Saved:
-    """What a voter has on disk; all voters of a new group begin with the same snapshot."""
+    """A voter's durable state. All voters of a new group start with the same snapshot."""
 
     snapshot: Snapshot
     term: int = 0
@@ -65,7 +63,7 @@ def _size(entries: Iterable[Entry]) -> int:
 
 
 class Log:
-    """A snapshot, the entries after it and some before, and how far they are decided."""
+    """A snapshot, the entries after it and a few before, and the commit index."""
 
     __slots__ = (
         "_behind_bytes",
@@ -79,10 +77,10 @@ class Log:
 
     def __init__(self, snapshot: Snapshot, kept: Iterable[Entry] = ()) -> None:
         """
-        Take up the log that was kept.
+        Restore a stored log.
 
         Raises:
-            StorageError: An entry is missing in between.
+            StorageError: The entries have a gap.
         """
         self.restore(snapshot)
         for entry in kept:
@@ -94,13 +92,13 @@ class Log:
                 self.append((entry,))
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Begin anew from a *snapshot*, whose last entry this log has not."""
+        """Reset to a *snapshot* whose last entry is not in this log."""
         self.snapshot = snapshot
         self.commit = snapshot.index
-        #: What the entries after the snapshot take, and those before it.
+        #: The size of the entries after the snapshot, and of those before it.
         self.bytes = self._behind_bytes = 0
         self._entries: list[Entry] = []
-        #: The entry before the first one that is here.
+        #: The entry preceding the first retained one.
         self._start, self._start_term = snapshot.index, snapshot.term
 
     @property
@@ -116,29 +114,29 @@ class Log:
         return self.snapshot.voters
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry; None if it is not there, or not any more."""
+        """Return an entry's term, or None if it is missing or was compacted."""
         if index == self._start:
             return self._start_term
         place = index - self._start - 1
         return self._entries[place].term if 0 <= place < len(self._entries) else None
 
     def holds(self, index: int, term: int) -> bool:
-        """Whether this log and a leader's, which has this entry, are the same up to there."""
-        # What a snapshot stands for is decided, and every later leader has it.
+        """Whether this log matches, up to *index*, a leader's log that has this entry."""
+        # Compacted entries are committed, so every later leader has them.
         return index <= self.snapshot.index or self.term_at(index) == term
 
     def agreeing(self, index: int, term: int) -> int:
-        """The last place up to *index* whose entry is of no later term than *term*."""
+        """Return the last index up to *index* whose entry's term is at most *term*."""
         place = bisect_right(self._entries, term, key=attrgetter("term"))
         found = min(index, self._start + place)
-        # Before the start nothing is known: who differs there needs the snapshot.
+        # Nothing is known before the start; a follower that differs there needs the snapshot.
         return found - (found == self._start and self._start_term > term)
 
     def between(self, after: int, upto: int) -> tuple[Entry, ...]:
         return tuple(self._entries[after - self._start : upto - self._start])
 
     def batch(self, after: int, bytes_max: int) -> tuple[Entry, ...]:
-        """The entries that follow *after*: one, and as many more as *bytes_max* has room for."""
+        """Return the entries after *after* that fit into *bytes_max*, but at least one."""
         first = end = after - self._start
         size = 0
         while end < len(self._entries):
@@ -149,21 +147,21 @@ class Log:
         return tuple(self._entries[first:end])
 
     def lacking(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-        """What is left of a leader's *entries* from the first on that this log has not."""
+        """Return a leader's *entries* starting at the first one that this log lacks."""
         held = 0
         while held < len(entries) and self.holds(entries[held].index, entries[held].term):
             held += 1
         return entries[held:]
 
     def append(self, entries: tuple[Entry, ...]) -> None:
-        """Add *entries*, in place of whatever stood at the first one's index and after it."""
+        """Append *entries*, replacing any at or after the first one's index."""
         place = entries[0].index - self._start - 1
         assert self.commit < entries[0].index <= self.last + 1, "what is decided stays"
         self.bytes += _size(entries) - _size(self._entries[place:])
         self._entries[place:] = entries
 
     def compact(self, index: int, state: bytes) -> Snapshot:
-        """Let *state* stand for everything up to a decided *index*."""
+        """Replace everything up to the committed *index* with *state*."""
         term = self.term_at(index)
         assert term is not None
         assert index <= self.commit
@@ -175,7 +173,7 @@ class Log:
         return self.snapshot
 
     def _forget(self) -> None:
-        """Drop the oldest entries that the snapshot stands for, if they are too many."""
+        """Drop the oldest compacted entries beyond the limit."""
         count = 0
         while self._behind_bytes > BEHIND_BYTES_MAX:
             self._behind_bytes -= _size(self._entries[count : count + 1])

@@ -1,4 +1,4 @@
-"""What voters say to each other, and nodes to voters."""
+"""Messages between voters, and between requesting nodes and voters."""
 
 from __future__ import annotations
 
@@ -12,19 +12,21 @@ from mesh.consensus.codec import read_one, write_one
 from mesh.consensus.effects import RaftMessage
 from mesh.consensus.log import NO_KEY
 
-#: Of one `Ballot`; more go in several. Each is work for whoever hears it. A guess.
+#: Messages per `Ballot`, which bounds the receiver's work. More are split up. An estimate.
 SAID_MAX: Final = 16
 
 
 @frozen
 class Ask:
-    """*session* of the node that says it wants the task *node*, or, without `wants`, no more."""
+    """
+    The sender's *session* requests the task *node* or, without `wants`, withdraws the request.
+    """
 
     number: int
     lot: bytes
     node: WorknodeId
     session: bytes
-    #: No other session of its node has the task, or may still get it.
+    #: No other session of the sender holds the task or may still get it.
     is_alone: bool
     wants: bool = True
 
@@ -32,10 +34,10 @@ class Ask:
 @frozen
 class AskChange:
     """
-    The node that says it wants the field *name* of *node* to hold the encoded *value*.
+    A request to set the field *name* of *node* to the encoded *value*.
 
-    *after* is the decision that it has seen there, 0 if none; *is_again*: it has asked before, and
-    heard nothing.
+    *after* is the last decision that the sender has seen for it, or 0. *is_again* marks a retry of
+    an unanswered request.
     """
 
     number: int
@@ -50,7 +52,7 @@ class AskChange:
 
 @frozen
 class AskSuccession:
-    """The node that says it wants the voters *keys* to decide about the task *node* from now on."""
+    """A request to hand decisions about the task *node* over to the voters *keys*."""
 
     number: int
     lot: bytes
@@ -61,11 +63,11 @@ class AskSuccession:
 @frozen
 class Answer:
     """
-    To the request of this number: the permit, or the node that holds the task.
+    The response to a numbered request: the certificate, or the node that holds the task.
 
-    In place of the permit stands the succession, if others decide about the task now.
-    With neither it is to be asked again, of *leader* if that is known. Of a field the permit is the
-    decision that stands; *holder* is whose that is if the change was not made.
+    If other voters now decide the task, the succession replaces the certificate. With neither
+    certificate nor holder, the request should be retried, at *leader* if known. For a field, the
+    certificate is the current decision, and *holder* is its author if the change was not made.
     """
 
     number: int
@@ -76,7 +78,7 @@ class Answer:
 
 @frozen
 class Vouched:
-    """The speaker's signature under what entry *index* comes to, as it has kept it in *term*."""
+    """The sender's signature on the outcome of entry *index*, as persisted in *term*."""
 
     index: int
     term: int
@@ -85,12 +87,12 @@ class Vouched:
 
 @frozen
 class Rest:
-    """The leader stops: nobody has asked for long. The next request wakes the group."""
+    """The leader makes the idle group dormant. The next request wakes it."""
 
 
 @frozen
 class Passed:
-    """What *origin* has *said* to *to*: a voter passes it on, where these two have no link."""
+    """A message from *origin* to *to*, forwarded by a voter because the two have no link."""
 
     origin: NodeKey
     to: NodeKey
@@ -99,7 +101,7 @@ class Passed:
 
 Question: TypeAlias = Ask | AskChange | AskSuccession
 Said: TypeAlias = Question | Answer | Vouched | Rest | RaftMessage | Passed
-#: Their places are their numbers on the wire.
+#: A class's position is its number on the wire.
 KINDS: Final[tuple[type, ...]] = (
     *(Ask, Answer, Vouched, Rest),
     *get_args(RaftMessage),
@@ -109,18 +111,18 @@ KINDS: Final[tuple[type, ...]] = (
 
 @frozen
 class Ballot:
-    """All that is said at once within, or to, the group of these voters."""
+    """A batch of messages within, or addressed to, the group of these voters."""
 
     voters: tuple[NodeKey, ...]
     said: tuple[Said, ...]
 
 
 def write_ballot(ballot: Ballot) -> tuple[Value, ...]:
-    """Its fields on the wire."""
+    """Return the message's wire fields."""
     return ballot.voters, *(write_one(said, KINDS) for said in ballot.said)
 
 
 def read_ballot(fields: tuple[Value, ...]) -> Ballot:
-    """Read what `write_ballot` wrote. Raises FormError."""
+    """Decode the output of `write_ballot`. Raises FormError."""
     keys, *said = array(fields, "ballot", least=2, most=1 + SAID_MAX)
     return Ballot(read_voters(keys), tuple(read_one(each, KINDS) for each in said))

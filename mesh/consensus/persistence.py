@@ -1,4 +1,4 @@
-"""What a voter keeps: named values of its home, written in the transaction of their cause."""
+"""A voter's durable state: home metadata, written in the transaction of the causing batch."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from mesh.consensus.codec import FIELD_BYTES_MAX, read, write
 from mesh.consensus.log import NO_KEY
 from mesh.core.records import PutMeta
 
-#: Entries of a group's log that are kept; a snapshot makes room long before.
+#: Stored entries of a group's log. A snapshot frees slots long before they run out.
 SLOTS: Final = 4_096
-#: So many decisions after the last snapshot there is another.
+#: Decisions between two snapshots.
 COMPACTED_AFTER: Final = 256
 
 Meta = Callable[[str], bytes | None]
@@ -25,17 +25,18 @@ Meta = Callable[[str], bytes | None]
 
 @define
 class Kept:
-    """The disk of one group. Entries stand in a ring, so that there is nothing to delete."""
+    """One group's storage. Entries are kept in a ring, so nothing has to be deleted."""
 
     name: str
     term: int = 0
     vote: NodeKey = NO_KEY
     last: int = 0
-    #: What was to be written, which binds this voter before it is on disk. At most `SLOTS` and 2.
+    #: Values issued for writing, which bind this voter even before they are on disk. At most
+    #: `SLOTS` + 2.
     written: dict[str, bytes] = field(factory=dict, repr=False)
 
     def records(self, effect: KeepVote | KeepLog | KeepSnapshot) -> tuple[PutMeta, ...]:
-        """What is to be written so that *effect* is kept."""
+        """Return the records that persist *effect*."""
         found = []
         match effect:
             case KeepVote(term=term, vote=vote):
@@ -51,7 +52,7 @@ class Kept:
         return tuple(found)
 
     def load(self, meta: Meta, voters: tuple[NodeKey, ...]) -> Saved:
-        """What was kept; of a group that this node is new to, that it is *voters*."""
+        """Load the stored state. For a new group, return the initial state with *voters*."""
 
         def now(name: str) -> bytes | None:
             return self.written.get(name) or meta(name)
@@ -80,7 +81,7 @@ class Kept:
 
 
 def names(value: bytes | None) -> tuple[tuple[NodeKey, ...], ...]:
-    """The groups that a home votes in, as `named` wrote them."""
+    """Decode the groups in which a home votes, as written by `named`."""
     if not value:
         return ()
     groups = array(decode(value, size_max=FIELD_BYTES_MAX), "groups", most=FIELD_BYTES_MAX)

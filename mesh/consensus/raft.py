@@ -1,17 +1,15 @@
 """
-One voter of a group that decides by majority: Raft, as a machine.
+Raft: one voter of a group, as a state machine without I/O.
 
-Whoever calls it carries out the effects in their order, each list after the last one, and lets in
-only messages of nodes that may belong to the group: voters lose their disks and their links, but
-they do not lie. A voter whose disk is lost has forgotten its votes, and comes back under a new key.
-
-A new leader's entries go out before they are on its own disk: that is no promise yet (§10.2.1), and
-nothing that follows from it happens before they are.
+The caller must run the effects in order, and pass in only messages from nodes that may belong to
+the group. Voters may lose disks and links, but are assumed not to lie. A voter that loses its disk
+has forgotten its votes, and returns under a new key. A leader sends new entries before they are on
+its own disk, which promises nothing (§10.2.1); nothing that depends on them happens until they are.
 
 Source: Ongaro, Ousterhout: In Search of an Understandable Consensus Algorithm (extended version),
-2014, figure 2, https://raft.github.io/raft.pdf; Ongaro: Consensus: Bridging Theory and Practice,
-2014, §3.10 (handing over), §4.2.3 (who disturbs nobody), §6.2 (stepping down), §9.6 (trials),
-https://github.com/ongardie/dissertation.
+    2014, figure 2, https://raft.github.io/raft.pdf; Ongaro: Consensus: Bridging Theory and
+    Practice, 2014, §3.10 (leadership transfer), §4.2.3 (disruptive servers), §6.2 (stepping down),
+    §9.6 (PreVote), https://github.com/ongardie/dissertation.
 """
 
 from __future__ import annotations
@@ -49,7 +47,7 @@ from mesh.core.errors import UsageError
 
 
 class Pieces:
-    """One snapshot of one leader, as far as it has come."""
+    """A partly received snapshot from one leader."""
 
     __slots__ = ("_of", "_state")
 
@@ -58,8 +56,8 @@ class Pieces:
         self._state = bytearray()
 
     def add(self, piece: Install) -> tuple[int, Snapshot | None]:
-        """How many bytes are here with this piece, and the snapshot if they are all."""
-        # Two leaders may write the same state in other bytes.
+        """Add a chunk. Return the bytes received so far, and the snapshot once it is complete."""
+        # Two leaders may encode the same state differently.
         of = piece.term, piece.snapshot.index
         if of != self._of:
             self._of, self._state = of, bytearray()
@@ -75,7 +73,7 @@ class Pieces:
 
 
 class Raft:
-    """A voter. Who votes is said by the snapshot with which its log begins, and stays so."""
+    """One voter. The set of voters is fixed by the initial snapshot."""
 
     __slots__ = (
         "_effects",
@@ -98,7 +96,7 @@ class Raft:
         )
         self._leading: Leading | None = None
         self._pieces = Pieces()
-        #: To whom the leadership goes, and until when that is tried.
+        #: The target of a leadership transfer, and its deadline.
         self._heir: tuple[NodeKey, int] | None = None
         #: When each voter was last heard.
         self._heard: dict[NodeKey, int] = {}
@@ -106,7 +104,7 @@ class Raft:
 
     @classmethod
     def load(cls, own: NodeKey, saved: Saved, rng: Random, now_ms: int) -> Raft:
-        """Go on from what is on disk. What is decided is decided again, from the snapshot on."""
+        """Restore a voter. Committed entries after the snapshot will be reported again."""
         return cls(own, saved, rng, now_ms)
 
     # Views
@@ -128,7 +126,7 @@ class Raft:
         return self._log.commit
 
     def between(self, after: int, upto: int) -> tuple[Entry, ...]:
-        """The entries after one place and up to another, decided or not."""
+        """Return the entries after *after* up to *upto*, whether committed or not."""
         return self._log.between(after, upto)
 
     @property
@@ -142,10 +140,10 @@ class Raft:
 
     def missing(self, now_ms: int) -> tuple[NodeKey, ...]:
         """
-        Voters that the leader has not heard within an election time.
+        Return the voters that the leader has not heard within an election timeout.
 
-        Who knows of no leader says it of itself, and asks around that seldom. Who follows one hears
-        nobody else, and names none.
+        A voter with no leader reports those that it has not heard itself, allowing for its less
+        frequent messages. A follower hears only the leader, and reports none.
         """
         if self.leader is not None and not self.is_leader:
             return ()
@@ -153,16 +151,16 @@ class Raft:
         others = (node for node in self.voters if node != self._own)
         return tuple(node for node in others if self._heard.get(node, since) <= since)
 
-    # What the caller wants
+    # Requests from the caller
 
     def propose(self, command: bytes, now_ms: int) -> tuple[int, list[Effect]]:
         """
-        Put *command* into the log; it holds once an entry of this index *and* command is decided.
+        Append *command*. It takes effect once an entry with this index *and* command commits.
 
         Raises:
-            NotLeader: Another node leads, or will in a moment.
-            BackPressure: Too much is not decided yet, or waits for `compact`.
-            UsageError: It is empty, or larger than `COMMAND_BYTES_MAX`.
+            NotLeader: Another node is, or is about to become, the leader.
+            BackPressure: Too many entries are uncommitted or waiting for `compact`.
+            UsageError: The command is empty or larger than `COMMAND_BYTES_MAX`.
         """
         leading = self._lead_on()
         check_command(command, self._log)
@@ -171,10 +169,10 @@ class Raft:
 
     def compact(self, index: int, state: bytes) -> list[Effect]:
         """
-        Let *state*, that of the state machine after the entry *index*, stand for all up to there.
+        Replace the entries up to *index* with *state*, the state machine's state after them.
 
         Raises:
-            UsageError: The entry is not decided, or the state larger than `STATE_BYTES_MAX`.
+            UsageError: The entry is not committed, or the state exceeds `STATE_BYTES_MAX`.
         """
         if index > self.commit or len(state) > STATE_BYTES_MAX:
             raise UsageError(
@@ -187,10 +185,10 @@ class Raft:
 
     def hand_over(self, to: NodeKey, now_ms: int) -> list[Effect]:
         """
-        Let another voter lead. Nothing is proposed until it does, or an election time has passed.
+        Transfer leadership. Proposals stop until that succeeds or an election timeout passes.
 
         Raises:
-            NotLeader: This node does not lead.
+            NotLeader: This node is not the leader.
             UsageError: *to* is not one of the other voters.
         """
         leading = self._lead_on()
@@ -205,14 +203,14 @@ class Raft:
             raise NotLeader(None if self.is_leader else self.leader)
         return self._leading
 
-    # What others say
+    # Messages from other voters
 
     def handle(self, sender: NodeKey, message: RaftMessage, now_ms: int) -> list[Effect]:
         """
-        Take one message of a node that may belong to the group.
+        Handle one message from a node that may belong to the group.
 
         Raises:
-            ProtocolViolation: No voter says that; nothing of it was applied.
+            ProtocolViolation: No correct voter would send it. Nothing was applied.
         """
         check(message, self._log, self.term)
         if sender in self.voters:
@@ -224,7 +222,7 @@ class Raft:
                 self._election.voted(sender, message)
                 self._count(now_ms)
             case Append() | Install() if message.term < self.term:
-                # Whoever leads an old term learns so of the new one.
+                # This tells a stale leader about the new term.
                 self._tell(sender, Appended(self.term, message.number, False, 0, 0))
             case Append():
                 self._election.led_by(sender, message.term, now_ms)
@@ -243,19 +241,20 @@ class Raft:
         return self._done(now_ms)
 
     def hurry(self, now_ms: int) -> None:
-        """Who could not be heard can be now: where nobody leads, ask for votes at the next tick."""
+        """A voter has become reachable: if there is no leader, campaign at the next tick."""
         if self.leader is None:
             self._election.due_ms = min(self._election.due_ms, now_ms)
 
     def tick(self, now_ms: int) -> list[Effect]:
-        """Beat, or look for a leader, if it is time."""
+        """Send heartbeats or start an election, if due."""
         if now_ms < self.deadline:
             return []
         if self._leading is None:
             self._effects += self._election.call(now_ms, is_trial=True)
             self._count(now_ms)
         elif 2 * len(self.missing(now_ms)) >= len(self.voters):
-            # CheckQuorum: others may have a leader by now, and this node's clients should find it.
+            # CheckQuorum: the others may have elected a leader, which this node's clients should
+            # find.
             self._election.see(self.term)
         else:
             self._election.due_ms = now_ms + BEAT_MS
@@ -269,7 +268,7 @@ class Raft:
         self._effects.append(Tell(to, message))
 
     def _done(self, now_ms: int) -> list[Effect]:
-        """What is to happen, after term and vote are on disk."""
+        """Return the pending effects, preceded by persisting the term and vote."""
         if self._leading is not None and self.leader != self._own:
             self._leading = self._heir = None
             self._election.wait(now_ms)
@@ -288,7 +287,7 @@ class Raft:
             term = log.term_at(index) or 0
             self._tell(sender, Appended(self.term, message.number, False, index, term))
             return
-        # A late message may have less than is here: only what differs is dropped.
+        # A delayed message may be shorter than the log, so truncate only on a conflict.
         if lacking := log.lacking(message.entries):
             log.append(lacking)
             self._effects.append(KeepLog(lacking))
@@ -306,7 +305,7 @@ class Raft:
             self._tell(sender, Installed(self.term, message.number, index, here))
             return
         if log.last >= index:
-            # What stands there is another entry, and all after it goes with it.
+            # The stored entry conflicts, so drop it and all that follow.
             self._effects.append(KeepLog((Entry(index, 0, b""),)))
         log.restore(snapshot)
         self._effects += [KeepSnapshot(snapshot), Restored(snapshot)]
@@ -321,7 +320,7 @@ class Raft:
     # Leaders
 
     def _count(self, now_ms: int) -> None:
-        """Go on with a ballot that is won: from the trial to the vote, from there to the lead."""
+        """Advance a won ballot: from the trial to the real vote, and from there to leadership."""
         ballot = self._election.ballot
         if ballot is None or not self._election.is_won:
             return
@@ -354,9 +353,9 @@ class Raft:
 
     def _advance(self, leading: Leading) -> None:
         """
-        Decide what a majority has, and do what has waited for that.
+        Commit the entries that a majority has, and run whatever was waiting for that.
 
-        The others hear of it with the next entry or beat: nobody waits for them to know it.
+        Followers learn the commit index with the next append or heartbeat; nothing waits for them.
         """
         self._decide(leading.decided())
         self._effects += leading.spread()

@@ -1,9 +1,9 @@
 """
-What stands in the fields about which a group of voters decides.
+Consensus registers: the fields whose values a group of voters decides.
 
-A change names the decision that its author has seen there. Of several that name the same one the
-first is let through; the others learn what stands now. All voters apply the same changes in the
-same order, so all of them come to the same answer.
+A change is a compare-and-set: it names the decision that its author last saw. The first change to
+name a decision succeeds, and the others are told the current value. All voters apply the same
+changes in the same order, and so reach the same result.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from mesh.consensus.codec import read, write
 from mesh.consensus.holdings import Ended
 from mesh.consensus.messages import AskChange
 
-#: Fields of which a group remembers the values: those that were changed last, and what is not in
-#: the mesh's log yet. With `HELD_MAX` tasks and `FADED_MAX` others they fit into one snapshot.
+#: Fields whose values a group keeps: the most recently changed, and those not yet in the mesh's
+#: log. They fit one snapshot together with `HELD_MAX` tasks and `FADED_MAX` other fields.
 REGISTERS_MAX: Final = 512
-#: Fields of which it remembers the last decision alone. Of others the log is asked.
+#: Fields for which only the last decision number is kept. Others are looked up in the mesh's log.
 FADED_MAX: Final = 7_168
-#: The last changes of a field of which it is known whose they were. A change is sent again while
-#: no answer has come; a guess of how many others come in between.
+#: Recent changes per field whose identity is kept, to recognize retries. An estimate of how many
+#: other changes can intervene.
 MARKS_MAX: Final = 8
 _MARK: Final = b"worknode-mesh change of a register"
 _MARK_BYTES: Final = 8
@@ -39,7 +39,7 @@ _MARK_BYTES: Final = 8
 
 @frozen
 class Mark:
-    """Decision *index* was the change that has this *digest*."""
+    """Records that decision *index* was the change with this *digest*."""
 
     index: int
     digest: bytes
@@ -47,7 +47,7 @@ class Mark:
 
 @frozen
 class Register:
-    """What stands in a field since decision *index*: what *author* has asked for."""
+    """A field's value since decision *index*, as requested by *author*."""
 
     index: int
     author: NodeKey
@@ -56,17 +56,17 @@ class Register:
 
     @property
     def key(self) -> bytes:
-        """What the voters call it."""
+        """The key that identifies the field among the voters."""
         return key_of(self.ask)
 
 
 @frozen
 class Change:
     """
-    What *author* has asked for.
+    A change requested by *author*.
 
-    With `is_last` the decision that he has seen is the last in the mesh's log, as far as the one
-    knows who proposes it. `ended` are fields whose decisions are there, and need not be remembered.
+    `is_last` means that, as far as the proposer knows, the author has seen the latest decision in
+    the mesh's log. `ended` lists fields whose decisions are in that log and can be forgotten.
     """
 
     author: NodeKey
@@ -76,15 +76,15 @@ class Change:
 
     @property
     def digest(self) -> bytes:
-        """What tells it from all others, however often it is sent."""
-        # A clock that was set back may give a number again, and hardly for the same.
+        """A hash that identifies the change across retries."""
+        # Hash the content too: a clock that was set back may repeat a request number.
         said = encode((self.author, write(evolve(self.ask, is_again=False))))
         return digest(_MARK, said, _MARK_BYTES)
 
 
 @frozen
 class Outcome:
-    """What stands after a change, and whether that change was made; now, or when first sent."""
+    """The value after a change, and whether the change was made, now or on an earlier try."""
 
     stands: Register
     is_made: bool
@@ -93,16 +93,16 @@ class Outcome:
 @define
 class Registers:
     """
-    All of one group, the one that was changed last at the end.
+    All registers of one group, most recently changed last.
 
-    Of `faded` ones only the decision is remembered; its value is in the mesh's log.
+    For `faded` ones only the decision number is kept; the value is in the mesh's log.
     """
 
     known: dict[bytes, Register] = field(factory=dict)
     faded: dict[bytes, int] = field(factory=dict)
 
     def apply(self, index: int, change: Change) -> Outcome | None:
-        """Decision *index*; None if there is no room, or nobody can tell."""
+        """Apply decision *index*. Return None if there is no room or the outcome is unknown."""
         for one in change.ended:
             if one.lot in self.known and self.known[one.lot].index == one.index:
                 del self.known[one.lot]
@@ -130,31 +130,31 @@ class Registers:
         return Outcome(made, is_made=True)
 
     def copy(self) -> Registers:
-        """Another one, which may come to something else."""
+        """Return an independent copy."""
         return Registers(dict(self.known), dict(self.faded))
 
     @staticmethod
     def _is_forgotten(known: Register, after: int) -> bool:
-        """Whether a change that saw *after* may have been made so long ago that it has no mark."""
+        """Whether a change that saw *after* may have been made too long ago to have a mark."""
         return len(known.marks) == MARKS_MAX and after < known.marks[0].index
 
 
 def key_of(ask: AskChange) -> bytes:
-    """The register that is meant."""
+    """Return the key of the register that *ask* names."""
     return register_id(ask.lot, ask.node, ask.ns, ask.name.decode())
 
 
 def command_of(change: Change) -> bytes:
-    """A change as it stands in the group's log."""
+    """Encode a change as a command for the group's log."""
     return encode(write(change))
 
 
 def change_of(value: Value) -> Change:
     """
-    Read a command that is decoded already.
+    Parse a decoded command.
 
     Raises:
-        FormError: It is none, or no field can hold that value.
+        FormError: It is not a change, or its value is not valid for any field.
     """
     found: Change = read(value, Change)
     check_change(found.ask)
@@ -163,7 +163,7 @@ def change_of(value: Value) -> Change:
 
 
 def check_change(ask: AskChange) -> None:
-    """Refuse what no field can be asked to hold. Raises FormError."""
+    """Raise FormError if the requested value is not valid for any field."""
     fixed(ask.lot, WORKNODE_BYTES, "lot")
     fixed(ask.node, WORKNODE_BYTES, "node")
     unsigned(ask.ns, "namespace", most=NS_MAX)

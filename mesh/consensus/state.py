@@ -1,4 +1,4 @@
-"""All that a group of voters has decided: who holds which task, and what stands in which field."""
+"""A group's replicated state machine: the holders of tasks and the values of fields."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ from mesh.consensus.registers import (
 )
 from mesh.core.limits import MESSAGE_BYTES_MAX
 
-#: What a snapshot holds at most.
+#: The most items in a snapshot.
 STATE_ITEMS_MAX: Final = HELD_MAX + LEFT_MAX + REGISTERS_MAX + FADED_MAX
-#: Commands that are not read anew when they are decided: each was read as it was kept.
+#: Parsed commands cached between being persisted and being committed.
 COMMANDS_MAX: Final = 64
 
 Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
@@ -53,9 +53,9 @@ Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
 @frozen
 class Came:
     """
-    What a decision came to: each voter signs it, and more than half of these make a `permit`.
+    The outcome of a decision. Each voter signs it, and a majority forms a `permit`.
 
-    *holder* is whose it is where whoever asked has not got what he wanted.
+    *holder* is the current owner if the requester did not get what it asked for.
     """
 
     signed: bytes
@@ -65,14 +65,14 @@ class Came:
 
 @frozen
 class Refused:
-    """What nobody signs. *holder* has the task."""
+    """An unsigned refusal. *holder* has the task."""
 
     holder: NodeKey
 
 
 @lru_cache(maxsize=COMMANDS_MAX)
 def _read(command: bytes) -> Claim | Leaving | Change | None:
-    """What is to be decided; None: of a later version, or of a voter that lies."""
+    """Parse a command. Return None if it is from a newer version or malformed."""
     try:
         value = decode(command, size_max=MESSAGE_BYTES_MAX)
         if isinstance(value, tuple) and len(value) == len(fields(Change)):
@@ -86,7 +86,7 @@ def _read(command: bytes) -> Claim | Leaving | Change | None:
 
 
 def asker_of(command: bytes) -> tuple[NodeKey, int]:
-    """Which node has asked for it, and the number of its request; nobody if it does not say."""
+    """Return the requesting node and request number; no key if the command has none."""
     match _read(command):
         case Claim(holder=holder, number=number):
             return holder, number
@@ -97,13 +97,13 @@ def asker_of(command: bytes) -> tuple[NodeKey, int]:
 
 @define
 class State:
-    """It is the same at each voter that has applied as much."""
+    """The state, which is identical on all voters that have applied the same decisions."""
 
     holdings: Holdings = field(factory=Holdings)
     registers: Registers = field(factory=Registers)
 
     def apply(self, index: int, command: bytes) -> Came | Refused | None:
-        """Decision *index*; None if nobody can say what came of it."""
+        """Apply decision *index*. Return None if its outcome is unknown."""
         match _read(command):
             case Claim() as claim:
                 return self._claim(index, claim)
@@ -124,7 +124,7 @@ class State:
             return _word_of(self.holdings.left[claim.lot])
         held = self.holdings.apply(index, claim)
         if held is None:
-            # Who takes something back hears that it is done by its own name.
+            # A withdrawal is acknowledged with the requester's own key.
             return Refused(NO_KEY if claim.wants else claim.holder)
         if (held.holder, held.session) != (claim.holder, claim.session):
             return Refused(held.holder)
@@ -144,17 +144,17 @@ class State:
         )
 
     def copy(self) -> State:
-        """Another one, which may come to something else."""
+        """Return an independent copy."""
         return State(self.holdings.copy(), self.registers.copy())
 
     def encode(self) -> bytes:
-        """The whole of it, for a snapshot."""
+        """Encode the state for a snapshot."""
         held, left, fields_ = self.holdings.held, self.holdings.left, self.registers
         return encode(
             (
                 *(write(held[lot]) for lot in sorted(held)),
                 *(write(left[lot]) for lot in sorted(left)),
-                # In their order, which says what fades next.
+                # Keep the order, which determines the next field to fade.
                 *map(write, fields_.known.values()),
                 *fields_.faded.items(),
             )
@@ -162,7 +162,7 @@ class State:
 
     @classmethod
     def decode(cls, data: bytes) -> State:
-        """Read what `encode` wrote. Raises FormError."""
+        """Decode the output of `encode`. Raises FormError."""
         items = array(
             decode(data, size_max=MESSAGE_BYTES_MAX) if data else (), "state", most=STATE_ITEMS_MAX
         )
@@ -185,7 +185,7 @@ class State:
 
 
 def _word_of(left: Left) -> Came:
-    """What voters sign about a task that others decide about."""
+    """Return the outcome that voters sign for a task handed over to other voters."""
     index, keys = left.index, left.keys
     return Came(
         succession_statement(left.lot, index, keys),

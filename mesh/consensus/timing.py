@@ -1,11 +1,11 @@
-"""How often a leader is heard, and how long a voter waits for it; the same for all voters."""
+"""Raft's heartbeat interval and election timeouts, which all voters share."""
 
 from typing import Final
 
-#: A leader says so often that it is there. Source: etcd's default, a tenth of its election time.
+#: The leader's heartbeat interval. Source: etcd's default, a tenth of its election timeout.
 BEAT_MS: Final = 100
-#: A voter that hears no leader for a time between these, drawn anew each time, asks for votes.
-#: Source: the paper's §9.3 has 150–300 ms on a quiet network and says that more does no harm;
-#: twice that leaves three beats to be lost, and a dead leader is still replaced within 1.5 s.
+#: The range from which each election timeout is drawn.
+#: Source: §9.3 of the paper uses 150–300 ms on a quiet network and finds longer ones harmless.
+#: Twice that tolerates three lost heartbeats, and still replaces a dead leader within 1.5 s.
 ELECTION_MS_MIN: Final = 300
 ELECTION_MS_MAX: Final = 600

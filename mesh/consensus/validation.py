@@ -1,4 +1,4 @@
-"""What a voter takes from others and from its caller; when it refuses, nothing has changed."""
+"""Validation of Raft messages and proposals. A rejection changes nothing."""
 
 from __future__ import annotations
 
@@ -8,28 +8,28 @@ from mesh.consensus.effects import Append, Install, RaftMessage
 from mesh.consensus.log import Log
 from mesh.core.errors import BackPressure, ProtocolViolation, UsageError
 
-#: The state of a snapshot: it stands in memory, and goes to who is far behind.
+#: Size of a snapshot's state, which is kept in memory and sent to lagging followers.
 STATE_BYTES_MAX: Final = 64 * 1024 * 1024
 
-#: A command of one entry: some batches of commands fit into a message of peers.
+#: Size of one command. Several batches of commands fit one peer message.
 COMMAND_BYTES_MAX: Final = 64 * 1024
-#: Entries that no snapshot stands for yet, as `Log.bytes` counts them; then none is proposed.
-#: Bounded because the log is kept in memory.
+#: Uncompacted entries, as `Log.bytes` counts them, beyond which proposals are refused. The log is
+#: kept in memory.
 LOG_BYTES_MAX: Final = 64 * 1024 * 1024
-#: Entries that are not decided yet. A guess: a second's work, in which a majority should answer.
+#: Uncommitted entries. An estimate: one second's work, within which a majority should respond.
 UNDECIDED_MAX: Final = 512
 
 
 def check(message: RaftMessage, log: Log, term: int) -> None:
     """
-    Refuse what no voter says to one whose log is *log* in this *term*.
+    Reject a message that no correct voter would send to one with this *log* and *term*.
 
     Raises:
-        ProtocolViolation: The message contradicts itself, or what is decided.
+        ProtocolViolation: The message contradicts itself or a committed entry.
     """
     if isinstance(message, Append):
         _check_entries(message)
-        # What an earlier leader had in mind, and was late, may never have been decided.
+        # A delayed message from an earlier leader may contain entries that never committed.
         if message.term >= term:
             _check_decided(message, log)
     elif isinstance(message, Install):
@@ -57,11 +57,11 @@ def _check_decided(message: Append, log: Log) -> None:
 
 def check_command(command: bytes, log: Log) -> None:
     """
-    Refuse what cannot be proposed, or not now.
+    Reject a command that cannot be proposed now.
 
     Raises:
-        UsageError: It is empty, or larger than `COMMAND_BYTES_MAX`.
-        BackPressure: Too much is not decided yet, or waits for a snapshot.
+        UsageError: It is empty or larger than `COMMAND_BYTES_MAX`.
+        BackPressure: Too many entries are uncommitted or waiting for a snapshot.
     """
     if not 0 < len(command) <= COMMAND_BYTES_MAX:
         raise UsageError(f"a command of {len(command)} bytes, expected 1–{COMMAND_BYTES_MAX}")

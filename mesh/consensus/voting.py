@@ -1,9 +1,9 @@
 """
-Voters: this node's part in deciding who holds an exclusive task.
+Voting: this node's part in deciding exclusive claims and consensus fields.
 
-A node that wants such a task asks a voter, and goes on to the leader as it is told, until a
-majority has signed the outcome or its time is over. A group is woken by the first request and rests
-when nobody has asked for a while, so that voters cost nothing then.
+A node sends its request to a voter and follows redirects to the leader, until a majority has signed
+the outcome or the request times out. A group starts on its first request and goes dormant when
+idle, so unused voters cost nothing.
 """
 
 from __future__ import annotations
@@ -47,17 +47,18 @@ from mesh.core.inputs import Decide, DecideValue, Now, PassOn, Stands
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.ports import Peer
 
-#: How long a majority may take. Then the caller is told, within a second, and goes on with other
+#: Time allowed for a decision, so that the caller gets a result within a second and can do other
 #: work.
 DECIDE_MS: Final = 850
-#: Until a voter that has not answered is asked again. A leader has usually been elected by then.
+#: Delay before retrying an unanswered request. A leader has usually been elected by then.
 AGAIN_MS: Final = 100
-#: The same of one that had no leader: voters that rested have one in a moment. Doubles up to that.
+#: The initial delay after a voter reported no leader; a waking group elects one quickly. It doubles
+#: up to `AGAIN_MS`.
 AGAIN_MS_MIN: Final = 5
-#: A group without requests for so long rests. A guess.
+#: A group goes dormant after this long without requests. An estimate.
 REST_MS: Final = 60_000
-#: What came too late is taken back for so long; each try after `REGRET_MS`.
-#: A guess: most machines are back within this time.
+#: How long a timed-out request's withdrawal is retried, every `REGRET_MS`. An estimate: most
+#: machines are back within this time.
 REGRETTED_MS: Final = 600_000
 REGRET_MS: Final = 1_000
 #: Requests of this node, and groups in which it votes.
@@ -74,8 +75,8 @@ EXT_ABSTAINS: Final = 2
 
 Wanted: TypeAlias = Decide | DecideValue | PassOn
 
-#: Askers of whom it is remembered by whom they have asked.
-#: Equal to the number of nodes that a mesh can know.
+#: Requesters whose forwarding voter is remembered. Equal to the number of nodes that a mesh can
+#: know.
 ROUTES_MAX: Final = 1_024
 
 
@@ -87,10 +88,10 @@ def abstains(meta: Meta, key: NodeKey) -> bool:
 @define
 class Passing:
     """
-    Routes for questions and answers between nodes that have no direct link.
+    Routes for requests and responses between nodes that have no direct link.
 
-    In a large mesh the leader cannot keep a link to every node that asks it. A node therefore
-    asks through any voter among its *links*, which forwards the message one hop and no further.
+    In a large mesh the leader cannot keep a link to every requester. A node therefore asks through
+    any voter among its *links*, which forwards the message exactly one hop.
     """
 
     own: NodeKey
@@ -98,7 +99,7 @@ class Passing:
     routes: dict[NodeKey, NodeKey] = field(factory=dict)
 
     def route(self, voters: tuple[NodeKey, ...], to: NodeKey, said: Said) -> tuple[NodeKey, Said]:
-        """To whom it goes: to a voter that may have a link with *to*, if this node has none."""
+        """Choose the next hop: *to* itself if linked, else a voter that may be linked to it."""
         near = self.links.values()
         if to in near or not isinstance(said, Question | Answer):
             return to, said
@@ -110,7 +111,7 @@ class Passing:
         return Passed(self.own, to, encode(write_one(said, KINDS)))
 
     def unwrap(self, sender: NodeKey, passed: Passed) -> Question | Answer | None:
-        """What was said to this node by way of the voter *sender*; None if nobody says it so."""
+        """Return a message that the voter *sender* forwarded here; None if it is not valid."""
         try:
             said = read_one(decode(passed.said, size_max=MESSAGE_BYTES_MAX), KINDS)
         except (FormError, CodecError):
@@ -126,7 +127,7 @@ class Passing:
 
 @define
 class _Request:
-    """What a session of this node waits for; without an `item` what it took back."""
+    """A local session's pending request or, without an `item`, its withdrawal."""
 
     voters: tuple[NodeKey, ...]
     ask: Question
@@ -134,26 +135,26 @@ class _Request:
     due_ms: int
     again_ms: int
     tries: int = 0
-    #: Tries of which nobody has said that they came to nothing.
+    #: Attempts that are not known to have failed.
     unanswered: int = 0
 
 
 @define
 class Voting:
-    """All groups in which this node votes, and what it asks of any."""
+    """The groups in which this node votes, and its requests to any group."""
 
     signer: Signer
     log: MeshLog
     meta: Meta
     encode: Callable[[Ballot], bytes]
     random: random.Random
-    #: Have a link with a node for a while.
+    #: Keeps a link to a node for a while.
     reach: Callable[[NodeKey, Now], list[Effect]]
     links: dict[int, NodeKey] = field(factory=dict)
     groups: dict[tuple[NodeKey, ...], Group] = field(factory=dict)
-    #: What each group has on disk, or is about to: one that wakes has forgotten no vote.
+    #: Each group's durable or pending state, so that a waking group has forgotten no vote.
     kept: dict[tuple[NodeKey, ...], Kept] = field(factory=dict)
-    #: Who is thought to lead each group that was asked, the last one at the end. ≤ `GROUPS_MAX`.
+    #: The presumed leader of each group asked, most recent last. ≤ `GROUPS_MAX`.
     leaders: dict[tuple[NodeKey, ...], NodeKey] = field(factory=dict)
     requests: dict[int, _Request] = field(factory=dict)
     #: The number of the last request.
@@ -169,17 +170,17 @@ class Voting:
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """The peer may be asked, and ask: who has waited for it does so at once."""
+        """Register a ready link, and send the requests that were waiting for it."""
         self.links[link] = peer.key
         for voters, group in self.groups.items():
-            # One of the two is enough, and both would take votes from each other.
+            # Only one of the two starts an election, or they would split the vote.
             if peer.key in voters and self.signer.public < peer.key:
                 group.raft.hurry(now.mono_ms)
         effects: list[Effect] = []
         for request in list(self.requests.values()):
             near = self._reachable().intersection(request.voters)
             leader = self._leader(request.voters) or peer.key
-            # By way of the first one that is there, too.
+            # Also ask through the first voter that becomes reachable.
             if peer.key in request.voters and (leader == peer.key or near == {peer.key}):
                 effects += self._spread(request.voters, [self._say(leader, request, now)], now)
         return effects
@@ -188,7 +189,7 @@ class Voting:
         self.links.pop(link, None)
 
     def handle(self, link: int, message: Ballot, now: Now) -> list[Effect]:
-        """Something that a member has said to a group, or to this node as one that has asked."""
+        """Handle a member's messages to a group, or its responses to this node."""
         sender = self.links[link]
         heard: list[Effect | Says] = []
         for said in message.said:
@@ -197,10 +198,10 @@ class Voting:
             except ProtocolViolation as error:
                 if not heard:
                     raise
-                # What was said before it has been taken in, and is to be kept.
+                # Earlier messages were already applied, and their effects must be kept.
                 heard.append(Disconnect(link, error.message))
                 break
-        # Voters keep their links, also those who only listen now: one may lead next.
+        # Keep links to all voters, including followers: any of them may lead next.
         near = message.voters if {sender, self.signer.public} <= {*message.voters} else (sender,)
         effects = [effect for key in near for effect in self.reach(key, now)]
         return effects + self._spread(message.voters, heard, now)
@@ -208,7 +209,7 @@ class Voting:
     def _spread(
         self, voters: tuple[NodeKey, ...], said: list[Effect | Says], now: Now
     ) -> list[Effect]:
-        """Send what is for others, to each at once, and hear what this node says to itself."""
+        """Send messages for other nodes, batched per link, and deliver those for this node."""
         effects: list[Effect] = []
         sent: dict[tuple[int, bool], list[Said]] = {}
         waiting = deque(said)
@@ -221,9 +222,9 @@ class Voting:
             else:
                 to, text = self.passing.route(voters, one.to, one.said)
                 effects += self.reach(to, now)
-                # Without a link it is lost, and said again when there is one.
+                # Without a link the message is lost; it is sent again once there is one.
                 if (link := self._link(to)) is not None:
-                    # What a leader wants to have kept, others may keep before it is here: see Raft.
+                    # A leader's appends may be sent before they are on its own disk; see Raft.
                     sent.setdefault((link, isinstance(text, Append)), []).append(text)
         for (link, is_ahead), texts in sent.items():
             for start in range(0, len(texts), SAID_MAX):
@@ -271,13 +272,13 @@ class Voting:
         return group.hear(sender, said, now.mono_ms)
 
     def _wake(self, voters: tuple[NodeKey, ...], now: Now) -> Group | None:
-        """The group as it was left; None if this node has no vote there, or may not use it."""
+        """Restore a group. Return None if this node is not a voter in it or must abstain."""
         if self.signer.public not in voters or abstains(self.meta, self.signer.public):
             return None
         if voters not in self.kept and len(self.kept) >= GROUPS_MAX:
             return None
         name = f"{META_VOTING}:{digest(_GROUP, b''.join(voters), 16).hex()}"
-        # Nobody has led it while it rested, so there is nobody to wait for.
+        # A dormant group has no leader to wait for.
         since_ms = now.mono_ms - ELECTION_MS_MAX
         try:
             group = Group.load(
@@ -290,7 +291,7 @@ class Voting:
                 now_ms=since_ms,
             )
         except (FormError, CodecError):
-            # Who does not know what it has voted for votes no more.
+            # A voter that has lost its votes must never vote again.
             return None
         group.used_ms = now.mono_ms
         self.groups[voters] = group
@@ -299,13 +300,13 @@ class Voting:
     # -- requests of this node ------------------------------------------------------------------
 
     def decide(self, item: Wanted, now: Now) -> list[Effect]:
-        """Have *item* decided; the `Reply` has what was signed, or says that nothing was."""
+        """Request a decision on *item*. The `Reply` has the signed outcome or an error."""
         if len(self.requests) >= ASKS_MAX:
             error = Unavailable(
                 f"{ASKS_MAX} decisions are already pending", hint="try again in a second"
             )
             return [Reply(item.request, error=error)]
-        # Later requests have greater numbers, also after a restart.
+        # Request numbers increase even across a restart.
         number = self.last = max(self.last + 1, now.wall_ms << 16)
         ask = self._ask(number, item)
         due_ms = now.mono_ms + DECIDE_MS
@@ -350,7 +351,7 @@ class Voting:
         return [Reply(request.item.request, error=error)]
 
     def _leader(self, voters: tuple[NodeKey, ...]) -> NodeKey:
-        """Who leads them, as far as this node knows."""
+        """Return the group's leader, as far as this node knows."""
         group = self.groups.get(voters)
         known = None if group is None else group.raft.leader
         return known or self.leaders.get(voters, NO_KEY)
@@ -363,7 +364,7 @@ class Voting:
                 del self.leaders[next(iter(self.leaders))]
 
     def _ask_on(self, leader: NodeKey, request: _Request, now: Now) -> list[Effect | Says]:
-        """Ask whoever was named at once; where nobody was, again after a while."""
+        """Follow a redirect at once, or retry after a delay if no leader was named."""
         if leader:
             return [self._say(leader, request, now)]
         if request.item is not None:
@@ -375,24 +376,24 @@ class Voting:
         return {self.signer.public, *self.links.values()}
 
     def _say(self, voter: NodeKey, request: _Request, now: Now) -> Says:
-        """Ask *voter*."""
+        """Send the request to *voter*."""
         request.again_ms = now.mono_ms + (REGRET_MS if request.item is None else AGAIN_MS)
         if isinstance(request.ask, AskChange) and request.tries:
             request.ask = evolve(request.ask, is_again=True)
         request.tries += 1
-        # Of what finds no voter at all it is certain that nothing comes.
+        # A request that reaches no voter certainly has no effect.
         request.unanswered += bool(self._reachable().intersection(request.voters))
         return Says(voter, request.ask)
 
     def _asked(self, now: Now) -> list[tuple[_Request, Says]]:
-        """What is to be asked now, and of whom: of who led last, then of each in turn."""
+        """Return the due requests, addressed to the last leader and then each voter in turn."""
         found, reachable = [], self._reachable()
         for request in self.requests.values():
             if now.mono_ms < request.again_ms:
                 continue
             near = [key for key in request.voters if key in reachable]
             leader = self._leader(request.voters)
-            # Many may look for a voter at once: each begins with another one.
+            # Many nodes may be looking for a voter, so each starts with a different one.
             others, turn = (
                 near or request.voters,
                 request.tries + (0 if near else self.signer.public[0]),
@@ -402,7 +403,7 @@ class Voting:
         return found
 
     def leave(self, request: int, now: Now) -> list[Effect]:
-        """This node stops: where it leads, another one does before anybody misses it."""
+        """Hand over this node's leaderships before it stops."""
         effects: list[Effect] = []
         for voters, group in self.groups.items():
             effects += self._spread(voters, group.leave(self._reachable(), now.mono_ms), now)
@@ -412,13 +413,13 @@ class Voting:
 
     @property
     def deadline(self) -> int | None:
-        """When something is due, in monotonic ms."""
+        """The next deadline, in monotonic ms."""
         dues = [min(one.again_ms, one.due_ms) for one in self.requests.values()]
         dues += [one.raft.deadline for one in self.groups.values()]
         return min(dues, default=None)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Ask again, give up, vote, rest: whatever is due."""
+        """Run the retries, timeouts, elections and dormancy that are due."""
         effects = [effect for number in list(self.requests) for effect in self._expire(number, now)]
         for request, asked in self._asked(now):
             effects += self._spread(request.voters, [asked], now)
@@ -437,13 +438,13 @@ class Voting:
         if item is None or not isinstance(request.ask, Ask):
             del self.requests[number]
             return [] if item is None else [Reply(item.request, error=_late(request))]
-        # It may still be decided; nobody shall wait for an agent that has gone on.
+        # It may still be decided. Withdraw it, so that nobody waits for an agent that has moved on.
         request.item, request.ask = None, evolve(request.ask, wants=False)
         request.due_ms = now.mono_ms + REGRETTED_MS
         return [Reply(item.request, error=_late(request))]
 
     def _rest(self, voters: tuple[NodeKey, ...], group: Group) -> list[Effect]:
-        """Nobody has asked for long. Who follows a leader waits for its word."""
+        """Make an idle group dormant. A follower waits for its leader to do so."""
         if not group.raft.is_leader and group.raft.leader is not None:
             return []
         del self.groups[voters]
@@ -452,7 +453,7 @@ class Voting:
 
 
 def _late(request: _Request) -> MeshError:
-    """What is said when the time is over."""
+    """Return the error for a request that timed out."""
     text = "no majority of the voters has answered within a second"
     if isinstance(request.ask, AskChange) and request.unanswered:
         return Unknown(

@@ -1,7 +1,13 @@
 """
-Floor 4: who is linked, what is pushed, what is repaired; and the messages peers speak.
+Gossip: connection management, broadcast and anti-entropy.
 
-Three machines that know nothing of each other and see the replica only through its port.
+Three independent state machines spread entries through the mesh. `membership` keeps links to known
+peers, and `views` selects a subset of them in a large mesh. `broadcast` pushes new entries along a
+Plumtree per author, which is fast but best-effort. `reconcile` periodically compares frontiers with
+each peer and fetches whatever is missing, which guarantees convergence; log events call this
+"repair".
+
+They perform no I/O, and see the replica only through `mesh.core.ports.ReplicaPort`.
 """
 
 from mesh.gossip.broadcast import Broadcast, LinkPush, TreeMessage

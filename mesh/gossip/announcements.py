@@ -1,11 +1,11 @@
 """
-Entries that were announced and are not here yet: whom to ask for them, and when.
+Announced entries that have not arrived: which peer to ask for them, and when.
 
-The paper keeps a timer for each message. Here it is one for each lane, since logs have no gaps: an
-announcer says how far it has come, and is due when what it said first is still missing after
-`GRAFT_MS`. One announcer of a lane is asked at a time: of those that are due one that has answered
-before, then the one with the fewest hops. Who does not answer within `REGRAFT_MS` is struck out,
-and when nobody is left the lane is repair's.
+The paper keeps a timer per message. Logs have no gaps, so one per lane is enough: an announcer
+reports its position, and becomes due if its first announced entry is still missing after
+`GRAFT_MS`. One announcer per lane is asked at a time, preferring responsive peers and then the
+fewest hops. One that does not respond within `REGRAFT_MS` is dropped. When none is left,
+anti-entropy takes over the lane.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from mesh.gossip.tree import Lane
 
 @define
 class _Announcer:
-    #: The first entry announced that is still missing, and since when it is.
+    #: The first announced entry that is still missing, and since when.
     first: int
     since_ms: int
-    #: The last one announced.
+    #: The last announced entry.
     last: int
     last_ms: int
     hops: int
 
     def moved(self, seq: int) -> None:
-        """The lane is held up to *seq* by now."""
+        """Note that the lane is now stored up to *seq*."""
         if self.first <= seq:
             self.first, self.since_ms = self.last, self.last_ms
 
@@ -54,25 +54,25 @@ class _Awaited:
 
 @frozen
 class Ask:
-    """Graft this lane from this link."""
+    """A decision to graft this lane from this link."""
 
     link: int
     lane: Lane
     after: int
-    #: Over how many links it will have come.
+    #: The hop count that its entries will have.
     hops: int
 
 
 class Awaited:
-    """The lanes that are awaited, of all links together."""
+    """The awaited lanes of all links."""
 
     __slots__ = ("_due_ms", "_lanes", "_of_link")
 
     def __init__(self) -> None:
         self._lanes: dict[Lane, _Awaited] = {}
-        # Link → the lanes of which it is an announcer; at most AWAITED_MAX each.
+        # Link → the lanes that it has announced; at most AWAITED_MAX each.
         self._of_link: dict[int, set[Lane]] = {}
-        # No lane is due before this; perhaps none then.
+        # A lower bound on when the next lane is due.
         self._due_ms: int | None = None
 
     def __len__(self) -> int:
@@ -80,22 +80,22 @@ class Awaited:
 
     @property
     def deadline(self) -> int | None:
-        """When `due` is worth asking, in monotonic ms."""
+        """When to call `due`, in monotonic ms."""
         return self._due_ms
 
     def announced(
         self, link: int, lane: Lane, seq: int, hops: int, now_ms: int, *, at_once: bool
     ) -> None:
         """
-        The peer of *link* has an entry that is missing here.
+        Record that the peer on *link* has an entry that is missing here.
 
         Args:
-            link: Whose peer it is.
+            link: The announcer's link.
             lane: Author and lane.
-            seq: The entry's number.
-            hops: Over how many links it would have come.
-            now_ms: Monotonic.
-            at_once: Nobody else is expected to push it.
+            seq: The entry's position.
+            hops: The hop count that it would have.
+            now_ms: The monotonic time.
+            at_once: No other peer is expected to push it.
         """
         lanes = self._of_link.setdefault(link, set())
         if lane not in lanes and len(lanes) >= AWAITED_MAX:
@@ -115,10 +115,10 @@ class Awaited:
 
     def arrived(self, lane: Lane, seq: int) -> tuple[int, int] | None:
         """
-        An entry is held now.
+        Record that an entry is now stored.
 
         Returns:
-            (hops, link) of the nearest announcer of it, None if nobody announced it.
+            (hops, link) of its nearest announcer, or None if it was not announced.
         """
         awaited = self._lanes.get(lane)
         if awaited is None:
@@ -136,7 +136,7 @@ class Awaited:
         return nearest
 
     def closed(self, link: int) -> None:
-        """The link is gone, and what it announced (the paper's NeighborDown)."""
+        """Forget a closed link and its announcements (the paper's NeighborDown)."""
         for lane in sorted(self._of_link.pop(link, ())):
             awaited = self._lanes[lane]
             awaited.announcers.pop(link)
@@ -160,15 +160,15 @@ class Awaited:
         self, now_ms: int, held: Callable[[Lane], int], rank: Callable[[int], tuple[bool, int]]
     ) -> tuple[list[Ask], list[int]]:
         """
-        Whom to ask now.
+        Choose the peers to ask now.
 
         Args:
-            now_ms: Monotonic.
-            held: The number up to which a lane is held.
-            rank: Of the links that may be asked, the lowest is.
+            now_ms: The monotonic time.
+            held: Returns the last stored seq of a lane.
+            rank: Orders the eligible links; the lowest is asked.
 
         Returns:
-            At most GRAFTS_MAX lanes to ask for, and the links that did not answer.
+            At most GRAFTS_MAX lanes to request, and the links that did not respond.
         """
         asks: list[Ask] = []
         silent: list[int] = []
@@ -195,7 +195,7 @@ class Awaited:
             item.moved(seq)
             if item.last <= seq:
                 self._strike(lane, awaited, link)
-        # Where one did not answer the entry is overdue, whoever announced it.
+        # After one timeout the entry is overdue, so any announcer is eligible.
         ready = [
             (rank(link), item.hops, link)
             for link, item in awaited.announcers.items()

@@ -1,9 +1,9 @@
 """
-The search for the first entry in which two replicas' copies of one lane differ.
+Bisection: finds the first entry at which two replicas' copies of a lane differ.
 
-Both copies begin at the same place (number 0, the mesh id) and differ at *high*. Each question
-asks for up to `HEADERS_MAX` signed headers between the two, so a lane of n entries takes
-log₁₇ n questions. Where neighbours are equal and different, the two headers prove the fork.
+The copies agree at seq 0 (the mesh id) and differ at *high*. Each request asks for up to
+`HEADERS_MAX` signed headers in between, so a lane of n entries takes log₁₇ n requests. Where an
+equal position is followed by a different one, the two differing headers prove the fork.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from mesh.gossip.ranges import LaneKey
 @frozen
 class ForkFound:
     """
-    Two headers of one author, lane and number, ascending by id. Nobody has verified them yet.
+    Two unverified headers with the same author, lane and seq, ascending by id.
 
-    Whoever receives this checks both signatures and hands the pair to the replica.
+    The receiver must verify both signatures and pass the pair to the replica.
     """
 
     first: SignedHeader
@@ -30,7 +30,7 @@ class ForkFound:
 
 @frozen
 class Fruitless:
-    """The search ended without a fork: the copies no longer differ, or the peer does not answer."""
+    """The search found no fork: the copies no longer differ, or the peer did not cooperate."""
 
     reason: str
 
@@ -41,7 +41,7 @@ def _as_fork(mine: SignedHeader, theirs: SignedHeader) -> ForkFound:
 
 @define
 class Bisection:
-    """One search, asked of one link. The copies agree at *low* and differ at *high*."""
+    """One search on one link. The copies agree at *low* and differ at *high*."""
 
     key: LaneKey
     high: int
@@ -51,7 +51,7 @@ class Bisection:
     steps: int = 0
 
     def ask(self, request: int) -> tuple[int, ...]:
-        """The numbers to ask for, spread evenly over (low, high]; high is always among them."""
+        """Return the seqs to request, spread evenly over (low, high] and including high."""
         width = self.high - self.low
         parts = min(width, HEADERS_MAX)
         self.asked = tuple(self.low + -(-width * i // parts) for i in range(1, parts + 1))
@@ -65,10 +65,10 @@ class Bisection:
         own: Callable[[int], SignedHeader | None],
     ) -> ForkFound | Fruitless | None:
         """
-        Narrow the search by the peer's headers at the asked numbers; None: ask again.
+        Narrow the search with the peer's headers. None means that another request is needed.
 
-        A peer that lies can only end the search or lengthen it up to its bound: a fork that it
-        reports needs the author's two signatures.
+        A lying peer can only end the search or prolong it to its limit, because a fork proof needs
+        two signatures by the author.
         """
         lane, author = self.key
         if len(headers) != len(self.asked):

@@ -1,10 +1,10 @@
 """
-Fetching a pinned branch: from its tip, which a pin names, down to what is held, and up again.
+Fetching a pinned branch: headers from the tip downwards, then entries upwards.
 
-A row of a forked lane covers one branch, which whoever has followed another one lacks from some
-place on that neither knows. So the headers are asked for from the tip downwards: each is named by
-the one above it, the first by the pin, so that no peer can lead anywhere else. Then the entries
-come by their ids, lowest first, and the replica takes them however full the lane is of others.
+A forked lane's row covers one branch. A node that followed another branch lacks it from an unknown
+position, so it requests headers from the tip down. The pin names the tip and each header names its
+predecessor, so a peer cannot substitute other entries. The entries are then requested by id, lowest
+first, and the replica accepts them even if the lane is full.
 
 Source: docs/internals/formats/wire.md §Forks.
 """
@@ -25,12 +25,11 @@ from mesh.gossip.ranges import LaneKey
 @define
 class BranchFetch:
     """
-    One branch, asked of one link, for as many questions as its tip's number allows.
+    The fetch of one branch from one link. The tip's seq bounds the number of requests.
 
-    Its way down is given up when *until_ms* has come and it is not whole.
-
-    Of more ids than `BRANCH_IDS_MAX` the lowest are kept: when these are held, the way from the tip
-    is walked once more, down to them. A pin may name any number, and a peer make up its headers.
+    The downward walk is abandoned if it is incomplete at *until_ms*. Only the lowest
+    `BRANCH_IDS_MAX` ids are kept; once those are stored, the walk restarts from the tip. These
+    limits are needed because a pin can name any seq, and a peer can fabricate its own headers.
     """
 
     key: LaneKey
@@ -39,11 +38,11 @@ class BranchFetch:
     until_ms: int
     request: int = -1
     asked: tuple[int, ...] = ()
-    #: Ids from the tip downwards, as far as they are known and not held.
+    #: The known ids that are not stored yet, from the tip downwards.
     ids: deque[bytes] = field(factory=lambda: deque(maxlen=BRANCH_IDS_MAX))
-    #: How many numbers the last of them is below the tip, it included.
+    #: How many positions the walk has covered, including the tip.
     depth: int = 0
-    #: The way is known down to what is held.
+    #: Whether the walk has reached a stored entry.
     is_whole: bool = False
     _next: bytes = field(init=False)
 
@@ -51,7 +50,7 @@ class BranchFetch:
         self._next = self.tip
 
     def ask(self, request: int) -> tuple[int, ...]:
-        """The numbers of the headers to ask for."""
+        """Return the seqs of the headers to request."""
         top = self.seq - self.depth
         self.asked = tuple(range(max(top - HEADERS_MAX + 1, 1), top + 1))
         self.request = request
@@ -62,7 +61,7 @@ class BranchFetch:
         headers: Sequence[SignedHeader | None],
         holds: Callable[[int, bytes], bool],
     ) -> Fruitless | None:
-        """Take headers at the asked numbers; *holds* says whether (number, id) is held."""
+        """Process the requested headers. *holds* tells whether (seq, id) is stored."""
         if len(headers) != len(self.asked):
             return Fruitless(f"{len(headers)} headers for {len(self.asked)} numbers")
         for seq, found in zip(reversed(self.asked), reversed(headers), strict=True):
@@ -77,7 +76,7 @@ class BranchFetch:
         return Fruitless("a branch that begins nowhere") if self.asked[0] == 1 else None
 
     def missing(self, holds: Callable[[int, bytes], bool]) -> tuple[bytes, ...]:
-        """The next ids to ask for, lowest first; those that are held by now are forgotten."""
+        """Return the next ids to request, lowest first, dropping those that are now stored."""
         while self.ids and holds(self.seq - self.depth + 1, self.ids[-1]):
             self.ids.pop()
             self.depth -= 1

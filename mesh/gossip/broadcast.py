@@ -1,33 +1,34 @@
 """
-Push: Plumtree. New entries go at once over the eager links, and are announced over the lazy ones.
+Plumtree broadcast: new entries are pushed on eager links and announced on lazy ones.
 
-The eager links of one author form a tree with him at its root, so that each node gets an entry
-about once; announcements find the way where the tree is broken. What neither brings (a full send
-buffer, a peer far behind) repair does; nothing rests on the push.
+The eager links for one author form a tree rooted at that author, so each node receives an entry
+about once. Announcements route around breaks in the tree. Anti-entropy delivers whatever both miss
+(a full send buffer, a peer far behind), so correctness never depends on broadcast.
 
-What a peer has is a number per lane: logs have no gaps, so who shows or is sent an entry has, or
-will ask for, those before it. So an announcement says "up to here", and a graft "from here on",
-which is answered from the log.
+A peer's position is one number per lane. Logs have no gaps, so a peer that has an entry also has,
+or will request, its predecessors. An announcement therefore means "up to here", and a graft means
+"from here on" and is answered from the log.
 
-How the engine drives it; every method that may lead to something returns effects:
+The engine drives it as follows:
 
-- `opened` and `closed` with the link, `ready` once the peer's statement of my head is accepted
-  (nothing of one's own may leave before); `blocked` and `drained` follow its send buffer.
-- `new_entries` for all that the replica newly holds; after a push also `pushed`, for what became of
-  it. `heard` for what a peer shows that it has by other ways.
-- `handle` for `Have`, `Graft` and `Prune`; `tick` at `deadline`. Own entries are marked as sent
-  before they are given to `new_entries`, hence also before they are announced.
+- `opened` and `closed` with the link, and `ready` once the peer's report of this node's heads is
+  accepted (no own entry may be sent earlier); `blocked` and `drained` as its send buffer fills and
+  empties.
+- `new_entries` for everything that the replica newly stores, and after a push also `pushed` with
+  its outcome. `heard` when a peer reveals its position in other ways.
+- `handle` for `Have`, `Graft` and `Prune`; `tick` at `deadline`.
 
-A peer that prunes all, never answers, or announces what it has not costs itself: it is announced
-to, asked last, and asked once for each thing that it said, until it has left so many unanswered
-that it is not heard any more.
+Own entries are marked as sent before they reach `new_entries`, and so before they are announced. A
+peer that prunes everything, never responds or announces falsely harms only itself: it gets only
+announcements, is asked last and once per announcement, and is eventually ignored.
 
 Source: Leitão, Pereira, Rodrigues, "Epidemic Broadcast Trees", SRDS 2007, algorithms 1 to 3,
     https://asc.di.fct.unl.pt/~jleitao/pdf/srds07-leitao.pdf
-Differs: one tree for each author, not one for all: with every node a source it has half the hops,
-    and on a full mesh it is the star. A link that brings nothing is pruned for all authors to
-    come. The author's own link is kept and the relay pruned. A graft is answered from the log, not
-    from a cache. Where nobody is expected to push, an announcer is asked at once. See
+
+Differs: One tree per author instead of a shared one, which halves the hops when every node is a
+    source, and is a star on a full mesh. A link that delivers nothing new is pruned for all future
+    authors. The author's own link is kept and the relay is pruned. Grafts are answered from the
+    log, not a cache. If no peer is expected to push, an announcer is asked at once. See
     docs/internals/decisions.md.
 """
 
@@ -70,14 +71,14 @@ Place: TypeAlias = tuple[NodeKey, int, int]
 
 @frozen
 class _Origin:
-    """Whence an author's last entry was pushed here, and over how many links."""
+    """The link and hop count with which an author's last entry was pushed here."""
 
     link: int
     hops: int
 
 
 class Broadcast:
-    """The push of this node."""
+    """This node's broadcast state machine."""
 
     __slots__ = (
         "_announce_ms",
@@ -96,12 +97,12 @@ class Broadcast:
         self._node = node
         self._replica = replica
         self._encode = encode
-        # At most LINKS_MAX, which membership sees to.
+        # At most LINKS_MAX, enforced by membership.
         self._links: dict[int, Link] = {}
         # At most TREES_MAX.
         self._origins: dict[NodeKey, _Origin] = {}
         self._awaited = Awaited()
-        # When announcements leave; None: there are none.
+        # When to send the queued announcements; None if there are none.
         self._announce_ms: int | None = None
         self._turn = 0
 
@@ -111,7 +112,7 @@ class Broadcast:
         self._links[link] = Link()
 
     def ready(self, link: int, peer: NodeKey) -> None:
-        """From now on *link* is a neighbour; one that was not opened is opened by this."""
+        """Make *link* a neighbour, opening it first if necessary."""
         state = self._links.setdefault(link, Link())
         state.peer = peer
         state.ready = True
@@ -121,7 +122,7 @@ class Broadcast:
         self._awaited.closed(link)
 
     def blocked(self, link: int) -> None:
-        """The link's send buffer is full: what would be pushed is announced when it has drained."""
+        """Stop pushing on a link with a full send buffer; announce instead once it drains."""
         if (state := self._links.get(link)) is not None:
             state.blocked = True
             state.announcements.forget_numbers()
@@ -133,7 +134,7 @@ class Broadcast:
                 self._announce_soon(now)
 
     def heard(self, link: int, shown: Iterable[Place]) -> None:
-        """The peer has each (author, lane) up to seq."""
+        """Record that the peer has each (author, lane) up to seq."""
         state = self._links.get(link)
         if state is not None:
             for author, lane, seq in shown:
@@ -150,14 +151,14 @@ class Broadcast:
         brought: Sequence[Place] = (),
     ) -> list[Effect]:
         """
-        Push and announce what the replica newly holds.
+        Push and announce newly stored entries.
 
         Args:
-            entries: In the order in which they were taken, so that each lane ascends.
-            source: The link that brought them, None for one's own.
+            entries: In the order stored, so that each lane ascends.
+            source: The link that delivered them, or None for local entries.
             now: Both clocks.
-            hops: Of the push that brought them, None if it was none.
-            brought: What *source* has of it; what had only waited here it is told of.
+            hops: The hop count of the push that delivered them, or None if it was not a push.
+            brought: Those that *source* sent. The others were buffered, and are announced to it.
         """
         effects: list[Effect] = []
         places = [place(entry) for entry in entries]
@@ -167,7 +168,7 @@ class Broadcast:
             far = [self._hops_of(author) for author, _, _ in places] if hops is None else [hops + 1]
             out = min(max(far, default=0), HOPS_MAX)
             effects += self._arrived(places, source, hops)
-        # Most links lack the same entries, so that most messages are encoded once.
+        # Most links lack the same entries, so most messages are encoded only once.
         encoded: dict[tuple[int, ...], list[bytes]] = {(): []}
         for link in sorted(number for number, state in self._links.items() if state.ready):
             state = self._links[link]
@@ -185,12 +186,12 @@ class Broadcast:
     def _split(
         self, link: int, places: Sequence[Place], source: int | None, hops: int, now: Now
     ) -> Iterable[int]:
-        """Which are pushed on a link; what else its peer lacks, or the source, is announced."""
+        """Select the entries to push on a link, and announce the others that its peer lacks."""
         state = self._links[link]
         for i, (author, lane, seq) in enumerate(places):
             if not state.lacks(author, lane, seq):
                 continue
-            # An author's own links are eager from the start, whatever holds for relays.
+            # An author's own links start eager, regardless of the default for relays.
             is_eager = state.eager.get(author, source is None or state.eager_by_default)
             if is_eager and not state.blocked and link != source:
                 yield i
@@ -201,14 +202,14 @@ class Broadcast:
                 self._announce_soon(now)
 
     def _hops_of(self, author: NodeKey) -> int:
-        """Over how many links the author's entries have come when they leave here."""
+        """Return the hop count with which this node forwards the author's entries."""
         if author == self._node:
             return 0
         origin = self._origins.get(author)
         return 1 if origin is None else min(origin.hops + 1, HOPS_MAX)
 
     def _arrived(self, places: Sequence[Place], source: int, hops: int | None) -> list[Effect]:
-        """No timer runs for what is here; a much nearer announcer takes the pusher's place."""
+        """Cancel timers for arrived entries, and switch to a much closer announcer if any."""
         nearer: dict[NodeKey, Ask] = {}
         for author, lane, seq in places:
             nearest = self._awaited.arrived((author, lane), seq)
@@ -217,7 +218,7 @@ class Broadcast:
             put(self._origins, author, _Origin(source, hops), TREES_MAX)
             if nearest is not None and hops - nearest[0] >= OPTIMIZE_HOPS_MIN:
                 nearer[author] = Ask(nearest[1], (author, lane), seq, nearest[0])
-        # Whoever left a question unanswered might lure the tree away only to let it starve.
+        # A peer with unanswered grafts might attract the tree and then starve it.
         able = {link for link, state in self._links.items() if not state.unanswered} - {source}
         asks = [ask for _, ask in sorted(nearer.items()) if ask.link in able]
         effects = self._graft(asks[:GRAFTS_MAX])
@@ -227,13 +228,13 @@ class Broadcast:
         self, link: int, hops: int, held: Sequence[Place], shown: Sequence[Place]
     ) -> list[Effect]:
         """
-        What became of a push: who brings what is held already is pruned.
+        Handle the outcome of a push, pruning a link that delivered duplicates.
 
         Args:
-            link: Where it came from.
-            hops: Of the push.
-            held: What is held now and was not before.
-            shown: What was here before.
+            link: The link that it arrived on.
+            hops: Its hop count.
+            held: The newly stored entries.
+            shown: The entries that were already here.
         """
         state = self._links.get(link)
         if state is None:
@@ -241,10 +242,10 @@ class Broadcast:
         self.heard(link, shown)
         news = {author for author, _, _ in held}
         relayed = news - {state.peer}
-        # What a peer relays clears it; what it writes itself pays back one question at a time.
+        # A relayed entry clears the count; the peer's own entries reduce it by one.
         state.unanswered = 0 if relayed else max(state.unanswered - bool(news), 0)
         rows = {(author, lane): self._replica.row(author, lane) for author, lane, _ in shown}
-        # What waits here for others is no duplicate, and a forked lane is repair's.
+        # A buffered entry is not a duplicate, and forked lanes are left to anti-entropy.
         duplicates = {
             author
             for author, lane, seq in shown
@@ -267,11 +268,11 @@ class Broadcast:
         return effects + self._prune(link, spare, rest=state.barren >= BARREN_MAX)
 
     def _loser(self, link: int, peer: NodeKey, author: NodeKey) -> int | None:
-        """Which of two links is pruned: *link* brought what another had brought before."""
+        """Choose which link to prune after *link* delivered a duplicate."""
         origin = self._origins.get(author)
         first = self._links.get(origin.link) if origin is not None else None
         if origin is None or first is None or origin.link == link or author in first.refused:
-            # There is no other, or it was pruned already and had not heard of that.
+            # There is no other link, or this one's prune is still in flight.
             return None
         return origin.link if author == peer else link
 
@@ -287,7 +288,7 @@ class Broadcast:
         return [Send(link, self._encode(Prune(tuple(part), rest))) for part in parts]
 
     def _graft(self, asks: Sequence[Ask]) -> list[Effect]:
-        """Ask for what is missing, and from now on for what follows it; at most GRAFTS_MAX."""
+        """Request missing entries and make their links eager; at most GRAFTS_MAX."""
         missed: dict[int, list[Missed]] = {}
         for ask in asks:
             author, lane = ask.lane
@@ -299,7 +300,7 @@ class Broadcast:
     # Messages
 
     def handle(self, link: int, message: TreeMessage, now: Now) -> list[Effect]:
-        """Take one message of the tree. One of a link that is not ready is void."""
+        """Handle one tree message. Messages on unready links are ignored."""
         state = self._links.get(link)
         if state is None or not state.ready:
             return []
@@ -321,7 +322,7 @@ class Broadcast:
         for item in have.held:
             named = state.numbered.get(item.number)
             if named is None:
-                # The message that gave the number was lost in a full send buffer.
+                # The message that assigned the number was dropped from a full send buffer.
                 continue
             state.learn(named, item.lane, item.seq)
             row = self._replica.row(named, item.lane)
@@ -332,20 +333,20 @@ class Broadcast:
                 self._awaited.announced(link, lane, item.seq, item.hops, now.mono_ms, at_once=alone)
 
     def _is_alone(self, link: int, author: NodeKey) -> bool:
-        """Whether nobody else is expected to push the author."""
+        """Whether no other link is expected to push the author's entries."""
         origin = self._origins.get(author)
         if origin is None or origin.link == link or origin.link not in self._links:
             return True
         return author in self._links[origin.link].refused
 
     def _on_graft(self, link: int, state: Link, missed: Sequence[Missed], now: Now) -> list[Effect]:
-        """Push what the peer misses, from the log; what exceeds the budget is announced."""
+        """Push the peer's missing entries from the log, and announce any beyond the budget."""
         effects: list[Effect] = []
         left = GRAFT_BYTES_MAX
         for item in missed:
             author, lane, after = item.author, item.lane, item.after
             state.set_eager(author, to=True)
-            # What it was sent and does not have was lost on the way.
+            # Anything sent beyond its reported position was lost.
             put(state.known, (author, lane), after, KNOWN_LANES_MAX)
             seq = self._replica.row(author, lane).seq
             found: Sequence[bytes] = ()
@@ -365,7 +366,7 @@ class Broadcast:
 
     @property
     def deadline(self) -> int | None:
-        """When `tick` is due, in monotonic ms; None while nothing is under way."""
+        """When `tick` is due, in monotonic ms; None when idle."""
         dues = (self._announce_ms, self._awaited.deadline)
         return min([due for due in dues if due is not None], default=None)
 
@@ -374,7 +375,7 @@ class Broadcast:
             self._announce_ms = now.mono_ms + HAVE_DELAY_MS
 
     def tick(self, now: Now) -> list[Effect]:
-        """Announce what waits to be, and ask for what was announced and does not come."""
+        """Send queued announcements, and request announced entries that are overdue."""
         effects: list[Effect] = []
         if self._announce_ms is not None and self._announce_ms <= now.mono_ms:
             self._announce_ms = None
@@ -386,7 +387,7 @@ class Broadcast:
         if due_ms is not None and due_ms <= now.mono_ms:
             asks, silent = self._awaited.due(now.mono_ms, self._held, self._rank)
             for link in silent:
-                # Where the send buffer was full the question may not have left.
+                # With a full send buffer, the request may not have been sent.
                 self._links[link].unanswered += not self._links[link].blocked
             effects += self._graft(asks)
         return effects
@@ -399,7 +400,7 @@ class Broadcast:
         return state.blocked, state.unanswered
 
     def status(self) -> tuple[LinkPush, ...]:
-        """One line per link, ascending."""
+        """Return the counters of each link, ascending."""
         return tuple(self._links[link].status(link) for link in sorted(self._links))
 
 
@@ -408,11 +409,11 @@ def place(entry: Entry) -> Place:
 
 
 def batches(items: Sequence[bytes]) -> Iterable[tuple[bytes, ...]]:
-    """*items* in order, as much at a time as fits into one message."""
+    """Split *items*, in order, into batches that each fit one message."""
     batch: list[bytes] = []
     size = 0
     for item in items:
-        # Five bytes of framing at most stand before each entry.
+        # Each entry has at most five bytes of framing.
         cost = len(item) + 5
         if batch and (size + cost > PUSH_BYTES_MAX or len(batch) == ENTRIES_MAX):
             yield tuple(batch)

@@ -1,8 +1,8 @@
 """
-Comparing with one peer: roots, then rows. What is found to be missing becomes wants of the session.
+Comparison with one peer: roots first, then rows.
 
-An exchange that brings nothing is not begun again before a pause, so two nodes that cannot agree
-(one holds back, or lies) compare roots at intervals and do no more.
+Missing entries become the session's wants. An exchange that gains nothing is followed by a pause,
+so two nodes that cannot agree (one withholds entries or lies) only compare roots periodically.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from mesh.gossip.session import Asked, Session
 
 
 class Comparison:
-    """The comparing half of reconciliation; it holds what all links share about common roots."""
+    """The comparing half of anti-entropy. It owns the common roots shared by all links."""
 
     __slots__ = ("_common", "_encode", "_replica")
 
@@ -35,7 +35,7 @@ class Comparison:
         return Send(session.link, self._encode(message))
 
     def ask(self, session: Session, now: Now) -> list[Effect]:
-        """Ask whether the peer holds the same roots."""
+        """Ask whether the peer has the same roots."""
         session.compare_later(now.mono_ms)
         if session.blocked:
             return []
@@ -45,7 +45,7 @@ class Comparison:
         return [self._send(session, Roots(*roots, nonce))]
 
     def on_roots(self, session: Session, message: Roots, now: Now) -> list[Effect]:
-        """Answer; if the roots are equal the peer need not be asked for a while."""
+        """Respond to `Roots`. If they are equal, postpone this node's own comparison."""
         if session.blocked:
             return []
         roots = self._replica.roots()
@@ -58,7 +58,7 @@ class Comparison:
         return [self._send(session, RootsReply(*roots, message.nonce, equal))]
 
     def on_reply(self, session: Session, message: RootsReply, now: Now) -> list[Effect]:
-        """The peer's roots; only they decide, not the flag that it sends along."""
+        """Handle the peer's roots. Its equality flag is ignored; the roots are compared here."""
         asked = session.asked
         if asked is None or asked.nonce != message.nonce:
             return []
@@ -69,8 +69,8 @@ class Comparison:
             self._equal(session, roots, asked.version, now)
             return []
         if roots == self._replica.roots():
-            # A push closed the gap after the question. The peer does not know that these roots
-            # are common, so they are no base of an exchange.
+            # A push closed the gap after the request. The peer does not know that these roots are
+            # common, so they cannot be the base of an exchange.
             session.equal_version = self._replica.version
             return []
         session.equal_version = None
@@ -83,7 +83,7 @@ class Comparison:
 
     def _equal(self, session: Session, roots: tuple[bytes, bytes], version: int, now: Now) -> None:
         self._common.remember(session.peer, roots, version)
-        # What was found twice is asked for less often; whoever takes something in asks at once.
+        # Compare less often after two equal results; a node that changes compares promptly.
         is_news = session.equal_version != version
         session.equal_version = version
         session.compare_later(now.mono_ms, REPAIR_INTERVAL_MS if is_news else CALM_MS)
@@ -91,7 +91,7 @@ class Comparison:
         session.full = False
 
     def begin(self, session: Session, now: Now) -> list[Effect]:
-        """Send my rows: those that moved since the last common root, or all of them."""
+        """Send the rows changed since the last common root, or all rows."""
         if session.blocked:
             return []
         common = None if session.full else self._common.of_peer(session.peer)
@@ -104,13 +104,13 @@ class Comparison:
         session.mine = Parts(session.exchange_number())
         session.began = True
         session.work(now.mono_ms)
-        # What is not listed the peer answers with. All of it at once overflows the send buffer of
-        # either side, each time anew, so that the last rows would never be compared.
+        # The peer responds with any unlisted rows. Sending all at once would overflow a send buffer
+        # on every attempt, and the last rows would never be compared.
         parts = parts_of(session.mine.exchange, base, rows[:ROWS_LISTED_MAX])
         return [self._send(session, part) for part in parts]
 
     def on_need_full(self, session: Session, exchange: int, now: Now) -> list[Effect]:
-        """The peer does not know the base of my exchange."""
+        """Handle a peer that does not know the base of this node's exchange."""
         if session.mine is None or session.mine.exchange != exchange or session.full:
             return []
         session.full = True
@@ -118,11 +118,11 @@ class Comparison:
 
     def on_rows(self, session: Session, rows: Rows, now: Now) -> tuple[list[Effect], list[Effect]]:
         """
-        A part of the answer to my exchange, or of the peer's own.
+        Handle a part of the peer's response, or of an exchange that the peer started.
 
         Returns:
-            Fork proofs, and the parts of my answer. My questions belong between the two: so the
-            peer knows that I am fetching when it has my whole answer.
+            Fork proofs, and the parts of the response. Requests must be sent between the two, so
+            that the peer knows of them by the time it has the whole response.
         """
         if rows.exchange & 1 == session.parity:
             return self._on_answer(session, rows, now), []
@@ -160,7 +160,7 @@ class Comparison:
         return self._take(session, rows.rows, now)
 
     def _take(self, session: Session, rows: Iterable[FrontierRow], now: Now) -> list[Effect]:
-        """Note what the peer has more of; send the fork proofs that it lacks."""
+        """Record the lanes in which the peer is ahead, and send the fork proofs that it lacks."""
         effects: list[Effect] = []
         trusted = now.mono_ms >= session.trust_ms
         for theirs in rows:
@@ -181,27 +181,27 @@ class Comparison:
         return effects
 
     def _target(self, mine: FrontierRow, theirs: FrontierRow) -> int:
-        """How far the peer's copy of a lane is worth fetching."""
+        """Return the seq up to which the peer's copy of a lane is worth fetching."""
         if not mine.proof:
             end = self._replica.end(mine.author, mine.lane)
             return theirs.seq if end is None else min(theirs.seq, end)
-        # From the fork on, the peer's copy will be void for it too, once it has my proof.
+        # The peer will also consider its entries after the fork invalid once it has the proof.
         proof = self._replica.fork_proof(mine.author, mine.lane)
         return theirs.seq if proof is None else min(theirs.seq, proof[0].header.seq - 1)
 
     def finish(self, session: Session, now: Now) -> list[Effect]:
-        """A repair is over: ask at once whether it made us equal, so that "in sync" is prompt."""
+        """End a session and compare roots immediately, so that "in sync" is reported promptly."""
         gained, began, served = session.gained, session.began, session.served
         session.busy = session.gained = session.began = session.served = False
         if gained:
             session.failures = 0
             return self.ask(session, now)
         if not began or served:
-            # The peer began this, or fetches from me: it compares when it has what it lacks.
+            # The peer initiated or is fetching, and will compare when it has finished.
             session.compare_ms = max(session.compare_ms, now.mono_ms + REPAIR_INTERVAL_MS)
             return []
-        # The peer had nothing for me and I had nothing for it. The next exchange waits, and it
-        # sends all rows, in case the base was not what both believed.
+        # Neither side had anything for the other. Delay the next exchange and send all rows, in
+        # case the two disagreed about the base.
         session.full = True
         session.exchange_ms = max(session.exchange_ms, now.mono_ms + REPAIR_INTERVAL_MS)
         return self.ask(session, now)

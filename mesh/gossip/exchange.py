@@ -1,10 +1,9 @@
 """
-The comparison of two frontiers row by row, and the roots two nodes remember as common.
+Row-by-row comparison of two frontiers, and the common roots that shorten it.
 
-The side that begins sends its rows in ascending parts: all of them, or those that moved since a
-root both have confirmed. The other side walks through its own rows beside each part, and answers
-with those in which it has something more; so both know what they lack after one round trip, and
-neither keeps the other's list.
+The initiator sends its rows in ascending parts: all of them, or those changed since a root that
+both have confirmed. The responder merges each part with its own rows and returns those in which it
+has more. After one round trip both know what they lack, and neither has stored the other's list.
 """
 
 from __future__ import annotations
@@ -26,28 +25,28 @@ _DOMAIN_COMMON: Final = b"worknode-mesh/v1/common\0"
 
 
 def key_of(row: FrontierRow) -> LaneKey:
-    """Rows ascend by this."""
+    """Return a row's sort key."""
     return (row.lane, row.author)
 
 
 def all_rows(replica: ReplicaPort) -> list[FrontierRow]:
-    """Every row that is held, ascending by (lane, author)."""
+    """Return all rows, ascending by (lane, author)."""
     return [*replica.rows(0), *replica.rows(1)]
 
 
 @frozen
 class Difference:
-    """What one lane's two rows say about each other."""
+    """How the local row and the peer's row of one lane differ."""
 
-    #: The peer has entries above mine.
+    #: The peer has entries beyond the local head.
     want: bool
-    #: I have something that the peer lacks or does not know: my row is worth sending.
+    #: This node has something that the peer lacks, so the local row is worth sending.
     offer: bool
-    #: I hold a fork proof that the peer lacks.
+    #: This node has a fork proof that the peer lacks.
     proof: bool
-    #: Same number, no proof, different heads: the copies part below, where nobody has looked yet.
+    #: Same seq, no proof, different heads: the copies diverge at an unknown earlier position.
     split: bool
-    #: The same proof, and another branch beyond it: the peer holds one that I lack, or I one.
+    #: Same proof but different branches after it: one side lacks the other's branch.
     branch: bool
 
 
@@ -61,14 +60,14 @@ def compare(mine: FrontierRow, theirs: FrontierRow) -> Difference:
         offer=mine.seq > theirs.seq or differ or branch or mine.proof != theirs.proof,
         proof=bool(mine.proof) and mine.proof != theirs.proof,
         branch=branch,
-        # Different proofs travel first, and change the rows. Below the same proof the copies do not
-        # differ, since its two entries name them.
+        # Differing proofs are exchanged first, and change the rows. Below a shared proof the copies
+        # are equal, because its two headers hash them.
         split=differ and not mine.proof and not theirs.proof,
     )
 
 
 def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterator[Rows]:
-    """*rows* as messages; at least one, so that "nothing" is said too."""
+    """Split *rows* into messages. There is always at least one, even for no rows."""
     for part, start in enumerate(range(0, max(len(rows), 1), ROWS_MAX)):
         chunk = tuple(rows[start : start + ROWS_MAX])
         yield Rows(exchange, base, part, start + ROWS_MAX >= len(rows), chunk)
@@ -76,7 +75,7 @@ def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterato
 
 @define
 class Parts:
-    """Checks that the parts of one list come in order and ascend."""
+    """Checks that the parts of one list arrive in order and are sorted."""
 
     exchange: int
     _next: int = 0
@@ -96,34 +95,34 @@ class Parts:
 
 @define
 class Answer:
-    """This side's walk through its own rows beside the parts of a peer's list."""
+    """The responder's position while merging its rows with the parts of a peer's list."""
 
     parts: Parts
-    #: My rows that may differ from the peer's: all, or those that moved since the base.
+    #: The local rows that may differ: all, or those changed since the base.
     mine: Sequence[FrontierRow]
     at: int = 0
     sent: int = 0
 
     def beside(self, rows: Rows, replica: ReplicaPort) -> list[FrontierRow]:
-        """My rows up to the end of this part in which the peer lacks something, ascending."""
+        """Return the local rows up to the end of this part in which the peer lacks something."""
         theirs = {key_of(row): row for row in rows.rows}
         end = max(theirs, default=(-1, NodeKey(b"")))
         offered = {}
         while self.at < len(self.mine) and (rows.last or key_of(self.mine[self.at]) <= end):
             row = self.mine[self.at]
             self.at += 1
-            # What the peer does not list it holds as the base says, or not at all.
+            # An unlisted row is unchanged since the base, or absent.
             if key_of(row) not in theirs:
                 offered[key_of(row)] = row
         for key, their_row in theirs.items():
-            # The row of now, not of when the exchange began.
+            # Use the current row, not the one from the start of the exchange.
             my_row = replica.row(key[1], key[0])
             if compare(my_row, their_row).offer:
                 offered[key] = my_row
         return [offered[key] for key in sorted(offered)]
 
     def messages(self, rows: Rows, offered: Sequence[FrontierRow]) -> Iterator[Rows]:
-        """The answer's next parts; the last part of the peer's list ends the answer too."""
+        """Yield the next response parts. The last part of the peer's list ends the response."""
         if not offered and not rows.last:
             return
         for message in parts_of(rows.exchange, rows.base, offered):
@@ -134,10 +133,10 @@ class Answer:
 
 class CommonRoots:
     """
-    Which roots this node held when a peer confirmed the same ones, and at which version.
+    Roots that a peer has confirmed as equal, with the local version at the time.
 
-    Memory only: after a restart the first exchange sends all rows. A root is remembered when its
-    version is durable, since all that a peer was told follows the commit that it depends on.
+    They are kept in memory only, so the first exchange after a restart sends all rows. A remembered
+    version is always durable, because messages are sent after the commit that they depend on.
     """
 
     __slots__ = ("_by_peer", "_versions")
@@ -147,19 +146,19 @@ class CommonRoots:
         self._by_peer: dict[NodeKey, bytes] = {}
 
     def remember(self, peer: NodeKey, roots: tuple[bytes, bytes], version: int) -> None:
-        """*peer* holds *roots* too, as this node did at *version*."""
+        """Record that *peer* has the *roots* that this node had at *version*."""
         base = digest(_DOMAIN_COMMON, roots[0] + roots[1])
         _put(self._versions, base, version)
         _put(self._by_peer, peer, base)
 
     def of_peer(self, peer: NodeKey) -> tuple[bytes, int] | None:
-        """The last common root with *peer* and my version then, if both are still known."""
+        """Return the last common root with *peer* and the local version then, if still known."""
         base = self._by_peer.get(peer, b"")
         version = self._versions.get(base)
         return None if version is None else (base, version)
 
     def version(self, base: bytes) -> int | None:
-        """My version when I held *base*, confirmed with whomever."""
+        """Return the local version at root *base*, whichever peer confirmed it."""
         return self._versions.get(base)
 
 

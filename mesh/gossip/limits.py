@@ -1,27 +1,27 @@
-"""Bounds of the peer messages and of what gossip remembers. Each protects this node only."""
+"""Limits on peer messages and gossip state. Each protects only the local node."""
 
 from typing import Final
 
 from capability.limits import TICKET_CHAIN_MAX
 from mesh.core.limits import MESSAGE_BYTES_MAX, WINDOW_BYTES
 
-#: The first message of a link, which nobody has vouched for yet: a ticket's chain and some text.
+#: The first message on a link, from an unverified peer: a ticket's chain and some text.
 HELLO_BYTES_MAX: Final = 64 * 1024
 #: Short text of a hello or goodbye (software, region, name, reason), in UTF-8 bytes.
 TEXT_BYTES_MAX: Final = 64
 REASON_BYTES_MAX: Final = 200
 #: A host name or address literal. Source: RFC 1035 §2.3.4, 253 visible characters.
 HOST_BYTES_MAX: Final = 253
-#: Addresses of one node in a message; the first `mesh.core.limits.ADDRESSES_MAX` are remembered,
-#: and as many are told, since older versions take no more.
+#: Addresses of one node in a message. Only the first `mesh.core.limits.ADDRESSES_MAX` are stored
+#: and forwarded, because older versions accept no more.
 ADDRESSES_HEARD_MAX: Final = 64
 #: Extension pairs of a hello. Leaves room for later versions.
 EXT_PAIRS_MAX: Final = 16
-#: Entries that a joiner shows: its ticket's chain and its own member grant.
+#: Entries that a joining node presents: its ticket's chain and its member grant.
 JOIN_CHAIN_MAX: Final = TICKET_CHAIN_MAX + 1
-#: Rows of one part: at most 115 bytes each, mostly 77, so that a part is at most 64 KiB.
+#: Rows per part. A row takes at most 115 bytes (usually 77), so a part is at most 64 KiB.
 ROWS_MAX: Final = 560
-#: Rows that one side lists, half of what a send buffer takes; the other answers with the rest.
+#: Rows that the initiator lists: half a send buffer. The other side answers with the rest.
 ROWS_LISTED_MAX: Final = 48 * ROWS_MAX
 #: Parts of one list of rows: over a million rows, far above PEERS_MAX authors in two lanes.
 PARTS_MAX: Final = 2048
@@ -30,130 +30,128 @@ RANGES_MAX: Final = 256
 IDS_MAX: Final = 256
 #: Sequence numbers of one `get headers`: a bisection among n entries takes log₁₇ n rounds.
 HEADERS_MAX: Final = 16
-#: Entries of one push or one answer; an empty data entry is about 260 bytes.
+#: Entries per push or response. An empty data entry takes about 260 bytes.
 ENTRIES_MAX: Final = 4096
-#: Entries of one push, in bytes: framing fits into the message.
+#: Entry bytes per push, leaving room in the message for framing.
 PUSH_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 64 * 1024
-#: Lanes of which a link remembers what its peer has, for the push. Beyond, the oldest is forgotten.
+#: Lanes for which a link tracks the peer's position, for broadcast. The oldest is evicted.
 KNOWN_LANES_MAX: Final = 4096
-#: Authors of whom a link remembers whether they are pushed on it or announced, and a node whence
-#: their entries come. Beyond, the oldest is forgotten: a duplicate at most, and a prune.
+#: Authors for which a link tracks eager or lazy mode, and a node tracks the source link. Evicting
+#: the oldest costs at most one duplicate and a prune.
 TREES_MAX: Final = 4096
-#: Hops that a push or an announcement can tell; more are told as so many. A guess: the diameter of
-#: a mesh of 10,000 nodes is below 20.
+#: Largest hop count in a push or announcement; higher counts are clamped. An estimate: the diameter
+#: of a mesh of 10,000 nodes is below 20.
 HOPS_MAX: Final = 255
-#: Authors that have a number for announcements, per link and direction; beyond, all are named anew.
+#: Author aliases in announcements, per link and direction. Beyond this, numbering restarts.
 HAVE_AUTHORS_MAX: Final = 1024
-#: Lanes of one announcement: with an author each, 43 KiB.
+#: Lanes per announcement: 43 KiB if each has its own author.
 HAVES_MAX: Final = 1024
-#: Lanes that wait to be announced on one link; beyond, the oldest is left to repair.
+#: Queued announcements per link. Beyond this, the oldest is left to anti-entropy.
 ANNOUNCED_MAX: Final = 4096
-#: Lanes that one link has announced and that are awaited here; beyond, they are left to repair.
+#: Announced lanes awaited from one link. Further ones are left to anti-entropy.
 AWAITED_MAX: Final = 1024
-#: Entries that one graft is answered with, in bytes, and one entry: as one window of repair.
+#: Bytes in the response to a graft, plus one entry: the same as an anti-entropy window.
 GRAFT_BYTES_MAX: Final = WINDOW_BYTES
 #: Lanes of one graft, authors of one prune.
 GRAFTS_MAX: Final = 256
 #: Keeps a prune message within 34 KiB.
 PRUNES_MAX: Final = 1024
-#: Links on which one entry is announced; the next entry's turn begins with others. The paper tells
-#: all, which on a full mesh is everybody by everybody; gossipsub's D_lazy is 6.
+#: Links on which each entry is announced, in rotation. The paper uses all links, which is quadratic
+#: on a full mesh; gossipsub's D_lazy is 6.
 HAVE_LINKS_MAX: Final = 6
-#: Announcements are gathered for this long, in ms. A guess: long enough that a burst is one
-#: message, and that whoever announces first spares the other side its own; the push waits for none.
+#: Announcements are batched for this long, in ms; pushes are never delayed. An estimate: long
+#: enough to merge a burst, and for one side's announcement to make the other's unnecessary.
 HAVE_DELAY_MS: Final = 50
-#: What was announced and does not come by itself is asked for after this time, in ms. A guess, as
-#: everybody's is; the paper, §3.7, wants the diameter's latency: five hops of 40 ms.
+#: Delay before an announced entry that has not arrived is requested, in ms. An estimate: the paper
+#: (§3.7) suggests the latency of the diameter, here five hops of 40 ms.
 GRAFT_MS: Final = 250
-#: If it then does not come, the next announcer is asked after this time, in ms. The paper, §3.7:
-#: less than the first, about the round trip to a neighbour. A guess.
+#: Delay before the next announcer is asked, in ms. An estimate: the paper (§3.7) suggests less than
+#: the first delay, about one round trip.
 REGRAFT_MS: Final = 125
-#: Grafts that a peer may leave unanswered; then its announcements mean nothing until it has pushed
-#: something new: one question's worth if it wrote that itself, all if it relayed it. A guess.
+#: Unanswered grafts after which a peer's announcements are ignored. A new entry that it authored
+#: restores one credit, and one that it relayed restores all. An estimate.
 UNANSWERED_MAX: Final = 16
-#: An announcer so many hops nearer to the author takes the place of who pushed. The paper, §3.8,
-#: takes 7 for one tree of 10,000 nodes.
+#: An announcer this many hops closer to the author replaces the current pusher. The paper (§3.8)
+#: uses 7 for one tree of 10,000 nodes.
 OPTIMIZE_HOPS_MIN: Final = 3
-#: Pushes in a row that brought nothing but what was held, until a link is asked for no more of
-#: authors that it has not brought yet. With 2 the first entry of a new author often waits for a
-#: graft, with 5 a mesh of 15 sends twice as many duplicates while it forms.
+#: Consecutive duplicate-only pushes after which a link is pruned for all authors that it has not
+#: delivered yet. With 2, a new author's first entry often waits for a graft; with 5, a mesh of 15
+#: sends twice as many duplicates while it forms.
 BARREN_MAX: Final = 3
-#: Lanes that one link wants at once; the next exchange brings the rest. Bounds memory use.
+#: Lanes wanted from one link at once, to bound memory. The next exchange finds the rest.
 WANTS_MAX: Final = 8192
-#: Times that a want which does not move is tried again after others moved. An authority lane is
-#: introduced by another one, `capability.limits.CHAIN_DEPTH_MAX` deep; this is twice as often.
+#: Retries of a stalled lane after others have advanced. Authority lanes introduce each other up to
+#: `capability.limits.CHAIN_DEPTH_MAX` deep; this is twice that.
 PASSES_MAX: Final = 16
-#: Lanes that wait for a bisection, per link.
+#: Lanes queued for bisection, per link.
 BISECTIONS_MAX: Final = 64
-#: Ids of one pinned branch that is being fetched, 6 MiB with what Python adds; of a longer one the
-#: lowest, and the rest after these. A guess: a doubled home that wrote once a second for a day.
+#: Ids kept while fetching one pinned branch: 6 MiB including Python's overhead. A longer branch is
+#: fetched in rounds, lowest first. An estimate: a copied home that wrote once a second for a day.
 BRANCH_IDS_MAX: Final = 65_536
-#: How long the way down from a tip may take before the branch is left to others that wait, in ms;
-#: each time twice as long, up to the second. A branch of a day with one entry a second is 5,400
-#: questions, 9 minutes at 100 ms each: it comes at the fifth try. Both are guesses.
+#: Time allowed for walking down a branch before other branches get a turn, in ms. It doubles on
+#: each retry, up to the maximum. A day of one entry per second takes 5,400 requests, or 9 minutes
+#: at 100 ms each, and completes on the fifth try. Both are estimates.
 BRANCH_WALK_MS_MIN: Final = 30_000
 BRANCH_WALK_MS_MAX: Final = 3_600_000
-#: Questions of one bisection: log₂ of the longest lane, though a question halves it four times.
+#: Requests per bisection: log₂ of the longest lane, although each request gains four bits.
 BISECTION_STEPS_MAX: Final = 64
-#: Fork proofs of which a link remembers that its peer has them. Bounds memory use.
+#: Fork proofs that a link remembers its peer to have. Bounds memory use.
 PROOFS_KNOWN_MAX: Final = 1024
 #: Common roots that are remembered, all peers together. Bounds memory use.
 COMMON_ROOTS_MAX: Final = 1024
-#: A lane asked of one link is not asked of another for this long, in ms. A guess: a window takes
-#: 2 s at 1 Mbit/s.
+#: A lane requested on one link is not requested on another for this long, in ms. An estimate: a
+#: window takes 2 s at 1 Mbit/s.
 IN_FLIGHT_MS_MAX: Final = 10_000
-#: After something has moved and then been quiet for this long, roots are compared without waiting
-#: for the interval: "in sync" is then true when people look. A burst costs one comparison.
+#: Roots are compared this long after the last change, ahead of the regular interval, so that "in
+#: sync" is current when users check. A burst costs one comparison.
 SETTLE_MS: Final = 500
-#: Two that were found equal twice, and have taken nothing in since, compare their roots so often,
-#: in ms. A guess: as often as a node says that it is alive.
+#: Comparison interval, in ms, for two nodes that were equal twice and have not changed since. An
+#: estimate: the heartbeat interval.
 CALM_MS: Final = 15_000
-#: Longest pause of repair with a peer that does not keep what its rows promise, in ms.
+#: Longest anti-entropy backoff for a peer that does not deliver what it advertises, in ms.
 REPAIR_BACKOFF_MS_MAX: Final = 60_000
-#: Nodes of which one message tells where they listen; `mesh.core.limits.LINKS_MAX` are linked.
+#: Nodes whose addresses fit one message; as many as `mesh.core.limits.LINKS_MAX`.
 PEERS_TOLD_MAX: Final = 64
-#: One link's telling is heard up to PEERS_TOLD_MAX nodes in this time, in ms: each may be dialled,
-#: so that a member could otherwise aim this node's dials wherever and as often as it likes.
+#: A link may announce PEERS_TOLD_MAX nodes per this interval, in ms. Each may be dialled, so
+#: without a limit a member could direct unlimited connection attempts at any address.
 TOLD_INTERVAL_MS: Final = 60_000
-#: Dials under way at once. A node that knows a thousand peers must not dial them all together.
+#: Concurrent dials, so that a node with a thousand known peers does not dial them all at once.
 DIALS_MAX: Final = 16
-#: A dial of which nothing was heard for this long counts as failed, in ms. A guess: the driver
-#: gives up earlier; this bound keeps a lost answer from stopping the redialling.
+#: A dial with no result after this long has failed, in ms. The driver times out earlier; this keeps
+#: a lost result from stopping redials. An estimate.
 DIAL_MS_MAX: Final = 30_000
-#: Two nodes that dial each other at once have both links within this time, in ms: a dial takes at
-#: most 3 s and its handshake 5 s.
+#: If two nodes dial each other simultaneously, both links open within this time, in ms: a dial
+#: takes at most 3 s and its handshake 5 s.
 CROSSING_MS_MAX: Final = 10_000
-#: Addresses to which no node is known yet, and own addresses that must not be dialled.
+#: Addresses with no known node, and this node's own addresses, which must not be dialled.
 HINTS_MAX: Final = 64
 OWN_ADDRESSES_MAX: Final = 64
-#: What is remembered of one peer, encoded.
+#: Size of one encoded peer record.
 PEER_BYTES_MAX: Final = 4096
-#: Up to so many nodes every pair is linked. In a larger mesh regions of up to so many are dense.
+#: Up to this many nodes, every pair is linked. In a larger mesh, regions up to this size are dense.
 ALL_PAIRS_MAX: Final = 16
-#: In a larger mesh a node of a dense region dials others there while it has fewer links than the
-#: first, and no node keeps more than the second. A guess: a dozen cost little at rest.
+#: In a larger mesh, a node in a dense region dials local peers until it has the first number of
+#: links, and no node keeps more than the second. An estimate: a dozen idle links cost little.
 DENSE_MIN: Final = 10
 LINKS_KEPT_MAX: Final = 12
-#: In a region that has more a node dials others while it has fewer links there than the first, and
-#: lets some go when it has more than the second. Source: the active view of HyParView for 10,000
-#: nodes is 5; the rest lets newcomers in without sending somebody away each time.
+#: In a larger region, a node dials until it has the first number of local links, and drops links
+#: above the second.
+#: Source: HyParView's active view is 5 for 10,000 nodes. The slack admits newcomers without churn.
 VIEW_MIN: Final = 5
 VIEW_MAX: Final = 8
-#: Pairs of nodes that link two regions: when half of all nodes die at once one is left more often
-#: than not, and nothing has to be waited for.
+#: Node pairs that link two regions. If half of all nodes fail at once, one pair usually survives.
 GATEWAYS: Final = 3
-#: Where a region has fewer nodes, one of them may have up to so many links to other regions.
-#: Leaves room for links within the region.
+#: Links to other regions that one node of a small region may have. Leaves room for local links.
 GATEWAY_LINKS_MAX: Final = 8
-#: Up to so many regions each two are linked; of more each with those a power of two apart.
+#: Up to this many regions, every two are linked; beyond, those a power of two apart.
 REGIONS_ALL_MAX: Final = 8
-#: How often a node looks whether it needs its links, in ms. A guess.
+#: How often a node reviews its links, in ms. An estimate.
 LOOK_MS: Final = 5_000
-#: A link to another region that is not a gateway's is let go after this time, in ms: whoever has
-#: just joined must first hear of others. A guess.
+#: A non-gateway link to another region is closed after this time, in ms, which lets a new member
+#: learn of other peers first. An estimate.
 FAR_SETTLE_MS: Final = 30_000
-#: Who ends a link within this time after it has come up has no room, and others are asked before
-#: it for as long again, in ms. A guess.
+#: A peer that closes a link this soon after it opened is assumed to be full, and others are
+#: preferred for the same time, in ms. An estimate.
 FULL_MS: Final = 30_000
-#: How often a node tells one peer of others, in ms. Source: iroh-gossip's shuffle interval.
+#: How often a node sends addresses to one peer, in ms. Source: iroh-gossip's shuffle interval.
 SHUFFLE_MS: Final = 60_000

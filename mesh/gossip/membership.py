@@ -1,20 +1,20 @@
 """
-Membership: which links this node has, whom it dials, and which peers it remembers.
+Connection management: this node's links, dials and remembered peers.
 
-Every known peer without a link is dialled, for ever, with jittered exponential back-off; between
-two nodes there is one link. Nothing here decides who is a member: a link is `accepted` when the
-engine says so, and only then is its peer remembered.
+Every known peer without a link is dialled indefinitely, with jittered exponential backoff. Two
+nodes share at most one link. This module does not decide who is a member: a peer is remembered only
+after the engine has reported its link as `accepted`.
 
-How the engine drives it:
+The engine drives it as follows:
 
-- `handle` takes `LinkOpened`, `LinkClosed`, `DialFailed`, `Found`, `Forget`, `Tick`. A link for
-  which it returns `Disconnect` is gone at once: `holds` tells, and the later `LinkClosed`
-  changes nothing.
-- `accepted` when the peer's hello has been accepted, `refused` when one side ends the link for
-  what the other is; `learned` for addresses named by others.
-- `forget` when a peer is not to be dialled again.
+- `handle` takes `LinkOpened`, `LinkClosed`, `DialFailed`, `Found`, `Forget` and `Tick`. A link for
+  which it returns `Disconnect` is removed immediately (see `holds`), and the later `LinkClosed` has
+  no effect.
+- `accepted` when the peer's hello is accepted, `refused` when one side rejects the other, and
+  `learned` for addresses announced by other peers.
+- `forget` when a peer should not be dialled again.
 
-In a large mesh `choose` says which of them are needed: `mesh.gossip.views`.
+In a large mesh, `choose` selects the peers that are needed; see `mesh.gossip.views`.
 """
 
 from __future__ import annotations
@@ -55,13 +55,13 @@ OWN_ADDRESS = "own address"
 DUPLICATE_LINK = "duplicate link"
 TOO_MANY_LINKS = "too many links"
 
-#: A peer's key, or an address of which no peer is known yet.
+#: A peer's key, or an address with no known peer.
 _Key = NodeKey | Address
 
 
 @frozen
 class HeldLink:
-    """A link to *peer*, and when it came up, in monotonic ms."""
+    """A link to *peer*, and when it opened, in monotonic ms."""
 
     peer: NodeKey
     outbound: bool
@@ -88,22 +88,22 @@ class Membership:
     def __init__(
         self, node: NodeKey, peers: Iterable[tuple[NodeKey, bytes]], random: Random
     ) -> None:
-        """Start from the remembered *peers* (node, data); *random* gives the jitter."""
+        """Start from the stored *peers*, as (node, data). *random* provides the jitter."""
         self._node = node
         self.random = random
-        #: Of the targets that are due the ones to be dialled; the others it makes wait.
+        #: Selects the due targets to dial, and postpones the others.
         self.choose: Callable[[list[Target], Now], list[Target]] = lambda due, _now: due
         self._order = 0
-        # The deadline is asked for after every batch, and moves with few of them.
+        # The deadline is cached: it is needed after every batch but rarely changes.
         self._has_moved = True
         self._due_ms: int | None = None
-        # At most PEERS_MAX remembered ones, HINTS_MAX others, and one per link.
+        # At most PEERS_MAX remembered targets, HINTS_MAX others, and one per link.
         self.targets: dict[_Key, Target] = {}
         self._links: dict[int, HeldLink] = {}
         self._by_peer: dict[NodeKey, int] = {}
-        # Address → whom it is dialled for, and since when. At most DIALS_MAX.
+        # Address → the target being dialled there, and since when. At most DIALS_MAX.
         self._dials: dict[Address, tuple[_Key, int]] = {}
-        # A dict for its order: the oldest goes first. At most OWN_ADDRESSES_MAX.
+        # A dict used as an ordered set, oldest first. At most OWN_ADDRESSES_MAX.
         self._own: dict[Address, None] = {}
         for peer, data in peers:
             target = decode_target(peer, data, self._next_order())
@@ -119,7 +119,7 @@ class Membership:
     def handle(
         self, event: LinkOpened | LinkClosed | DialFailed | Found | Forget | Tick, now: Now
     ) -> list[Effect]:
-        """Take one input; dial whatever is due."""
+        """Handle one input, then dial the targets that are due."""
         self._has_moved = True
         effects: list[Effect] = []
         match event:
@@ -132,8 +132,8 @@ class Membership:
                 if is_other:
                     self._other_answered(address, called, now)
                 if is_own and called is not None and not called.node:
-                    # Another machine has the same address in a network of its own, as all Docker
-                    # hosts do. A peer's is kept: this machine may move, and have it no more.
+                    # Another machine has the same address on its own network, as Docker hosts do. A
+                    # peer's address is kept, because this machine may move and stop sharing it.
                     del self.targets[address]
             case Found(address, source, node):
                 self._found(address, node, now, source)
@@ -146,7 +146,7 @@ class Membership:
     def accepted(
         self, link: int, addresses: Iterable[Address], name: str, now: Now
     ) -> list[Effect]:
-        """The peer's hello is accepted: remember it. A link that goes well ends the back-off."""
+        """Remember a peer whose hello was accepted. A healthy link resets the backoff."""
         self._has_moved = True
         held = self._links.get(link)
         if held is None:
@@ -162,13 +162,13 @@ class Membership:
         return self._remember(target, now)
 
     def refused(self, link: int) -> None:
-        """One side ends the link for what it was told: the next attempt will end the same way."""
+        """Record that one side refused the other, so the next attempt will fail too."""
         if (held := self._links.get(link)) is not None:
             target = self.targets[held.peer]
             target.accepted, target.refused = False, True
 
     def learned(self, node: NodeKey, addresses: Iterable[Address], now: Now) -> list[Effect]:
-        """Somebody names addresses of a peer."""
+        """Add addresses that another node announced for a peer."""
         self._has_moved, is_new = True, node not in self.targets
         for address in addresses:
             self._found(address, node, now)
@@ -178,12 +178,12 @@ class Membership:
             known = [key for key, each in self.targets.items() if each.is_member or each.remembered]
             if len(known) > PEERS_MAX and (told := [key for key in known if self._is_hint(key)]):
                 del self.targets[told[0]]
-        # Of hundreds that are told at once most are linked, or not needed.
+        # Of hundreds announced at once, most are already linked or not needed.
         is_due = target is not None and target.idle and target.next_ms <= now.mono_ms
         return self._dial_due(now) if is_due else []
 
     def forget(self, node: NodeKey) -> list[Effect]:
-        """Do not dial this peer again; a link that it has stays."""
+        """Stop dialling this peer. An existing link stays open."""
         self._has_moved = True
         target = self.targets.get(node)
         if target is None:
@@ -199,7 +199,7 @@ class Membership:
 
     @property
     def deadline(self) -> int | None:
-        """When a dial is due or has taken too long, in monotonic ms."""
+        """When the next dial is due or times out, in monotonic ms."""
         if self._has_moved:
             due = [since + DIAL_MS_MAX for _, since in self._dials.values()]
             if self._may_dial():
@@ -208,20 +208,20 @@ class Membership:
         return self._due_ms
 
     def holds(self, link: int) -> bool:
-        """Whether the link is one of this node's; a duplicate that lost is not."""
+        """Whether the link is current. A rejected duplicate is not."""
         return link in self._links
 
     def link_of(self, node: NodeKey) -> int | None:
-        """The one link to a peer."""
+        """Return the link to a peer, if any."""
         return self._by_peer.get(node)
 
     def peers_view(self) -> tuple[PeerView, ...]:
-        """All known peers and addresses, in the order in which they became known."""
+        """Return all known peers and addresses, in discovery order."""
         ordered = sorted(self.targets.values(), key=lambda target: target.order)
         return tuple(target.view() for target in ordered)
 
     def moved(self) -> None:
-        """Somebody has changed when targets are due."""
+        """Invalidate the cached deadline after changing when targets are due."""
         self._has_moved = True
 
     # Links
@@ -248,7 +248,7 @@ class Membership:
             del self._links[old]
             effects.append(Disconnect(old, DUPLICATE_LINK))
         elif len(self._links) >= LINKS_MAX and (idle := self._oldest_idle()) is not None:
-            # Keys are free: whoever has not yet shown a grant makes room for the next caller.
+            # Anyone can create a key, so an unverified link makes room for the next caller.
             effects += self._turn_out(idle, now)
         elif len(self._links) >= LINKS_MAX:
             target.failed(TOO_MANY_LINKS, now.mono_ms, self.random)
@@ -260,7 +260,7 @@ class Membership:
         return effects
 
     def _oldest_idle(self) -> int | None:
-        """The oldest link whose hello is not accepted."""
+        """Return the oldest link whose hello has not been accepted."""
         links = self._links.items()
         return next((link for link, held in links if not self.targets[held.peer].accepted), None)
 
@@ -283,7 +283,7 @@ class Membership:
         accepted, target.accepted, target.link = target.accepted, False, None
         target.last_error = reason
         if not accepted:
-            # Refused by one of the two, or no hello came. That is a failed attempt.
+            # One side refused, or no hello arrived. Count it as a failed attempt.
             target.round.clear()
             target.failed(reason, now.mono_ms, self.random)
             self._tidy(held.peer)
@@ -302,12 +302,12 @@ class Membership:
     # Targets
 
     def _target(self, key: _Key) -> Target:
-        """The target, made if there is none; a new one may push out the oldest mere hint of all."""
+        """Return the target, creating it if necessary. This may evict the oldest hint."""
         if (target := self.targets.get(key)) is not None:
             return target
         hints = [o for o, known in self.targets.items() if self._is_hint(o) and not known.is_member]
         if len(hints) >= HINTS_MAX:
-            # A stranger can announce any number; what a person or a ticket names is said once.
+            # Strangers can announce any number, but the user or a ticket names one only once.
             rank = {o: (bool(self.targets[o].named), self.targets[o].order) for o in hints}
             del self.targets[min(rank, key=rank.__getitem__)]
         node = key if isinstance(key, bytes) else NodeKey(b"")
@@ -319,7 +319,7 @@ class Membership:
         return not target.remembered and target.link is None and target.dialing is None
 
     def _tidy(self, key: _Key) -> None:
-        """Forget a target that nothing is known of."""
+        """Forget a target about which nothing is known."""
         target = self.targets[key]
         if target.link is None and not target.addresses and not target.remembered:
             del self.targets[key]
@@ -333,7 +333,7 @@ class Membership:
         return [Persist((*records, PutPeer(target.node, target.encode())))]
 
     def _evict(self) -> list[PutPeer]:
-        """Make room for one more remembered peer: the one not seen for the longest goes."""
+        """Make room for one more remembered peer by evicting the least recently seen."""
         remembered = [target for target in self.targets.values() if target.remembered]
         absent = [target for target in remembered if target.link is None]
         if len(remembered) <= PEERS_MAX or not absent:
@@ -362,7 +362,7 @@ class Membership:
     # Dials
 
     def _may_dial(self) -> bool:
-        # Whoever has not shown a grant makes room for whom this node calls, too.
+        # Unverified links also make room for outgoing dials.
         has_room = len(self._links) < LINKS_MAX or self._oldest_idle() is not None
         return has_room and len(self._dials) < DIALS_MAX
 
@@ -393,14 +393,14 @@ class Membership:
 
     def _dial_failed(self, address: Address, reason: str, now: Now) -> Target | None:
         target = self._dial_ended(address)
-        # Where the peer's own dial came up meanwhile, nothing has failed.
+        # It is not a failure if the peer's own dial has connected in the meantime.
         if target is not None and target.link is None:
             target.reached = False
             target.failed(reason, now.mono_ms, self.random)
         return target
 
     def _other_answered(self, address: Address, called: Target | None, now: Now) -> None:
-        """Whom this node knows has moved, and another listens in its place: call that one."""
+        """Handle a known peer's address that another node now uses, and dial that node."""
         others = (target for target in self.targets.values() if target is not called)
         here = [target for target in others if address in target.addresses]
         if not any(target.link is not None or target.refused for target in here):
@@ -414,12 +414,12 @@ class Membership:
 
 def newer_wins(old: HeldLink, new: LinkOpened, *, node: NodeKey, now: Now) -> bool:
     """
-    Of two links keep that of the lower initiator; of two by the same initiator, the newer.
+    Whether a new link replaces the existing link to the same peer.
 
-    Both sides see the same two initiators, so they keep the same link. Of two by one side the older
-    is the one that its initiator has given up, or else it would not have dialled. The same holds of
-    one that stood before the newer can have been dialled; or else a copy of the peer's home calls,
-    and that learns of the other only by being heard.
+    Of simultaneous links, the one from the lower initiator wins, so both sides keep the same one.
+    Of two from the same initiator the newer wins, since it would not have redialled a working link.
+    The newer also wins if the old one predates its dial: either the old one is dead, or a copy of
+    the peer's home is calling, which can only learn of the conflict by being heard.
     """
     if old.outbound == new.outbound or now.mono_ms >= old.opened_ms + CROSSING_MS_MAX:
         return True

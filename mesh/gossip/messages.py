@@ -1,7 +1,7 @@
 """
 Peer messages, as defined in docs/internals/formats/wire.md. `mesh.engine.wire` encodes them.
 
-A message here has the right form and nothing more: whoever handles it decides what it is worth.
+An instance is only known to be well-formed; its handler must validate the content.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ EXT_NAME: Final = 1
 
 
 class GoodbyeCode(IntEnum):
-    """Why a link ends, for the peer's machine; the text beside it is for its people."""
+    """The machine-readable reason for closing a link. The accompanying text is for people."""
 
     NOT_A_MEMBER = 1
     TICKET_USED = 2
@@ -36,7 +36,7 @@ class GoodbyeCode(IntEnum):
 
 @frozen
 class Join:
-    """A ticket holder's chain from genesis, and its proof over the handshake hash (or none)."""
+    """A ticket holder's chain from the genesis, and an optional proof over the handshake hash."""
 
     chain: tuple[bytes, ...]
     signature: bytes
@@ -45,10 +45,10 @@ class Join:
 @frozen
 class Hello:
     """
-    The first message of each side.
+    The first message from each side.
 
-    `your_heads` states what the speaker holds of the listener's own two lanes, by the listener's
-    own signed headers. `ext` are pairs ascending by key, unknown keys are ignored.
+    `your_heads` gives the sender's heads of the receiver's two lanes, as the receiver's own signed
+    headers. `ext` contains pairs sorted by key; unknown keys are ignored.
     """
 
     proto_min: int
@@ -67,18 +67,18 @@ class Hello:
 
     @property
     def name(self) -> str:
-        """The node's name, empty if it gave none."""
+        """The node's name, or an empty string."""
         return next((str(value) for key, value in self.ext if key == EXT_NAME), "")
 
     @property
     def roots(self) -> tuple[bytes, bytes]:
-        """The speaker's frontier roots."""
+        """The sender's frontier roots."""
         return self.auth_root, self.data_root
 
 
 @frozen
 class Goodbye:
-    """The last message, where there is time for one. `code` may be one that this node ignores."""
+    """The last message on a link, sent if there is time. `code` may be unknown to this node."""
 
     code: int
     text: str
@@ -86,7 +86,7 @@ class Goodbye:
 
 @frozen
 class Roots:
-    """Are we equal? The speaker's frontier roots now."""
+    """A request to compare frontiers, with the sender's current roots."""
 
     auth_root: bytes
     data_root: bytes
@@ -95,7 +95,7 @@ class Roots:
 
 @frozen
 class RootsReply:
-    """The answer: the other side's roots, and whether they equalled the asked ones."""
+    """The response to `Roots`: the responder's roots, and whether they were equal."""
 
     auth_root: bytes
     data_root: bytes
@@ -106,10 +106,10 @@ class RootsReply:
 @frozen
 class Rows:
     """
-    One part of a frontier: all rows if *base* is empty, else those that moved since that root.
+    One part of a frontier: all rows if *base* is empty, else those changed since that root.
 
-    The side that began the exchange sends its rows; the other answers under the same number with
-    those rows in which it has something the first one lacks.
+    The initiator sends its rows. The other side responds under the same exchange number with the
+    rows in which it has something that the initiator lacks.
     """
 
     exchange: int
@@ -121,7 +121,7 @@ class Rows:
 
 @frozen
 class NeedFull:
-    """The base of this exchange is not known here."""
+    """The sender does not know the base of this exchange."""
 
     exchange: int
 
@@ -138,7 +138,7 @@ class Range:
 
 @frozen
 class Get:
-    """Send these ranges in this order, up to *budget* bytes and at least one entry."""
+    """A request for these ranges in order, up to *budget* bytes but at least one entry."""
 
     request: int
     ranges: tuple[Range, ...]
@@ -147,7 +147,7 @@ class Get:
 
 @frozen
 class Entries:
-    """The answer to `Get` or `GetById`; *done* unless the budget has cut it short."""
+    """The response to `Get` or `GetById`. *done* is false if the budget truncated it."""
 
     request: int
     entries: tuple[bytes, ...]
@@ -156,7 +156,7 @@ class Entries:
 
 @frozen
 class GetById:
-    """Send these entries, wherever they stand: branches and shelf included."""
+    """A request for these entries, on whichever branch they are."""
 
     request: int
     ids: tuple[bytes, ...]
@@ -164,7 +164,7 @@ class GetById:
 
 @frozen
 class GetHeaders:
-    """Send the signed headers at these numbers of a lane."""
+    """A request for the signed headers at these positions of a lane."""
 
     request: int
     author: NodeKey
@@ -174,7 +174,7 @@ class GetHeaders:
 
 @frozen
 class Headers:
-    """The answer, in the order asked; None where nothing is held."""
+    """The response to `GetHeaders`, in request order; None for missing entries."""
 
     request: int
     author: NodeKey
@@ -184,7 +184,7 @@ class Headers:
 
 @frozen
 class ForkProof:
-    """Two different headers of one author, lane and number, ascending by id."""
+    """Two different headers with the same author, lane and seq, ascending by id."""
 
     first: SignedHeader
     second: SignedHeader
@@ -193,10 +193,9 @@ class ForkProof:
 @frozen
 class Push:
     """
-    New entries, unasked, or those that a graft names.
+    New entries, sent eagerly or in response to a graft.
 
-    `hops` are the links that they had come over before this one: 0 from their author (the
-    paper's round).
+    `hops` counts the links crossed before this one: 0 from the author (the paper's round).
     """
 
     entries: tuple[bytes, ...]
@@ -205,7 +204,7 @@ class Push:
 
 @frozen
 class Held:
-    """The speaker holds a lane up to *seq*, and would push it with *hops*."""
+    """The sender has a lane up to *seq*, and would push it with *hops*."""
 
     number: int
     lane: int
@@ -216,10 +215,10 @@ class Held:
 @frozen
 class Have:
     """
-    What is held and not pushed: the lazy half of the push (the paper's IHAVE).
+    An announcement of entries that were not pushed (the paper's IHAVE).
 
-    Authors are named once per link: *authors* get the numbers from *first* on, and `held`, which
-    ascends by (number, lane), names them by their numbers.
+    Each author's key is sent once per link: *authors* get consecutive numbers from *first*. `held`
+    refers to authors by number and is sorted by (number, lane).
     """
 
     first: int
@@ -229,7 +228,7 @@ class Have:
 
 @frozen
 class Missed:
-    """The speaker holds a lane up to *after*, and wants what comes then."""
+    """The sender has a lane up to *after*, and wants the rest."""
 
     author: NodeKey
     lane: int
@@ -238,7 +237,7 @@ class Missed:
 
 @frozen
 class Graft:
-    """Push these authors' entries on this link, beginning with those that are missing."""
+    """A request to push these authors' entries on this link, starting with the missing ones."""
 
     missed: tuple[Missed, ...]
 
@@ -246,10 +245,9 @@ class Graft:
 @frozen
 class Prune:
     """
-    Announce these authors' entries on this link, and do not push them.
+    A request to announce these authors' entries on this link instead of pushing them.
 
-    *rest*: those of all others too of whom nothing was pushed on it yet, the listener's own
-    excepted.
+    *rest* extends it to all authors not yet pushed on this link, except the receiver.
     """
 
     authors: tuple[NodeKey, ...]
@@ -258,7 +256,7 @@ class Prune:
 
 @frozen
 class Told:
-    """Where a node has said that it listens."""
+    """The listen addresses that a node has reported."""
 
     node: NodeKey
     addresses: tuple[Address, ...]
@@ -266,14 +264,14 @@ class Told:
 
 @frozen
 class Peers:
-    """Nodes that the speaker is linked with, ascending by key: hints, as all addresses are."""
+    """The sender's connected peers, ascending by key. Like all addresses, these are hints."""
 
     peers: tuple[Told, ...]
 
 
 @frozen
 class Clock:
-    """The speaker's wall clock, once it was set: what its hello said of it is past."""
+    """The sender's wall clock after an adjustment. It replaces the value in its hello."""
 
     wall_ms: int
 

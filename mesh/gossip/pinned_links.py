@@ -1,4 +1,4 @@
-"""Links that somebody here needs for a while, however many others there are."""
+"""Links that a local component needs temporarily, regardless of link selection."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from mesh.core.effects import Effect
 from mesh.core.inputs import Now, Tick
 from mesh.gossip.membership import Membership
 
-#: How long a link is kept that was needed. A guess: the next question comes soon, and a voter has
-#: room for `LINKS_MAX`.
+#: How long a needed link is kept. An estimate: the next request follows soon, and a voter has room
+#: for `LINKS_MAX`.
 NEEDED_MS: Final = 5_000
 
 
 def need(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
-    """Keep the link with *node*; dial it, if there is none because there are enough others."""
+    """Keep the link to *node*, dialling it if it was skipped as unneeded."""
     target = membership.targets.get(node)
     if target is None:
         return []
@@ -27,6 +27,6 @@ def need(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
 
 
 def is_needed(membership: Membership, node: NodeKey, now: Now) -> bool:
-    """Whether it was asked for lately."""
+    """Whether a link to *node* was requested recently."""
     target = membership.targets.get(node)
     return target is not None and target.needed_ms > now.mono_ms

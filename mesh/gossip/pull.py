@@ -1,8 +1,8 @@
 """
-Fetching from one peer what its rows promise: ranges, pinned branches, and the search for forks.
+Fetching from one peer: entry ranges, pinned branches, and bisection for forks.
 
-One window is under way per link, and a lane on one link at a time. What a peer promised and did
-not send is reported and asked of others.
+One window is in flight per link, and each lane on one link at a time. Entries that a peer
+advertises but does not send are reported and requested from other peers.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mesh.gossip.session import Session, Window
 
 
 class Pull:
-    """The fetching half of reconciliation; it holds what is in flight on all links."""
+    """The fetching half of anti-entropy. It tracks the lanes in flight on all links."""
 
     __slots__ = ("_encode", "_in_flight", "_replica")
 
@@ -35,22 +35,22 @@ class Pull:
     def _send(self, session: Session, message: Message) -> Effect:
         return Send(session.link, self._encode(message))
 
-    # What the peer asks
+    # The peer's requests
 
     def serve(self, session: Session, question: Question, now: Now) -> list[Effect]:
-        """Answer, or keep the question until the link drains."""
+        """Respond to a request, or hold it until the link drains."""
         if session.blocked:
             session.waiting[type(question)] = question
             return []
-        # While the peer fetches, the roots differ for a reason that is known.
+        # The roots are expected to differ while the peer is fetching.
         session.exchange_ms = max(session.exchange_ms, now.mono_ms + REPAIR_INTERVAL_MS)
         session.served = session.busy
         return [self._send(session, answer(question, self._replica))]
 
-    # What this node asks
+    # This node's requests
 
     def more(self, session: Session, now: Now) -> list[Effect]:
-        """The next questions, if the link is free for them."""
+        """Send the next requests, if the link is free."""
         if session.blocked:
             return []
         effects: list[Effect] = []
@@ -75,7 +75,7 @@ class Pull:
             if not session.wants.next_pass():
                 return [self._unkept(session, now)]
             ranges = self._choose(session, now)
-        # Waiting for what others are asked for is no failure of this peer.
+        # Waiting for lanes reserved by other links is not this peer's failure.
         session.moved_ms = now.mono_ms
         if not ranges:
             return []
@@ -102,7 +102,7 @@ class Pull:
         return _warn(session, "repair.unkept", ("lanes", lanes), now)
 
     def settle(self, session: Session, message: Entries) -> bool:
-        """Take note of what a window moved; whether it was this link's window."""
+        """Record which lanes a response advanced. Return whether it matched this link's window."""
         window = session.window
         if window is None or window.request != message.request:
             return False
@@ -111,7 +111,7 @@ class Pull:
             for index, item in enumerate(window.ranges)
             if self._held((item.lane, item.author)) >= item.first
         ]
-        # Where the budget has cut the answer, the ranges after the cut had no chance.
+        # If the budget truncated the response, the ranges after that point are not stalled.
         reached = len(window.ranges) if message.done else max(moved, default=0) + 1
         for index, item in enumerate(window.ranges[:reached]):
             key = (item.lane, item.author)
@@ -124,14 +124,14 @@ class Pull:
         return True
 
     def release(self, session: Session) -> None:
-        """The window is over: its lanes may be asked of others."""
+        """End the window, so that its lanes can be requested on other links."""
         if session.window is not None:
             keys = [(item.lane, item.author) for item in session.window.ranges]
             self._in_flight.release(keys, session.link)
             session.window = None
 
     def give_up(self, session: Session, now: Now) -> Effect:
-        """A repair that does not go on is dropped; the next one begins anew after a pause."""
+        """Abandon a stalled session. The next one starts after a backoff."""
         self.release(session)
         lanes = len(session.wants)
         session.reset()
@@ -141,14 +141,14 @@ class Pull:
     # Forks
 
     def mismatch(self, session: Session, key: LaneKey, seq: int, now: Now) -> None:
-        """The peer has another entry of this lane at *seq* than I: find where the copies part."""
+        """Start finding where a lane diverges, given that the peer's entry at *seq* differs."""
         session.wants.drop(key)
         if now.mono_ms >= session.trust_ms and self._held(key) >= seq:
             session.add_split(key, seq)
             session.work(now.mono_ms)
 
     def proved(self, session: Session, key: LaneKey) -> None:
-        """A proof is held now: from the fork on there is nothing to want but a pinned branch."""
+        """After a fork is proved, want nothing beyond it except a pinned branch."""
         proof = self._replica.fork_proof(key[1], key[0])
         if proof is not None:
             session.wants.cap(key, proof[0].header.seq - 1)
@@ -161,7 +161,7 @@ class Pull:
     def on_headers(
         self, session: Session, message: Headers, now: Now
     ) -> tuple[list[Effect], ForkFound | None]:
-        """Narrow the search; at its end there is a fork to verify, or a reason why not."""
+        """Narrow the search. It ends with a fork to verify, or a reason why there is none."""
         branch = session.branch
         if branch is not None and branch.request == message.request:
             session.moved_ms = now.mono_ms
@@ -195,12 +195,12 @@ class Pull:
             message.headers, lambda seq, found: self._replica.holds(author, lane, seq, found)
         )
         if failed is not None:
-            # Its row may have moved meanwhile, so it is asked again when rows are compared again.
+            # Its row may have changed; the next comparison will find it again.
             session.branch = None
             session.failed(now.mono_ms)
             return [_warn(session, "repair.no_branch", ("reason", failed.reason), now)]
         if not branch.is_whole and now.mono_ms >= branch.until_ms:
-            # Whoever signs headers can make up more of them than anybody could walk down.
+            # An author can sign more headers than any node could walk.
             session.branch = None
             session.walked_too_long(branch.key)
             session.failed(now.mono_ms)
@@ -211,7 +211,7 @@ class Pull:
         return self._fetch_branch(session, branch, now)
 
     def _fetch_branch(self, session: Session, branch: BranchFetch, now: Now) -> list[Effect]:
-        """Ask for what is still missing of a branch, lowest first."""
+        """Request the missing entries of a branch, lowest first."""
         lane, author = branch.key
         ids = branch.missing(lambda seq, found: self._replica.holds(author, lane, seq, found))
         if not ids:
@@ -222,7 +222,7 @@ class Pull:
         return [self._send(session, GetById(session.fetch.request, ids))]
 
     def fetched(self, session: Session, message: Entries, now: Now) -> list[Effect] | None:
-        """Entries of the branch have come; None if nobody asked for these."""
+        """Handle a branch's entries. Return None if they were not requested."""
         if session.fetch is None or session.fetch.request != message.request:
             return None
         session.fetch = None

@@ -1,8 +1,8 @@
 """
-The form of the messages that `Broadcast` speaks: their fields, and what a well-formed one is.
+Field encoding and validation of the messages that `Broadcast` uses.
 
-`mesh.engine.wire` has the table and the encoding. An announcement is flat, since it is said most
-often: three small integers for each lane, once its author has a number on the link.
+`mesh.engine.wire` has the tags and framing. Announcements are the most frequent message, so they
+are flat: three small integers per lane once its author has a number on the link.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Fields: TypeAlias = tuple[Value, ...]
 
 
 def seq_max(lane: int) -> int:
-    """The greatest number of a lane."""
+    """Return the greatest seq that a lane allows."""
     return AUTHORITY_SEQ_MAX if lane == 0 else INT_MAX
 
 
@@ -44,13 +44,13 @@ def read_flag(value: Value, what: str) -> bool:
 
 
 def read_encoded(value: Value) -> tuple[bytes, ...]:
-    """Entries, of which nothing is known but their size."""
+    """Read a list of encoded entries, checking only their size."""
     items = array(value, "entries", most=ENTRIES_MAX)
     return tuple(binary(item, "entry", most=ENTRY_BYTES_MAX) for item in items)
 
 
 def write_push(push: Push) -> Fields:
-    # One's own entries, which most pushes on a small mesh are, say nothing of hops.
+    # Omit a hop count of 0, which most pushes in a small mesh have.
     return (push.entries, push.hops) if push.hops else (push.entries,)
 
 

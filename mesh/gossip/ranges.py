@@ -1,9 +1,9 @@
 """
-What one link's peer has that this node lacks, and which of it is asked for by which link.
+The lanes wanted from each peer, and the link on which each is being requested.
 
-Wants are lanes with a target number; the range that is asked for always begins after what is held
-now, so an interrupted transfer costs one window at most. Authority lanes come first, each from its
-oldest missing entry. A lane is in flight on one link at a time (`InFlight`, shared by all links).
+A want is a lane and a target seq. Each request starts after the current local head, so an
+interrupted transfer wastes at most one window. Authority lanes come first. A lane is in flight on
+one link at a time (`InFlight`, shared by all links).
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from crdt.classes import define, field
 from mesh.gossip.limits import IN_FLIGHT_MS_MAX, PASSES_MAX, RANGES_MAX, WANTS_MAX
 from mesh.gossip.messages import Range
 
-#: (lane, author): ascending order puts authority before data, as rows and repair have it.
+#: (lane, author). This order puts authority before data, as frontier rows and anti-entropy do.
 LaneKey = tuple[int, NodeKey]
 
 
 class InFlight:
-    """Which link has been asked for a lane, and until when nobody else is."""
+    """The link on which each lane is requested, and until when that reservation lasts."""
 
     __slots__ = ("_asked",)
 
@@ -32,7 +32,7 @@ class InFlight:
         self._asked[key] = (link, now_ms + IN_FLIGHT_MS_MAX)
 
     def free(self, key: LaneKey, link: int, now_ms: int) -> bool:
-        """Whether *link* may be asked for the lane."""
+        """Whether the lane may be requested on *link*."""
         held = self._asked.get(key)
         return held is None or held[0] == link or held[1] <= now_ms
 
@@ -42,7 +42,7 @@ class InFlight:
                 del self._asked[key]
 
     def until(self, key: LaneKey) -> int:
-        """When the lane becomes free, if nothing else happens; 0 if it is free."""
+        """Return when the lane's reservation expires, or 0 if it is free."""
         held = self._asked.get(key)
         return 0 if held is None else held[1]
 
@@ -50,28 +50,28 @@ class InFlight:
 @define
 class Wants:
     """
-    The lanes wanted of one link, with the number that its peer's rows promise.
+    The lanes wanted from one link, with the seq that its peer advertises.
 
-    A lane that was asked for and did not move is *stalled*: it is asked for again in the next
-    pass, which begins when nothing else is left and only if the last pass moved something. So an
-    authority lane whose author is introduced by a later one gets its turn, and a promise that is
-    never kept costs at most `PASSES_MAX` questions.
+    A requested lane that did not advance is *stalled*. It is retried in the next pass, which starts
+    when nothing else is left, and only if the previous pass made progress. This serves an authority
+    lane whose author is introduced by a later lane, while a false advertisement costs at most
+    `PASSES_MAX` requests.
     """
 
     _targets: dict[LaneKey, int] = field(factory=dict)
     _stalled: set[LaneKey] = field(factory=set)
     _moved: bool = False
     _passes: int = 0
-    #: When the earliest lane that another link holds becomes free; 0: there is none.
+    #: When the first lane reserved by another link becomes free; 0 if there is none.
     free_ms: int = 0
 
     def __len__(self) -> int:
         return len(self._targets)
 
     def add(self, key: LaneKey, target: int) -> None:
-        """Want a lane up to *target*; ignored when the list is full, a later exchange brings it."""
+        """Want a lane up to *target*. If the list is full, a later exchange finds it again."""
         if not self._targets:
-            # What is wanted from now on is another repair's.
+            # Further wants belong to a new session.
             self.clear()
         if key in self._targets:
             self._targets[key] = max(target, self._targets[key])
@@ -90,22 +90,22 @@ class Wants:
         self.free_ms = 0
 
     def moved(self, key: LaneKey) -> None:
-        """The lane went on."""
+        """Record that the lane advanced."""
         self._moved = True
         self._stalled.discard(key)
 
     def cap(self, key: LaneKey, target: int) -> None:
-        """Beyond *target* the peer's copy is worth nothing after all."""
+        """Lower a lane's target, because the peer's entries beyond it are invalid."""
         if key in self._targets:
             self._targets[key] = min(target, self._targets[key])
 
     def stall(self, key: LaneKey) -> None:
-        """The lane was asked for and did not go on."""
+        """Record that a requested lane did not advance."""
         if key in self._targets:
             self._stalled.add(key)
 
     def next_pass(self) -> bool:
-        """Whether the stalled lanes are worth another pass; if so, they may be chosen again."""
+        """Start another pass over the stalled lanes if worthwhile, and return whether it did."""
         if not self._moved or self._passes >= PASSES_MAX:
             return False
         self._moved = False
@@ -120,12 +120,12 @@ class Wants:
         until: Callable[[LaneKey], int],
     ) -> tuple[Range, ...]:
         """
-        The ranges to ask for now, at most `RANGES_MAX`; lanes that are complete are forgotten.
+        Return up to `RANGES_MAX` ranges to request now, and forget completed lanes.
 
         Args:
-            held: The number up to which a lane is held.
-            free: Whether no other link is being asked for it.
-            until: When it becomes free.
+            held: Returns the last stored seq of a lane.
+            free: Whether no other link has reserved a lane.
+            until: Returns when a lane becomes free.
         """
         chosen: list[Range] = []
         self.free_ms = 0

@@ -1,27 +1,27 @@
 """
-Anti-entropy: two nodes compare what they hold, and each asks for what it lacks.
+Anti-entropy: two nodes compare their logs, and each requests what it lacks.
 
-On each ready link, at least every `REPAIR_INTERVAL_MS`: `Roots` → equal, done. Otherwise `Rows` of
-this side → rows of the other side in which it has more → fork proofs, then ranges, authority
-before data, in windows of `WINDOW_BYTES`, one under way per link. After that roots again, so that
-"in sync" always means that digests were exchanged. The two sides are symmetric, an exchange that
-both begin at once is simply answered twice.
+On each ready link, at least every `REPAIR_INTERVAL_MS`, the nodes exchange `Roots`. If these
+differ, one side sends its `Rows` and the other responds with the rows in which it has more. Fork
+proofs follow, then entry ranges, authority before data, in windows of `WINDOW_BYTES` with one in
+flight per link. Finally the roots are compared again, so "in sync" always rests on exchanged
+digests. The protocol is symmetric: if both sides start at once, both exchanges are answered.
 
-How the engine drives it; every method returns effects or an `Outcome`:
+The engine drives it as follows. Each method returns effects or an `Outcome`.
 
-- `link_ready` after the peer's hello is accepted, `link_closed` when the link goes.
-- `handle(link, message, now)` for every message but hello, goodbye and push. `Outcome.entries` are
-  to be given to the replica, and then, in the same step, `entries_done` is called, even if nothing
-  was held. `Outcome.forks` are to be verified and given to the replica; then, in the same step,
-  `forks_done` is called, even if they were refused. It tells all links.
-- After a push: `gap` for an entry before which others are missing, `entries_done` for those whose
-  predecessor is another one than mine, `proof_held` if the replica found a fork by itself.
-- `moved` after a step in which a row of the frontier has moved.
-- `blocked` and `drained` follow the link's send buffer.
+- `link_ready` after the peer's hello is accepted, and `link_closed` when the link closes.
+- `handle(link, message, now)` for every message except hello, goodbye and push. Pass
+  `Outcome.entries` to the replica and call `entries_done` in the same step, even if none was
+  stored. Verify `Outcome.forks`, pass them to the replica and call `forks_done` in the same step,
+  even if they were rejected; it notifies all links.
+- After a push: `gap` for an entry with missing predecessors, `entries_done` for entries whose
+  predecessor differs from the local one, and `proof_held` if the replica found a fork itself.
+- `moved` after a step that changed a frontier row.
+- `blocked` and `drained` as the link's send buffer fills and empties.
 - `tick` at `deadline`.
 
-Hostile rows cost bounded questions: a peer that does not deliver what its rows promise is reported,
-not asked again for a growing pause, and the same lanes are asked of other links.
+False rows cost a bounded number of requests. A peer that does not deliver what it advertises is
+reported and backed off, and its lanes are requested from other links.
 
 Source: docs/internals/formats/wire.md §Exchange.
 """
@@ -63,7 +63,7 @@ __all__ = ["ForkFound", "LinkSync", "Outcome", "Reconcile"]
 
 @frozen
 class Outcome:
-    """What a message leads to: effects, entries to ingest, and fork evidence to verify."""
+    """The result of a message: effects, entries to ingest, and fork evidence to verify."""
 
     effects: list[Effect]
     entries: tuple[bytes, ...] = ()
@@ -71,7 +71,7 @@ class Outcome:
 
 
 class Reconcile:
-    """Repair with all ready links of this node."""
+    """Anti-entropy on all ready links of this node."""
 
     __slots__ = (
         "_comparison",
@@ -92,15 +92,15 @@ class Reconcile:
         self._encode = encode
         self._comparison = Comparison(replica, encode)
         self._pull = Pull(replica, encode)
-        # At most LINKS_MAX, which membership sees to.
+        # At most LINKS_MAX, enforced by membership.
         self._sessions: dict[int, Session] = {}
-        # When something is due on each link: asked for after every batch, of which most touch one
-        # link or none.
+        # The deadline of each link. Cached, because it is needed after every batch and most batches
+        # touch at most one link.
         self._dues: dict[int, int] = {}
         self._touched: dict[int, None] = {}
 
     def _session(self, link: int) -> Session | None:
-        """The state of a link, which may be another one when the caller is done."""
+        """Return a link's session, assuming that the caller will modify it."""
         self._touched[link] = None
         return self._sessions.get(link)
 
@@ -110,10 +110,10 @@ class Reconcile:
         self, link: int, peer: NodeKey, auth_root: bytes, data_root: bytes, now: Now
     ) -> list[Effect]:
         """
-        Begin with a peer whose hello was accepted; the roots are those of its hello.
+        Start a session with a peer whose hello, with these roots, was accepted.
 
-        The lower key begins, so that one list of rows is sent and not two; the other side asks
-        after a little more than `REPAIR_INTERVAL_MS` if it heard nothing.
+        The node with the lower key initiates, so that only one list of rows is sent. The other side
+        initiates if it hears nothing for slightly more than `REPAIR_INTERVAL_MS`.
         """
         parity = int(self._node > peer)
         session = Session(link, peer, parity)
@@ -127,7 +127,7 @@ class Reconcile:
         return self._comparison.begin(session, now)
 
     def link_closed(self, link: int, now: Now) -> list[Effect]:
-        """Forget a link; lanes that it was asked for go to the others."""
+        """Forget a link, and request its in-flight lanes from other links."""
         self._touched[link] = None
         session = self._sessions.pop(link, None)
         if session is None:
@@ -136,12 +136,12 @@ class Reconcile:
         return self._go_on_elsewhere(link, now)
 
     def blocked(self, link: int) -> None:
-        """The link's send buffer is full: no answers and no questions until it drains."""
+        """Pause requests and responses on a link whose send buffer is full."""
         if (session := self._session(link)) is not None:
             session.blocked = True
 
     def drained(self, link: int, now: Now) -> list[Effect]:
-        """The send buffer has room again."""
+        """Resume a link whose send buffer has drained."""
         session = self._session(link)
         if session is None:
             return []
@@ -155,7 +155,7 @@ class Reconcile:
     # Messages
 
     def handle(self, link: int, message: object, now: Now) -> Outcome:
-        """Take one message. One of a link that is not ready, or that nobody asked for, is void."""
+        """Handle one message. Unsolicited ones and those on unready links are ignored."""
         session = self._session(link)
         if session is None:
             return Outcome([])
@@ -167,7 +167,7 @@ class Reconcile:
             case Headers():
                 effects, fork = self._pull.on_headers(session, message, now)
                 if fork is not None:
-                    # The repair goes on in `forks_done`, when it is known what this was worth.
+                    # The session continues in `forks_done`, once the proof is verified.
                     return Outcome(effects, forks=(fork,))
                 return Outcome(effects + self._go_on(session, now))
             case Rows():
@@ -213,13 +213,13 @@ class Reconcile:
         now: Now,
     ) -> list[Effect]:
         """
-        The replica has taken the entries of an answer or a push.
+        Continue after the replica has processed the entries of a response or push.
 
         Args:
-            link: Where they came from.
-            message: The answer or push itself.
-            held: (author, lane, seq) of those that are held now and were not before.
-            mismatches: ((lane, author), seq) where this node holds another entry than theirs.
+            link: The link that they arrived on.
+            message: The response or push.
+            held: (author, lane, seq) of the newly stored entries.
+            mismatches: ((lane, author), seq) where this node has a different entry.
             now: Both clocks.
         """
         session = self._session(link)
@@ -238,7 +238,7 @@ class Reconcile:
             return effects + self._go_on(session, now)
         session.moved_ms = now.mono_ms
         if now.mono_ms >= session.turn_ms:
-            # Whoever brings an entry now and then would otherwise keep all lanes from the others.
+            # Otherwise a peer that trickles entries could keep all lanes from the others.
             effects = self._go_on_elsewhere(link, now)
             return effects + self._go_on(session, now)
         effects = self._go_on(session, now)
@@ -253,14 +253,14 @@ class Reconcile:
         mismatches: Sequence[tuple[LaneKey, int]] = (),
     ) -> list[Effect]:
         """
-        The forks of an `Outcome` were verified and given to the replica.
+        Continue after the forks of an `Outcome` were verified and passed to the replica.
 
         Args:
-            link: Where they came from.
-            held: (author, lane) of those whose proof is held now and was not before.
+            link: The link that they arrived on.
+            held: (author, lane) of the newly stored proofs.
             now: Both clocks.
-            mismatches: ((lane, author), seq) where this node holds another entry than the one
-                before a fork: the two copies part below.
+            mismatches: ((lane, author), seq) where a fork's predecessor differs from the local
+                entry, so the copies diverge earlier.
         """
         effects: list[Effect] = []
         session = self._session(link)
@@ -273,7 +273,7 @@ class Reconcile:
         return effects + (self._go_on(session, now) if session is not None else [])
 
     def gap(self, link: int, author: NodeKey, lane: int, seq: int, now: Now) -> list[Effect]:
-        """A pushed entry at *seq* has to wait for earlier ones: ask its sender for them."""
+        """Request the missing predecessors of a pushed entry at *seq* from its sender."""
         session = self._session(link)
         if session is None or now.mono_ms < session.trust_ms:
             return []
@@ -284,9 +284,9 @@ class Reconcile:
 
     def proof_held(self, author: NodeKey, lane: int) -> list[Effect]:
         """
-        This node holds a new fork proof: tell every link whose peer does not have it.
+        Send a new fork proof to every peer that lacks it.
 
-        For proofs that did not come from an `Outcome`; for those `forks_done` does it.
+        For proofs that came from an `Outcome`, `forks_done` does this.
         """
         effects: list[Effect] = []
         key = (lane, author)
@@ -317,7 +317,7 @@ class Reconcile:
         return min(self._dues.values(), default=None)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Compare where it is due, give up what does not go on."""
+        """Start the comparisons that are due, and abandon stalled sessions."""
         effects: list[Effect] = []
         for link, session in self._all():
             if now.mono_ms < session.deadline:
@@ -335,33 +335,33 @@ class Reconcile:
         return effects
 
     def sync_now(self, now: Now) -> list[Effect]:
-        """Compare with everyone now, whatever pause was being kept, and whatever was found."""
+        """Compare with every peer now, regardless of backoff and earlier results."""
         effects: list[Effect] = []
         for _, session in self._all():
             session.exchange_ms = session.trust_ms = now.mono_ms
-            # Whoever asks wants to know of now; the peer may hold more than it did then.
+            # The caller wants a current result; the peer may have new entries.
             session.equal_version = None
             if not session.busy:
                 effects += self._comparison.ask(session, now)
         return effects
 
     def moved(self, now: Now) -> None:
-        """A row has moved here: compare once it is quiet again."""
+        """Note a local frontier change, and schedule a comparison once changes stop."""
         for _, session in self._all():
             if not session.busy:
                 session.has_moved(now.mono_ms)
 
     def equal_peers(self) -> list[NodeKey]:
-        """Peers who were found to hold what this node holds, and nothing has moved here since."""
+        """Return the peers last found equal, if nothing has changed locally since."""
         return [sync.peer for sync in self.status() if sync.in_sync]
 
     def status(self) -> tuple[LinkSync, ...]:
-        """One line per ready link, ascending."""
+        """Return the state of each ready link, ascending."""
         version = self._replica.version
         return tuple(self._sessions[link].status(version) for link in sorted(self._sessions))
 
     def _all(self) -> list[tuple[int, Session]]:
-        """Every link, with what may be changed of it; whose turn to fetch is longest ago first."""
+        """Return all sessions for modification, least recently served first."""
         self._touched.update(dict.fromkeys(self._sessions))
         return sorted(self._sessions.items(), key=lambda item: (item[1].turn_ms, item[0]))
 
@@ -372,7 +372,7 @@ class Reconcile:
         return effects
 
     def _go_on_elsewhere(self, link: int, now: Now) -> list[Effect]:
-        """Lanes that *link* was asked for are free again: others may be waiting for them."""
+        """Let other links request the lanes that *link* has released."""
         effects: list[Effect] = []
         for other, session in self._all():
             if other != link and session.wants.free_ms:

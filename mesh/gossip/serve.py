@@ -1,4 +1,4 @@
-"""Answers to a peer's questions about entries. Stateless; each answer fits one message."""
+"""Stateless responses to a peer's requests for entries. Each fits one message."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Question = Get | GetById | GetHeaders
 
 
 def answer(question: Question, replica: ReplicaPort) -> Entries | Headers:
-    """The answer from what is held now. Cost: one window at most, whatever was asked."""
+    """Build the response from the stored entries. Cost: at most one window, for any request."""
     match question:
         case Get():
             return _ranges(question, replica)
@@ -25,14 +25,14 @@ def answer(question: Question, replica: ReplicaPort) -> Entries | Headers:
 
 
 def fork_proof(replica: ReplicaPort, key: LaneKey) -> ForkProof | None:
-    """The proof that this node holds of a lane's fork."""
+    """Return this node's proof of a lane's fork, if any."""
     proof = replica.fork_proof(key[1], key[0])
     return None if proof is None else ForkProof(*proof)
 
 
 def _ranges(get: Get, replica: ReplicaPort) -> Entries:
-    # One entry may exceed what is left of the budget; an answer stays below a window and one of
-    # the largest entries, which is half a message.
+    # One entry may exceed the remaining budget, so a response is at most a window plus the largest
+    # entry: half a message.
     left = min(get.budget, WINDOW_BYTES)
     entries: list[bytes] = []
     for item in get.ranges:

@@ -1,4 +1,4 @@
-"""What reconciliation knows of one link. Bounded: see the limit beside each field."""
+"""The anti-entropy state of one link. Every collection in it is bounded."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesh.gossip.serve import Question
 
 @frozen
 class Asked:
-    """A `Roots` under way: what this node held when it asked."""
+    """A `Roots` request in flight, with the local state when it was sent."""
 
     nonce: int
     roots: tuple[bytes, bytes]
@@ -33,7 +33,7 @@ class Asked:
 
 @frozen
 class Window:
-    """A `Get` under way (at most one per link), or a `GetById` if it names no ranges."""
+    """A `Get` in flight (at most one per link), or a `GetById` if it has no ranges."""
 
     request: int
     ranges: tuple[Range, ...]
@@ -42,15 +42,15 @@ class Window:
 
 @frozen
 class LinkSync:
-    """One link for `status`: only what was measured."""
+    """One link's measured sync state, for `status`."""
 
     link: int
     peer: NodeKey
-    #: The last comparison said "equal", and nothing moved here since.
+    #: The last comparison found the peer equal, and nothing has changed locally since.
     in_sync: bool
     #: Wall clock of the last comparison, None before the first one.
     compared_ms: int | None
-    #: A repair is going on.
+    #: Whether a session is in progress.
     busy: bool
     #: Lanes in which the peer is known to have more.
     behind: int
@@ -58,51 +58,51 @@ class LinkSync:
 
 @define
 class Session:
-    """The state of repair on one ready link."""
+    """The anti-entropy state of one ready link."""
 
     link: int
     peer: NodeKey
-    #: The low bit of the exchange numbers that this side gives, so that the two never clash.
+    #: The low bit of this side's exchange numbers, so that the two sides never clash.
     parity: int
     #: When roots are compared next.
     compare_ms: int = 0
-    #: When they are compared because something has moved here; None if nothing has.
+    #: When to compare because of a local change; None if there was none.
     settle_ms: int | None = None
     blocked: bool = False
     asked: Asked | None = None
-    #: My exchange: the parts of the answer that are still to come.
+    #: The expected response to this node's exchange.
     mine: Parts | None = None
-    #: The peer's exchange, which I am answering.
+    #: The peer's exchange, which this node is answering.
     answer: Answer | None = None
     wants: Wants = field(factory=Wants)
     window: Window | None = None
-    #: Until then the lanes that it was asked for are asked of it again, whoever waits for them.
+    #: Until then, this link keeps its lanes even if other links are waiting for them.
     turn_ms: int = 0
     fetch: Window | None = None
     bisection: Bisection | None = None
-    #: Lanes that wait for a bisection, with the number at which the copies differ.
+    #: Lanes queued for bisection, with a seq at which the copies differ.
     split: dict[LaneKey, int] = field(factory=dict)
-    #: The pinned branch that is being fetched, and lanes that wait for it: the tip that is wanted.
+    #: The pinned branch being fetched, and the queued lanes with their wanted tips.
     branch: BranchFetch | None = None
     branches: dict[LaneKey, tuple[int, bytes]] = field(factory=dict)
-    #: How often the way down a branch took too long, of as many lanes as may wait.
+    #: How often each lane's branch walk timed out; bounded like the queue.
     walks: dict[LaneKey, int] = field(factory=dict)
-    #: Questions that wait until the link drains: at most one of each class.
+    #: Requests held until the link drains; at most one of each class.
     waiting: dict[type, Question] = field(factory=dict)
     #: Digests of fork proofs that the peer was sent or has shown.
     proofs: dict[LaneKey, bytes] = field(factory=dict)
     busy: bool = False
-    #: This repair has an exchange that I began.
+    #: This node initiated an exchange in this session.
     began: bool = False
-    #: In this repair the peer fetched from me.
+    #: The peer fetched from this node in this session.
     served: bool = False
-    #: This repair brought something.
+    #: This session has gained something.
     gained: bool = False
-    #: When the repair last went on.
+    #: When the session last made progress.
     moved_ms: int = 0
-    #: No exchange of my own before this.
+    #: Do not initiate an exchange before this time.
     exchange_ms: int = 0
-    #: Nothing is asked of this peer before this: it did not keep what its rows promised.
+    #: Send no requests before this time: the peer did not deliver what it advertised.
     trust_ms: int = 0
     failures: int = 0
     #: The next exchange sends all rows.
@@ -112,7 +112,7 @@ class Session:
     _number: int = 0
 
     def number(self) -> int:
-        """A fresh number for a request, nonce or exchange of this link."""
+        """Return a fresh number for a request, nonce or exchange on this link."""
         self._number += 1
         return self._number
 
@@ -120,25 +120,25 @@ class Session:
         return self.number() * 2 + self.parity
 
     def add_split(self, key: LaneKey, seq: int) -> None:
-        """Remember a lane to be searched for its fork, unless too many wait already."""
+        """Queue a lane for bisection, unless the queue is full."""
         if seq > 0 and (key in self.split or len(self.split) < BISECTIONS_MAX):
             self.split[key] = seq
 
     def add_branch(self, key: LaneKey, tip: tuple[int, bytes]) -> None:
-        """Want a pinned branch; ignored when too many wait, a later exchange brings it."""
+        """Queue a pinned branch. If the queue is full, a later exchange finds it again."""
         if key in self.branches or len(self.branches) < BISECTIONS_MAX:
             self.branches[key] = tip
 
     def next_branch(self, now_ms: int) -> BranchFetch:
-        """Begin with the branch that has taken the least time so far; one must be waiting."""
+        """Start on the queued branch that has used the least time. One must be queued."""
         key = min(self.branches, key=lambda key: (self.walks.get(key, 0), key))
         patience_ms = min(BRANCH_WALK_MS_MIN << self.walks.get(key, 0), BRANCH_WALK_MS_MAX)
         self.branch = BranchFetch(key, *self.branches.pop(key), now_ms + patience_ms)
         return self.branch
 
     def walked_too_long(self, key: LaneKey) -> None:
-        """Let other branches go before this one, and this one take longer the next time."""
-        # Doubled so often it is far beyond the most.
+        """Let other branches go first, and give this one more time on its next turn."""
+        # This many doublings already exceed the maximum.
         self.walks[key] = min(self.walks.pop(key, 0) + 1, 16)
         if len(self.walks) > BISECTIONS_MAX:
             del self.walks[next(iter(self.walks))]
@@ -151,7 +151,7 @@ class Session:
 
     @property
     def working(self) -> bool:
-        """Whether anything of the repair is still open."""
+        """Whether the session has unfinished work."""
         return bool(
             self.mine
             or self.answer
@@ -165,18 +165,18 @@ class Session:
 
     def compare_later(self, now_ms: int, interval_ms: int = REPAIR_INTERVAL_MS) -> None:
         """
-        The next comparison is due after the interval.
+        Schedule the next comparison after the interval.
 
-        The lower key's turn comes first, and its question serves both sides.
+        The node with the lower key goes first, and its request serves both sides.
         """
         patience = interval_ms // 4 if self.parity else 0
         self.compare_ms = now_ms + interval_ms + patience
         self.settle_ms = None
 
     def has_moved(self, now_ms: int) -> None:
-        """Compare soon after the last of a row of changes, and no later than the interval."""
+        """Schedule a comparison soon after a burst of changes, and within the interval."""
         if self.settle_ms is None:
-            # They had been equal for long, and the next comparison would be far away.
+            # After a long quiet period, the next comparison may be far in the future.
             long_ms = self.compare_ms
             self.compare_later(now_ms)
             self.compare_ms = min(long_ms, max(self.compare_ms, self.exchange_ms))
@@ -184,7 +184,7 @@ class Session:
         self.settle_ms = max(now_ms + SETTLE_MS + patience, self.exchange_ms)
 
     def work(self, now_ms: int) -> None:
-        """The repair goes on."""
+        """Record progress."""
         self.busy = True
         self.moved_ms = now_ms
 
@@ -196,12 +196,12 @@ class Session:
         self.compare_ms = self.exchange_ms
 
     def distrust(self, now_ms: int) -> None:
-        """Back off, and ask nothing of this peer until then, whatever its rows promise."""
+        """Back off, and send this peer no requests until then, whatever it advertises."""
         self.failed(now_ms)
         self.trust_ms = self.exchange_ms
 
     def reset(self) -> None:
-        """Drop whatever the repair had open."""
+        """Drop the session's unfinished work."""
         self.mine = self.answer = self.window = self.fetch = self.bisection = self.branch = None
         self.wants.clear()
         self.split.clear()
@@ -210,18 +210,18 @@ class Session:
 
     @property
     def patience_ms(self) -> int:
-        """When a repair that goes on is given up, in monotonic ms."""
-        # A peer that goes on comparing keeps the repair moving, and may still owe an answer.
+        """When to abandon the session in progress, in monotonic ms."""
+        # A peer's comparisons count as progress, although it may still owe a response.
         since = self.moved_ms if self.window is None else min(self.moved_ms, self.window.since_ms)
         return since + REPAIR_TIMEOUT_MS
 
     @property
     def deadline(self) -> int:
-        """When something is due on this link, in monotonic ms."""
+        """This link's next deadline, in monotonic ms."""
         if self.busy:
             if not self.working:
-                # Only the fork that the engine verifies keeps a repair open; if it was not told of
-                # the end, the next tick ends it.
+                # Only a fork that the engine is verifying keeps the session open. If the engine
+                # does not report back, the next tick ends it.
                 return self.moved_ms
             due = self.patience_ms
             waits = self.window is None and self.wants.free_ms and not self.blocked

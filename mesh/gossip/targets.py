@@ -1,8 +1,8 @@
 """
-Whom to dial: a known peer, or a bare address behind which a member may listen.
+Dial targets: known peers, and bare addresses at which a member may listen.
 
-What is remembered of a peer goes to disk as [1, name, last_seen_ms, [[host, port, success_ms]…]],
-and nothing in it is trusted: addresses are hints, and only the channel says who answers.
+A peer is stored as [1, name, last_seen_ms, [[host, port, success_ms]…]]. None of it is trusted:
+addresses are hints, and only the channel's handshake identifies the node that answers.
 """
 
 from __future__ import annotations
@@ -25,62 +25,62 @@ _FORMAT: Final = 1
 
 @frozen
 class PeerView:
-    """One line of `status`: what is known of a peer, or of an address if `node` is empty."""
+    """The `status` of a peer, or of an address if `node` is empty."""
 
     node: NodeKey
     name: str
     addresses: tuple[Address, ...]
-    #: connected (its hello is accepted), dialing (or shaking hands), waiting, spare (not needed)
+    #: connected (hello accepted), dialing (or in the handshake), waiting, or spare (not needed)
     state: str
     link: int | None
     #: Monotonic ms of the next attempt, None while connected or dialing.
     next_ms: int | None
     last_error: str
     last_seen_ms: int
-    #: Whether a person named an address of it for this node.
+    #: Whether the user configured one of its addresses.
     asked: bool = False
-    #: Whether it answers, and one side refuses the other.
+    #: Whether it answers, but one side refuses the other.
     refused: bool = False
 
 
 @define
 class Target:
-    """One peer or address, and where its redialling stands."""
+    """One peer or address, and its redial state."""
 
     node: NodeKey
-    #: Order of arrival: breaks ties among targets that are due at once.
+    #: Discovery order, which breaks ties among targets that are due together.
     order: int
     name: str = ""
     last_seen_ms: int = 0
     #: Address → wall ms of its last success, 0 for none. At most ADDRESSES_MAX.
     addresses: dict[Address, int] = field(factory=dict)
-    #: Those that a person or a ticket named, and not a stranger or a peer.
+    #: Addresses from the user or a ticket, as opposed to discovery or a peer.
     named: set[Address] = field(factory=set)
     asked: bool = False
-    #: On disk, and not only heard of.
+    #: Whether it is stored on disk.
     remembered: bool = False
     link: int | None = None
     accepted: bool = False
-    #: One side ended the last link for what the other is, and none has gone well since.
+    #: One side refused the other on the last link, and no link has succeeded since.
     refused: bool = False
-    #: The last attempt came to a link, however that ended.
+    #: The last attempt opened a link, however that ended.
     reached: bool = False
     dialing: Address | None = None
-    #: Addresses that this round has still to try.
+    #: Addresses still to try in this round.
     round: list[Address] = field(factory=list)
     next_ms: int = 0
     tried_ms: int | None = None
     failures: int = 0
     last_error: str = ""
-    #: When it last ended a link that had just begun, in monotonic ms: it had no room.
+    #: When it last closed a new link, presumably because it was full; monotonic ms.
     full_ms: int | None = None
-    #: Known to be a member, and not only announced by somebody.
+    #: Verified as a member, not merely announced.
     is_member: bool = False
-    #: It is not dialled before others; see `mesh.gossip.views`.
+    #: Other targets are dialled first; see `mesh.gossip.views`.
     rests: bool = False
-    #: Until when somebody here needs a link with it; see `mesh.gossip.pinned_links`.
+    #: Until when a local component needs a link to it; see `mesh.gossip.pinned_links`.
     needed_ms: int = 0
-    #: It is alive, and there are links enough without it.
+    #: It is alive, but this node has enough links without it.
     is_spare: bool = False
 
     @property
@@ -89,9 +89,9 @@ class Target:
 
     def add(self, address: Address, success_ms: int = 0) -> None:
         """
-        Learn an address; when there are too many, the one that worked longest ago goes.
+        Add an address. If there are too many, evict the least recently successful.
 
-        What a person named stays: peers can tell of any number.
+        Addresses from the user are never evicted, because peers can announce any number.
         """
         self.addresses[address] = max(success_ms, self.addresses.get(address, 0))
         if len(self.addresses) > ADDRESSES_MAX:
@@ -107,7 +107,7 @@ class Target:
         self.named.discard(address)
 
     def next_address(self) -> Address | None:
-        """The next address of this round, the one that worked last first; None: it has none."""
+        """Return this round's next address, most recently successful first; None if it has none."""
         if not self.round:
             self.round = self._ranked()
         return self.round.pop(0) if self.round else None
@@ -116,7 +116,7 @@ class Target:
         return sorted(self.addresses, key=lambda known: -self.addresses[known])
 
     def failed(self, reason: str, now_ms: int, random: Random) -> None:
-        """An attempt came to nothing: the next address at once, or a pause after the last one."""
+        """Record a failed attempt: try the next address now, or back off after the last."""
         self.last_error = reason
         self.dialing = None
         if self.round:
@@ -126,27 +126,27 @@ class Target:
         self.pause(now_ms, random)
 
     def parted(self, opened_ms: int, now_ms: int, random: Random) -> None:
-        """A link that went well has ended: dial again soon, if it is needed."""
+        """Record the end of a healthy link, and redial soon if it is needed."""
         self.failures, self.refused = 0, False
         if now_ms < opened_ms + FULL_MS:
             self.full_ms = now_ms
         self.pause(now_ms, random)
 
     def is_full(self, now_ms: int) -> bool:
-        """Whether others are asked first, since it had no room for this node."""
+        """Whether it was recently full, so that other peers are preferred."""
         return self.full_ms is not None and now_ms < self.full_ms + FULL_MS
 
     def pause(self, now_ms: int, random: Random) -> None:
-        """Wait, twice as long after each failure, ±25 % so that nodes do not dial in step."""
+        """Back off exponentially, with ±25 % jitter so that nodes do not dial in step."""
         doubled = REDIAL_MS_MIN << min(max(self.failures - 1, 0), 16)
         self.next_ms = now_ms + int(min(doubled, REDIAL_MS_MAX) * (0.75 + random.random() / 2))
 
     def hinted(self, address: Address, now_ms: int) -> None:
         """
-        Somebody says that it is there: dial soon, but not in a burst if many say so.
+        Dial soon after a report that the target is up, but only once for many reports.
 
-        That it is where it refused is no news. Every dial of such a node lets others tell of it,
-        so that their word would end the back-off of all for ever. Nor is it where it is not needed.
+        Reports about a peer that refused this node are ignored: each of its dials makes others
+        announce it, which would defeat the backoff. So are reports about an unneeded peer.
         """
         is_news = not (self.refused or self.rests) or address not in self.addresses
         self.add(address)
@@ -159,7 +159,7 @@ class Target:
         self.next_ms = min(self.next_ms, soonest)
 
     def encode(self) -> bytes:
-        """What is remembered on disk."""
+        """Encode the peer for storage."""
         addresses = tuple((host, port, at) for (host, port), at in sorted(self.addresses.items()))
         return encode((_FORMAT, self.name, self.last_seen_ms, addresses))
 
@@ -181,7 +181,7 @@ class Target:
 
 
 def decode_target(node: NodeKey, data: bytes, order: int) -> Target | None:
-    """The remembered peer; None if the bytes are of another format or damaged."""
+    """Decode a stored peer. Return None if the data is damaged or in another format."""
     try:
         value = decode(data, size_max=PEER_BYTES_MAX)
         version, name, last_seen, addresses = record(value, 4, "peer")

@@ -1,9 +1,9 @@
 """
-What the push knows of one link: what its peer has, what it asked for, what it was asked for.
+Broadcast state of one link: what the peer has, and which authors are eager or lazy.
 
-A link is eager or lazy for each author by itself, so that the eager links of one author form a tree
-with him at its root. Which links those are each receiver chooses: it prunes whoever brings what it
-has, and grafts whoever announced what it misses.
+A link is eager or lazy per author, so the eager links for one author form a tree rooted at that
+author. Receivers shape the tree: they prune links that deliver duplicates, and graft links that
+announce missing entries.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Lane = tuple[NodeKey, int]
 
 
 def put(table: dict[K, V], key: K, value: V, most: int) -> None:
-    """Set and make the newest; beyond *most* the oldest is forgotten."""
+    """Set a key and mark it newest. Evict the oldest key beyond *most*."""
     table.pop(key, None)
     table[key] = value
     if len(table) > most:
@@ -39,23 +39,23 @@ def put(table: dict[K, V], key: K, value: V, most: int) -> None:
 
 @frozen
 class LinkPush:
-    """One link for `status`: entries, but for the last three, which count messages' items."""
+    """One link's counters for `status`. The last three count message items; the rest, entries."""
 
     link: int
     pushed: int
-    #: Entries not pushed because the link was blocked; they are announced once it has drained.
+    #: Entries not pushed because the link was blocked. They are announced once it drains.
     dropped: int
     #: Lanes announced to the peer.
     announced: int = 0
-    #: Lanes asked of the peer because they did not come.
+    #: Lanes requested from the peer because they did not arrive.
     grafted: int = 0
-    #: Authors of whom the peer was asked to push no more.
+    #: Authors that the peer was asked to stop pushing.
     pruned: int = 0
 
 
 @define
 class Announcements:
-    """What is to be announced on one link, and the numbers that authors have there."""
+    """One link's queued announcements and author numbers."""
 
     #: Lane → (seq, hops), the oldest first; at most ANNOUNCED_MAX.
     waiting: dict[Lane, tuple[int, int]] = field(factory=dict)
@@ -66,15 +66,15 @@ class Announcements:
         put(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
 
     def forget_numbers(self) -> None:
-        """A message may have been lost, and with it the number of an author."""
+        """Restart the numbering, because a message that assigned a number may have been lost."""
         self._numbers.clear()
 
     def number(
         self, lanes: list[tuple[Lane, tuple[int, int]]]
     ) -> tuple[int, tuple[NodeKey, ...], tuple[Held, ...]]:
-        """The fields of one message; at most HAVES_MAX lanes."""
+        """Return the fields of one message, with at most HAVES_MAX lanes."""
         if len(self._numbers) + len(lanes) > HAVE_AUTHORS_MAX:
-            # Not while numbers are given: the peer learns those of a message before its lanes.
+            # Reset only between messages: the peer reads a message's numbers before its lanes.
             self._numbers.clear()
         first = len(self._numbers)
         for (author, _), _ in lanes:
@@ -87,25 +87,25 @@ class Announcements:
 
 @define
 class Link:
-    """One link of the push."""
+    """The broadcast state of one link."""
 
     peer: NodeKey = NodeKey(b"")
     ready: bool = False
     blocked: bool = False
-    #: (author, lane) → what the peer has at least, the last learnt last; ≤ KNOWN_LANES_MAX.
+    #: (author, lane) → a lower bound on the peer's seq, newest last; ≤ KNOWN_LANES_MAX.
     known: dict[Lane, int] = field(factory=dict)
-    #: Author → whether his entries are pushed to the peer; ≤ TREES_MAX.
+    #: Author → whether its entries are pushed to the peer; ≤ TREES_MAX.
     eager: dict[NodeKey, bool] = field(factory=dict)
-    #: What holds for all other authors. (The paper: a new neighbour is eager.)
+    #: The mode for all other authors. As in the paper, a new neighbour is eager.
     eager_by_default: bool = True
     #: Authors that the peer was asked not to push; ≤ TREES_MAX.
     refused: dict[NodeKey, None] = field(factory=dict)
-    #: Pushes of the peer in a row that relayed nothing new.
+    #: Consecutive pushes from the peer that relayed nothing new.
     barren: int = 0
-    #: Grafts in a row that the peer has not answered.
+    #: Consecutive grafts that the peer has not answered.
     unanswered: int = 0
     announcements: Announcements = field(factory=Announcements)
-    #: Number → author, as the peer has given them; ≤ HAVE_AUTHORS_MAX.
+    #: Number → author, as assigned by the peer; ≤ HAVE_AUTHORS_MAX.
     numbered: dict[int, NodeKey] = field(factory=dict)
     pushed: int = 0
     dropped: int = 0
@@ -114,25 +114,25 @@ class Link:
     pruned: int = 0
 
     def learn(self, author: NodeKey, lane: int, seq: int) -> None:
-        """The peer has the lane up to *seq* at least."""
+        """Record that the peer has the lane up to at least *seq*."""
         key = (author, lane)
         put(self.known, key, max(seq, self.known.get(key, 0)), KNOWN_LANES_MAX)
 
     def lacks(self, author: NodeKey, lane: int, seq: int) -> bool:
-        """Whether the peer may lack the entry; of what it wrote itself it lacks nothing."""
+        """Whether the peer may lack the entry. It always has its own entries."""
         return author != self.peer and self.known.get((author, lane), 0) < seq
 
     def set_eager(self, author: NodeKey, *, to: bool) -> None:
         put(self.eager, author, to, TREES_MAX)
 
     def refuse(self, author: NodeKey) -> None:
-        """The peer is asked not to push the author, and is not pushed him either."""
+        """Make the link lazy for an author in both directions."""
         put(self.refused, author, None, TREES_MAX)
         self.set_eager(author, to=False)
         self.pruned += 1
 
     def want(self, author: NodeKey) -> None:
-        """The peer is asked to push the author, and is pushed him too."""
+        """Make the link eager for an author in both directions."""
         self.refused.pop(author, None)
         self.set_eager(author, to=True)
         self.grafted += 1
@@ -143,9 +143,9 @@ class Link:
 
 def haves(links: Mapping[int, Link], turn: int) -> Iterator[tuple[int, Have]]:
     """
-    What is to be announced now, by link; nothing of it waits any more.
+    Drain the queued announcements, by link.
 
-    Another link comes first in each *turn*, so that it is not always the same few that are told.
+    Each *turn* starts with a different link, so that the same few are not always chosen.
     """
     order = sorted(
         link for link, state in links.items() if state.announcements.waiting and not state.blocked
@@ -155,7 +155,7 @@ def haves(links: Mapping[int, Link], turn: int) -> Iterator[tuple[int, Have]]:
     for link in order[start:] + order[:start]:
         state = links[link]
         waiting, state.announcements.waiting = state.announcements.waiting, {}
-        # Who announced it meanwhile, or was pushed it, need not hear of it.
+        # Skip entries that the peer has since announced or been pushed.
         news = [
             (lane, said)
             for lane, said in waiting.items()

@@ -1,22 +1,22 @@
 """
-Which of the known peers this node is linked with, in a mesh where not every pair is.
+Partial views: the choice of links in a mesh too large to link every pair.
 
-Up to `ALL_PAIRS_MAX` nodes every pair is linked. Above, and in each region that has more:
+Up to `ALL_PAIRS_MAX` nodes, every pair is linked. In a larger mesh:
 
-- Inside a region a node keeps a few links, its *view*: it dials others while it has fewer than
-  `VIEW_MIN`, and lets some go when it has more than `VIEW_MAX`. Smaller regions are linked densely,
-  with `DENSE_MIN` links to `LINKS_KEPT_MAX`.
-- Between two regions a few pairs of nodes are linked, the *gateways*. Rendezvous hashing tells
-  everybody the same ones among those that are alive, so that nobody has to choose, and the next
-  ones take over when one dies.
-- No node keeps more than `LINKS_KEPT_MAX`: see `surplus`.
-- Who is not heard any more is looked for, one at a time: two sides that were parted and have enough
-  links each would never meet again otherwise.
+- Within a region larger than that, a node keeps a few links, its *view*. It dials while it has
+  fewer than `VIEW_MIN`, and drops links above `VIEW_MAX`. Smaller regions are linked densely, with
+  `DENSE_MIN` to `LINKS_KEPT_MAX` links per node.
+- Two regions are linked by a few pairs of nodes, the *gateways*. Rendezvous hashing over the live
+  nodes gives every node the same pairs without coordination, and replaces a gateway that fails.
+- No node keeps more than `LINKS_KEPT_MAX` links; see `surplus`.
+- Unresponsive nodes are probed one at a time. Otherwise two sides of a partition that each have
+  enough links would never reconnect.
 
 Source: Leitão, Pereira, Rodrigues, "HyParView: a membership protocol for reliable gossip-based
-broadcast", DSN 2007, §4.
-Differs: The passive view is what `Membership` remembers of peers. Who dials a full node is told of
-others and let go, and two marks take the place of the paper's priorities and random walks.
+    broadcast", DSN 2007, §4.
+
+Differs: The passive view is the peer list of `Membership`. A full node sends a caller other
+    addresses and disconnects it. Two watermarks replace the paper's priorities and random walks.
 """
 
 from __future__ import annotations
@@ -52,48 +52,47 @@ from mesh.gossip.messages import Message, Peers, Told
 from mesh.gossip.pinned_links import is_needed
 from mesh.gossip.targets import Target
 
-#: Who is alive is looked up so often at most, in ms.
-#: Cached because many dials may need the result together.
+#: How long the set of live nodes is cached, in ms. Many dials may need it at once.
 PLACES_MS: Final = 1_000
 NOT_NEEDED: Final = "not needed: there are links enough"
 
 
 @frozen
 class Held:
-    """A link of a node that chooses its links."""
+    """A link considered for eviction."""
 
     key: NodeKey
     region: str
     since_ms: int
-    #: Whether its peer can do without it.
+    #: Whether the peer can do without it.
     may_end: bool
-    #: Its peer may know nobody else, or has called again soon after it was let go.
+    #: The peer may know no other node, or redialled soon after being evicted.
     is_urgent: bool = False
 
 
 @define
 class Views:
-    """The taste of one node's `Membership`, and a machine that tells peers of others."""
+    """The link selection policy for `Membership`, and the periodic exchange of addresses."""
 
     own: NodeKey
     region: str
     membership: Membership
-    #: Who is alive, and in which region.
+    #: Returns the live nodes and their regions.
     alive: Callable[[Now], Mapping[NodeKey, str]]
     encode: Callable[[Message], bytes]
     random: Random
-    #: In this time everybody has said that he is alive.
+    #: Every live node sends a heartbeat within this time.
     beat_ms: int
-    #: The bit of a hello that says that its node chooses its links, too. Others dial everybody, and
-    #: would at once dial again.
+    #: The hello feature bit of nodes that also select their links. Other nodes dial every peer, and
+    #: would redial immediately.
     chooses: int
     links: dict[int, Held] = field(factory=dict)
-    #: When it looks again at its links, and when it tells somebody of others.
+    #: When to review the links, and when to send addresses next.
     look_ms: int = 0
     shuffle_ms: int = 0
-    #: Whether there was anything to choose at the last look.
+    #: Whether the mesh was large enough for link selection at the last review.
     is_large: bool = False
-    #: When it has last looked for somebody who is away.
+    #: When an absent node was last probed.
     _sought_ms: int = -REDIAL_MS_MAX
     _heard: Mapping[NodeKey, str] = field(factory=dict)
     _heard_ms: int = -PLACES_MS
@@ -103,11 +102,11 @@ class Views:
     # -- whom to dial ---------------------------------------------------------------------------
 
     def choose(self, due: Sequence[Target], now: Now) -> list[Target]:
-        """Of those that could be dialled now the ones that are needed; others rest for a while."""
+        """Return the due targets that are needed, and postpone the others."""
         places = self._places(now)
         if len(places) <= ALL_PAIRS_MAX and not self._may_be_many(now):
             return self._rest(due, due, places, now)
-        # What rests may be needed before its time.
+        # A postponed target may be needed early.
         orders = {target.order for target in due}
         resting = [
             target
@@ -145,18 +144,18 @@ class Views:
         return self._rest(due, wanted, places, now)
 
     def _may_be_many(self, now: Now) -> bool:
-        """Whether not everybody has had the time to say that he is alive, and many may be."""
+        """Whether the mesh may be large, with some heartbeats not received yet."""
         has_few = len(self._linked()) < DENSE_MIN
         if has_few and len(self.membership.targets) <= ALL_PAIRS_MAX:
             return False
         return all(held.since_ms + self.beat_ms > now.mono_ms for held in self.links.values())
 
     def _sought(self, away: Sequence[Target], now: Now) -> list[Target]:
-        """Some of those that nobody hears: many while there are few links, else one at a time."""
+        """Choose absent nodes to probe: many while links are few, otherwise one at a time."""
         count = VIEW_MIN - len(self._linked())
         if count <= 0 and now.mono_ms >= self._sought_ms + REDIAL_MS_MAX:
             self._sought_ms, count = now.mono_ms, 1
-        # Of those that fail all have their turn, and first whoever has not failed yet.
+        # Fewest failures first, so that every node gets a turn.
         ranked = sorted((target.failures, self.random.random(), target.order) for target in away)
         chosen = {order for _, _, order in ranked[: max(count, 0)]}
         return [target for target in away if target.order in chosen]
@@ -173,21 +172,21 @@ class Views:
             target.rests = target.order not in orders
             target.is_spare = target.rests and target.node in places
             if target.rests:
-                # All of them at once, so that a node at rest looks seldom.
+                # Postpone them all to the same time, so that an idle node wakes rarely.
                 target.next_ms = max(self.look_ms, now.mono_ms + LOOK_MS // 2)
         return list(wanted)
 
     def _linked(self) -> list[NodeKey]:
-        """Peers that have a link, or will have one before long."""
+        """Return the peers that are linked or about to be."""
         targets = self.membership.targets.values()
         return [t.node for t in targets if t.link is not None or t.dialing is not None]
 
     def _places(self, now: Now) -> dict[NodeKey, str]:
-        """Everybody who is alive, this node too, with his region."""
+        """Return the region of every live node, including this one."""
         linked = {held.key: held.region for held in self.links.values()}
         if now.mono_ms >= self._heard_ms + PLACES_MS:
             self._heard_ms, known = now.mono_ms, self.membership.targets
-            # Who does not answer may be dead although his last beats are young.
+            # A node that fails to answer dials may be dead despite recent heartbeats.
             failing = {key for key, target in known.items() if target.failures and target.idle}
             alive = self.alive(now)
             self._heard = {key: alive[key] for key in alive if key not in failing}
@@ -207,18 +206,18 @@ class Views:
         *,
         has_link: bool,
     ) -> list[Target]:
-        """Whom of another region to dial, if this node is a gateway to it."""
+        """Return the node to dial in another region, if this node is a gateway to it."""
         partners = gateways(self.own, self.region, region, places)
         free = [target for target in targets if not target.is_full(now.mono_ms)]
         right = [target for target in free if target.node in partners and not target.failures]
         if right or not partners or has_link:
             return right
-        # Whoever should be there does not answer, or nobody has said where it listens.
+        # The designated peer does not answer, or its address is unknown.
         rank = {one.order: (one.failures, _share(one.node, region)) for one in free}
         return [min(free, key=lambda target: rank[target.order])] if free else []
 
     def _is_needed(self, held: Held, places: Mapping[NodeKey, str]) -> bool:
-        """Whether a link to another region is one of its gateways', as both sides see it."""
+        """Whether a link to another region is a gateway link, as both sides compute it."""
         if held.region == self.region:
             return True
         ours = gateways(self.own, self.region, held.region, places)
@@ -247,7 +246,7 @@ class Views:
         return effects + self._let_go(over)
 
     def _dispensable(self, now: Now) -> dict[int, Held]:
-        """Links that neither side needs for a reason of its own."""
+        """Return the links that neither side specifically needs."""
         return {
             link: held
             for link, held in self.links.items()
@@ -261,7 +260,7 @@ class Views:
 
     def closed(self, link: int) -> None:
         if self.links.pop(link, None) is not None:
-            # Others may be needed now.
+            # Other targets may be needed now.
             for target in self.membership.targets.values():
                 target.next_ms = 0 if target.rests else target.next_ms
             self.membership.moved()
@@ -271,11 +270,11 @@ class Views:
 
     @property
     def deadline(self) -> int | None:
-        """The next look, in monotonic ms; a small mesh is looked at when anything else is due."""
+        """The next review, in monotonic ms. A small mesh is reviewed only on other ticks."""
         return self.look_ms if self.is_large else None
 
     def tick(self, now: Now) -> list[Effect]:
-        """Let go what is not needed, and tell somebody of others."""
+        """Close unneeded links, and send addresses to one peer."""
         if now.mono_ms < self.look_ms:
             return []
         self.look_ms = now.mono_ms + LOOK_MS
@@ -303,7 +302,7 @@ class Views:
         return found + self.random.sample(near, max(0, len(near) - most))
 
     def _tell(self, link: int, now: Now) -> list[Effect]:
-        """Where others listen who are alive: what the paper calls a shuffle."""
+        """Send the addresses of other live nodes: the paper's shuffle."""
         alive, targets = self._places(now).keys() - {self.own}, self.membership.targets
         if len(alive) < ALL_PAIRS_MAX:
             return []
@@ -316,9 +315,9 @@ class Views:
 
 def gateways(node: NodeKey, here: str, there: str, places: Mapping[NodeKey, str]) -> set[NodeKey]:
     """
-    The nodes of the region *there* that *node*, which is *here*, is to be linked with.
+    Return the nodes in region *there* that *node*, in region *here*, should link to.
 
-    Everybody who knows of the same nodes finds the same pairs. Cost: O(nodes).
+    Nodes that know the same members compute the same pairs. Cost: O(nodes).
     """
     beside = _beside(here, places)
     if there not in beside:
@@ -330,14 +329,14 @@ def gateways(node: NodeKey, here: str, there: str, places: Mapping[NodeKey, str]
     )
     if not ours or not theirs:
         return set()
-    # Each node is in one pair for each other region, and in more only where there are few regions.
+    # Each node is in one pair per other region, and in more only if there are few regions.
     most = max(min(len(ours), len(theirs)), GATEWAY_LINKS_MAX // len(beside))
     turns = range(min(GATEWAYS, most))
     return {theirs[n % len(theirs)] for n in turns if ours[n % len(ours)] == node}
 
 
 def _beside(here: str, places: Mapping[NodeKey, str]) -> set[str]:
-    """The regions that one is linked with: all of a few, of many those a power of two apart."""
+    """Return the regions to link to: all if there are few, else those a power of two apart."""
     names = sorted({*places.values(), here})
     if len(names) <= REGIONS_ALL_MAX:
         return {*names} - {here}
@@ -361,10 +360,10 @@ def surplus(
     that has just joined, and those that dial again after being evicted.
 
     Args:
-        links: All that may end; of those that came up at once the last one is the newest.
-        needed: Those to other regions that a gateway needs.
-        here: The region of this node.
-        now_ms: On the monotonic clock.
+        links: The closable links. Of those opened at the same time, the last is the newest.
+        needed: The gateway links to other regions.
+        here: This node's region.
+        now_ms: The monotonic time.
     """
     left = dict(links)
     found = []
@@ -389,7 +388,7 @@ def _worth(
 ) -> int:
     is_near = held.region == here
     if held.is_urgent and now_ms < held.since_ms + FAR_SETTLE_MS:
-        # It must first hear of others, or say what it has to say.
+        # It first needs time to learn other addresses or to send its entries.
         return 2
     if is_near:
         return 1 if counts[here] > VIEW_MIN else 4

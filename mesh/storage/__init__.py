@@ -1,8 +1,13 @@
 """
-What a node keeps on disk: the log and its companions in SQLite, its key, its lock, its home folder.
+A node's persistent data: the home folder, its key and lock, and the SQLite database.
 
-The names are resolved when they are first asked for: the command line needs `Home`, which is
-light, and must not load the stores, which bring the whole entry format with them.
+`home` lays out the folder and ensures that only one process runs a node in it. `sqlite` commits
+each engine batch as one durable transaction, and `memory` has the same contract for tests and the
+simulator. Old entries are packed into `bundles`; `wal` detects lost commits and `salvage` reads a
+damaged database. Attachments (`blobs`), attempt logs and the workers' spool are plain files.
+
+Exported names are imported lazily, so that a command can use `Home` without loading the stores and
+the entry format.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """
-A log as it is lent to a new member, in pieces (`mesh.core.chunks`), and how it is taken in.
+Export and import of a log for a new member, in chunks (`mesh.core.chunks`).
 
-Whole, it comes with its index and a snapshot, to go on from at once. Or the snapshot comes first,
-with the few entries that a start reads, and the log behind it while the member works. Nothing of it
-is believed for good before all signatures were looked at (`mesh.node.bootstrap_verify`).
+Either the whole log is sent with its index and a snapshot, or the snapshot is sent first with the
+few entries that start-up needs, and the log follows while the member works. The data is provisional
+until all signatures are verified (`mesh.node.bootstrap_verify`).
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ _AS_THEY_COME: Final = {
 
 def lend(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
     """
-    The log up to entry *until*, the last that is committed; nothing without a snapshot.
+    Yield the log up to the last committed entry, *until*; nothing without a snapshot.
 
-    Cost: a page is read when it is asked for; what is packed already goes as it is.
+    Pages are read on demand, and existing bundles are sent as they are.
     """
     kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     if not kept:
@@ -64,7 +64,7 @@ def table_page(log: Log, number: int) -> bytes:
 
 
 def _pages(log: Log) -> Iterator[bytes]:
-    # They never change, so those that a later snapshot has added meanwhile do no harm.
+    # Pages never change, so any that a later snapshot has added are harmless.
     for number in count():
         if not (data := table_page(log, number)):
             return
@@ -72,7 +72,7 @@ def _pages(log: Log) -> Iterator[bytes]:
 
 
 def lend_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
-    """The snapshot, with the genesis and the entries from its last one to *until*; or nothing."""
+    """Yield the snapshot, the genesis and the entries from the snapshot to *until*, if any."""
     kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     numbers = sorted({1, *range(kept, until + 1)})
     while kept and numbers:
@@ -86,7 +86,7 @@ def lend_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterato
 
 
 def lend_log(log: Log, after: int, until: int) -> Iterator[bytes]:
-    """The entries after *after* up to *until*, and the index of all."""
+    """Yield the entries after *after* up to *until*, and the whole index."""
     while after < until:
         row = log.row_at(after + 1)
         if row is not None and is_bundle(row) and row[0] == after + 1 and row[5] <= until:
@@ -106,18 +106,18 @@ def lend_log(log: Log, after: int, until: int) -> Iterator[bytes]:
 
 def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry) -> int:
     """
-    Put a lent log in the place of the one that is there, inside a transaction.
+    Replace the log with a transferred one, inside the caller's transaction.
 
     Args:
-        connection: Of the new member's database.
-        pieces: As they came.
-        first: The genesis, with which the lent log has to begin.
+        connection: The new member's database.
+        pieces: The chunks in the order received.
+        first: The genesis, with which the log must start.
 
     Returns:
-        The number of its last entry.
+        The number of the last entry.
 
     Raises:
-        ValueError: It is in disorder.
+        ValueError: The chunks are malformed or out of order.
     """
     forget(connection)
     execute, last, covered = connection.execute, 0, -1
@@ -155,10 +155,10 @@ def take_state(
     connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry
 ) -> int:
     """
-    `take_in` of what `lend_state` gives: the log has gaps then.
+    Like `take_in`, for the output of `lend_state`. The resulting log has gaps.
 
     Raises:
-        ValueError: It is in disorder.
+        ValueError: The chunks are malformed or out of order.
     """
     forget(connection)
     last, covered = 0, -1
@@ -189,6 +189,6 @@ def take_state(
 
 
 def forget(connection: sqlite3.Connection) -> None:
-    """Empty the log and what was made of it."""
+    """Delete the log and everything derived from it."""
     for table in ("log", "touch", "worknode", "proof", "snapshot", "page"):
         connection.execute(f"DELETE FROM {table}")  # noqa: S608 - names of ours

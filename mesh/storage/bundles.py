@@ -1,10 +1,9 @@
 """
-Old entries, many in one row: what follows from others is left out, and the rest is packed.
+Bundles: many old entries compressed into one row, without their derivable fields.
 
-Of a header only stamp, kind and who wrote by which grant is news: its hash of the body and its id
-are computed again, and its prev is the id of the entry before it. An entry takes 110 bytes instead
-of 400, of which 64 are its signature. Each bundle is opened once before it takes the place of its
-entries, and has to give the same bytes.
+Only a header's timestamp, kind, author and grant are stored. The body hash and id are recomputed,
+and `prev` is the id of the preceding entry. An entry takes 110 bytes instead of 400, of which 64
+are its signature. Each bundle is unpacked and compared with its entries before it replaces them.
 """
 
 from __future__ import annotations
@@ -21,14 +20,14 @@ from capability.limits import BODY_BYTES_MAX
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
 
-#: Entries in one row: more are hardly smaller, and to read one is to read all of them.
+#: Entries per bundle. More would hardly save space, and reading one entry reads them all.
 BUNDLE_ENTRIES: Final = 256
-#: Bytes of bodies in one row: a longer one would make a small question a long one.
+#: Body bytes per bundle, which bounds the cost of reading one entry.
 BUNDLE_BYTES_MAX: Final = 4 * 1024 * 1024
 _SIGNATURE_BYTES: Final = 64
-#: More than bodies, signatures and columns of one row can be.
+#: An upper bound on a bundle's bodies, signatures and columns.
 _SIZE_MAX: Final = BUNDLE_BYTES_MAX + BODY_BYTES_MAX + BUNDLE_ENTRIES * 1024
-#: No column is longer. Who says so spares the decoder its search for long arrays.
+#: The longest column. Passing it to the decoder avoids its scan for long arrays.
 _LENGTH_MAX: Final = BUNDLE_ENTRIES
 _LEVEL: Final = 6
 _DEPTH_MAX: Final = 3
@@ -36,10 +35,10 @@ _DEPTH_MAX: Final = 3
 
 def pack_entries(entries: Sequence[Entry]) -> bytes:
     """
-    The data of one row.
+    Pack entries into the data of one row.
 
     Raises:
-        ValueError: They would not come back byte for byte.
+        ValueError: Unpacking would not reproduce them exactly.
     """
     headers = [entry.header for entry in entries]
     authors = tuple(dict.fromkeys(header.author for header in headers))
@@ -59,14 +58,14 @@ def pack_entries(entries: Sequence[Entry]) -> bytes:
         bytes(header.lane for header in headers),
         tuple(header.kind for header in headers),
         tuple(header.seq for header in headers),
-        # What differs little from the one before it packs well.
+        # Small differences compress well.
         (stamps[0], *(b - a for a, b in pairwise(stamps))),
         tuple(prevs),
         tuple(len(entry.body) for entry in entries),
         b"".join(entry.body for entry in entries),
     )
     packed = zlib.compress(encode(columns, depth_max=_DEPTH_MAX), _LEVEL)
-    # Signatures are as good as random.
+    # Signatures are incompressible.
     data = b"".join([*(entry.signature for entry in entries), packed])
     if unpack_entries(data, len(entries)) != list(entries):
         raise ValueError("these entries do not survive packing unchanged")
@@ -74,16 +73,16 @@ def pack_entries(entries: Sequence[Entry]) -> bytes:
 
 
 class Bundle:
-    """The entries of one row: by columns, and whole once somebody asks for one of them."""
+    """The entries of one row, kept as columns until a complete entry is needed."""
 
     __slots__ = ("_columns", "_ends", "_entries", "_signatures")
 
     def __init__(self, data: bytes, count: int) -> None:
         """
-        Read the *count* entries of *data*.
+        Decode the *count* entries in *data*.
 
         Raises:
-            ValueError: The bytes are not those of a row.
+            ValueError: The data is not a valid bundle.
         """
         at = count * _SIGNATURE_BYTES
         self._signatures, self._entries = data[:at], list[Entry]()
@@ -106,7 +105,7 @@ class Bundle:
         return len(self._ends) - 1
 
     def glance(self, at: int) -> Entry:
-        """One entry without what follows from the others: only its header has more than a body."""
+        """Return one entry's header and body, without the fields derived from other entries."""
         authors, by, leaves, under, lanes, kinds, seqs, _, _, sizes, bodies = self._columns
         header = Header(
             *(authors[by[at]], lanes[at], seqs[at], b"", 0, kinds[at], leaves[under[at]]),
@@ -116,10 +115,10 @@ class Bundle:
 
     def whole(self) -> list[Entry]:
         """
-        All of them, with the hashes that their bytes have now. Cost: 18 µs each, once.
+        Return all entries with recomputed hashes. Cost: 18 µs each, once.
 
         Raises:
-            ValueError: The bytes are not those of a row.
+            ValueError: The data is not a valid bundle.
         """
         if not self._entries:
             try:
@@ -147,12 +146,12 @@ class Bundle:
 
 
 def unpack_entries(data: bytes, count: int) -> list[Entry]:
-    """The *count* entries of one row. Raises ValueError if the bytes are not those of a row."""
+    """Unpack the *count* entries of one row. Raises ValueError if the data is invalid."""
     return Bundle(data, count).whole()
 
 
 def fitting(entries: Sequence[Entry]) -> int:
-    """How many of these, which are one after the other, fit into one row; one always does."""
+    """Return how many of these consecutive entries fit one row; at least one."""
     size = 0
     for count, entry in enumerate(entries):
         size += len(entry.body)

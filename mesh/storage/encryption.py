@@ -1,8 +1,8 @@
 """
-A home that is encrypted at rest: key, database, logs and settings alike, by the file system.
+Encryption of a whole home at rest by the file system: key, database, logs and settings.
 
-Its key is random. Sealed with the passphrase it stands in an extended attribute of the folder,
-which can be read while the folder is locked, and moves with it.
+The encryption key is random. It is wrapped with the passphrase and stored in an extended attribute
+of the folder, which is readable while the folder is locked and moves with it.
 """
 
 from __future__ import annotations
@@ -25,25 +25,26 @@ from mesh.storage.home import Home
 from mesh.storage.keyfile import sync_folder
 
 _ATTRIBUTE: Final = "user.worknode-mesh.key"
-#: Of renameat2(2).
+#: Constants of renameat2(2).
 _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 
 def leftover(home: Home) -> Path:
-    """Where the encrypted copy is made, and where the plain home is until it is deleted."""
+    """Return the staging folder: first the encrypted copy, then the plain home to be deleted."""
     return home.path.with_name(f".{home.path.name}.encrypting")
 
 
 def encrypt(home: Home, passphrase: bytes) -> None:
     """
-    Encrypt *home*, or the folder in which one is to be; it is unlocked then.
+    Encrypt *home*, or the folder for a future home, and leave it unlocked.
 
-    Wherever this is killed the home is whole, plain or encrypted, and a second call ends the work.
+    If interrupted at any point, the home is intact, either plain or encrypted, and a second call
+    finishes the work.
 
     Raises:
-        Precondition: The file system cannot do it, or the folder is no home.
-        Conflict: A process runs on it, or it is encrypted already.
-        OSError: The disk refused.
+        Precondition: The file system does not support it, or the folder is not a home.
+        Conflict: The home is in use or already encrypted.
+        OSError: Disk I/O failed.
     """
     if sys.platform != "linux":
         raise Precondition("folder encryption requires Linux", hint="on macOS turn on FileVault")
@@ -72,7 +73,7 @@ def _replace(home: Home, stage: Path, passphrase: bytes) -> None:
     stage.mkdir(mode=0o700)
     try:
         _begin(stage, key)
-        # Nobody is to begin in the new one while the old one is being deleted.
+        # Keep nodes from starting in the new folder while the old one is deleted.
         with Home(stage).lock():
             shutil.copytree(
                 home.path, stage, symlinks=True, copy_function=_copy, dirs_exist_ok=True
@@ -100,7 +101,7 @@ def _begin(stage: Path, key: bytes) -> None:
 
 
 def _copy(source: str, target: str) -> None:
-    # Not the sockets that a killed node has left.
+    # Skip sockets left by a killed node.
     if Path(source).is_file():
         shutil.copy2(source, target)
         with Path(target).open("rb") as file:
@@ -108,7 +109,7 @@ def _copy(source: str, target: str) -> None:
 
 
 def _exchange(one: Path, other: Path) -> None:
-    """Two folders change names in one step, for which Python has no call."""
+    """Swap two folders atomically. Python has no wrapper for this call."""
     rename = ctypes.CDLL(None, use_errno=True).renameat2
     if rename(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE):
         code = ctypes.get_errno()
@@ -123,7 +124,7 @@ def _keep(folder: Path, key: bytes, passphrase: bytes) -> None:
 
 
 def state(home: Home) -> str:
-    """As `fscrypt.state`. Raises HomeMissing where there is neither a node nor encryption."""
+    """Like `fscrypt.state`, but raises HomeMissing for a plain folder without a node."""
     found = fscrypt.state(home.path)
     if found == fscrypt.OFF:
         Home.open(home.path)
@@ -131,7 +132,7 @@ def state(home: Home) -> str:
 
 
 def require_encrypted(home: Home) -> None:
-    """Raises HomeMissing or Precondition unless a passphrase of this program opens *home*."""
+    """Raise HomeMissing or Precondition unless this program encrypted *home*."""
     if state(home) == fscrypt.OFF:
         raise Precondition(f"{home.path} is not encrypted", hint="mesh encryption on")
     if _ATTRIBUTE not in os.listxattr(home.path):
@@ -152,27 +153,27 @@ def _key(home: Home, passphrase: bytes) -> bytes:
 
 
 def unlock(home: Home, passphrase: bytes) -> None:
-    """Have *home* readable until it is locked or the machine stops. Raises Denied, Precondition."""
+    """Unlock *home* until it is locked or the machine stops. Raises Denied or Precondition."""
     fscrypt.add_key(home.path, _key(home, passphrase))
 
 
 def change_passphrase(home: Home, *, old: bytes, new: bytes) -> None:
-    """No file is written anew for it. Raises Denied, Precondition."""
+    """Change the passphrase without rewriting any file. Raises Denied or Precondition."""
     _keep(home.path, _key(home, old), new)
 
 
 def lock(home: Home) -> None:
     """
-    Have *home* unreadable.
+    Lock *home*, making it unreadable.
 
     Raises:
         Precondition: It is not encrypted.
-        Conflict: Its node runs, or something of it can still be read.
+        Conflict: Its node is running, or some of its files remain readable.
     """
     require_encrypted(home)
     if fscrypt.state(home.path) == fscrypt.UNLOCKED:
         home.lock().release()
-    # Whether the key has gone is asked below.
+    # The result is checked below.
     with suppress(OSError):
         fscrypt.remove_key(home.path)
     if fscrypt.state(home.path) != fscrypt.LOCKED:

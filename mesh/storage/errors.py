@@ -1,7 +1,7 @@
 """
-What can be wrong with a home before a node runs on it; each error names the path and the remedy.
+Errors in opening a home. Each names the path and the remedy.
 
-These are light to import, because the command line meets them before it knows what it does.
+The module is cheap to import, because every command may need it at start-up.
 """
 
 from __future__ import annotations
@@ -10,31 +10,31 @@ from mesh.core.errors import Conflict, NotFound, Precondition, StorageError
 
 
 class HomeMissing(NotFound):
-    """No node lives in this folder."""
+    """The folder contains no node."""
 
     code = "no_home"
 
 
 class HomeExists(Conflict):
-    """A node lives in this folder already; its identity is never overwritten."""
+    """The folder already contains a node, whose identity is never overwritten."""
 
     code = "home_exists"
 
 
 class HomeInUse(Conflict):
-    """Another process runs on this home. One identity run twice would fork its own log."""
+    """Another process is using this home. Running one identity twice would fork its log."""
 
     code = "home_in_use"
 
 
 class HomeRefused(Precondition):
-    """Somebody else could read or replace what is in this folder."""
+    """Another user could read or replace the folder's contents."""
 
     code = "home_refused"
 
 
 class HomeLocked(HomeRefused):
-    """The folder is encrypted, and nobody has given its passphrase."""
+    """The folder is encrypted and has not been unlocked."""
 
     code = "home_locked"
 
@@ -46,4 +46,4 @@ class KeyFileRefused(Precondition):
 
 
 class DatabaseRefused(StorageError):
-    """The database is none for this program, or this disk, and may be whole all the same."""
+    """This program or disk cannot use the database, although it may be intact."""

@@ -1,7 +1,7 @@
 """
-Folders that Linux encrypts itself (ext4, F2FS): the calls for it, which need no privilege.
+Unprivileged calls for Linux's native folder encryption (ext4, F2FS).
 
-Source: <linux/fscrypt.h>, policies of version 2.
+Source: <linux/fscrypt.h>, version 2 policies.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ _GET_POLICY: Final = 0xC0096616
 _ADD_KEY: Final = 0xC0506617
 _REMOVE_KEY: Final = 0xC0406618
 _KEY_STATUS: Final = 0xC080661A
-#: Version 2, contents by AES-256-XTS, names by AES-256-CTS and padded to 32 bytes.
+#: Version 2, AES-256-XTS for contents, AES-256-CTS for names padded to 32 bytes.
 _POLICY: Final = bytes((2, 1, 4, 3, 0, 0, 0, 0))
 _IDENTIFIER_BYTES: Final = 16
 _BY_IDENTIFIER: Final = 2
 _SPECIFIER: Final = "=I4x32s"
 
-#: What `state` says. A key is going while files that it has opened are in use.
+#: The results of `state`. "locking" means that the key was removed but files are still open.
 OFF, LOCKED, UNLOCKED, LOCKING = _STATES = ("off", "locked", "unlocked", "locking")
 
 
@@ -42,7 +42,7 @@ def _call(folder: Path, request: int, argument: bytes) -> bytes:
 
 
 def _identifier(folder: Path) -> bytes:
-    """Of the key with which *folder* is encrypted; empty if it is not, or is not there."""
+    """Return the id of the key that encrypts *folder*; empty if it is plain or missing."""
     size = len(_POLICY) + _IDENTIFIER_BYTES
     try:
         policy = _call(folder, _GET_POLICY, struct.pack(f"=Q{size}x", size))[-size:]
@@ -52,7 +52,7 @@ def _identifier(folder: Path) -> bytes:
 
 
 def state(folder: Path) -> str:
-    """Whether *folder* is encrypted, and whether it can be read now."""
+    """Return whether *folder* is encrypted and, if so, whether it is unlocked."""
     key = _identifier(folder) if sys.platform == "linux" else b""
     if not key:
         return OFF
@@ -62,25 +62,25 @@ def state(folder: Path) -> str:
 
 
 def refuse_locked(folder: Path) -> None:
-    """Raises HomeLocked where no file is found by its name, although it may be there."""
+    """Raise HomeLocked for a locked folder, whose files would otherwise appear missing."""
     if state(folder) in {LOCKED, LOCKING}:
         raise HomeLocked(f"{folder} is encrypted and locked", hint="mesh encryption unlock")
 
 
 def add_key(folder: Path, key: bytes) -> bytes:
-    """Give the file system of *folder* a key, until it is unmounted; its identifier."""
+    """Add a key to the file system of *folder* until it is unmounted, and return its id."""
     asked = struct.pack(f"{_SPECIFIER}I36x", _BY_IDENTIFIER, b"", len(key)) + key
     found: bytes = struct.unpack_from(_SPECIFIER, _call(folder, _ADD_KEY, asked))[1]
     return found[:_IDENTIFIER_BYTES]
 
 
 def encrypt(folder: Path, key: bytes) -> None:
-    """Have all encrypted that comes into an empty *folder*."""
+    """Encrypt everything that is later created in the empty *folder*."""
     _call(folder, _SET_POLICY, _POLICY + add_key(folder, key))
 
 
 def remove_key(folder: Path) -> None:
-    """Take back the key that this user has given for *folder*."""
+    """Remove the key that this user added for *folder*."""
     asked = struct.pack(f"{_SPECIFIER}24x", _BY_IDENTIFIER, _identifier(folder))
-    # Asked of the folder itself, that would be in use.
+    # Opening the folder itself would keep its key in use.
     _call(folder.parent, _REMOVE_KEY, asked)

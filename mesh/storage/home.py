@@ -1,11 +1,11 @@
 """
-One node's folder: where everything stands, who may touch it, and that only one process runs on it.
+A node's home folder: its layout, its permissions, and the lock that admits one process.
 
-    identity.key   the key, 0600       mesh.db    the log and its companions
+    identity.key   the key, 0600       mesh.db    the log and related tables
     node.lock      held while running  node.log   for the operator
     run/node.sock  where commands reach the running node
 
-Every command imports this module at its start: what few of them need is loaded where it is used.
+Every command imports this module at start-up, so rarely needed imports are deferred.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from mesh.core.errors import StorageError
 from mesh.storage.errors import HomeExists, HomeInUse, HomeMissing, HomeRefused
 
 NAME: Final = "worknode-mesh"
-#: Longest path of a Unix socket in bytes: 104 on macOS, 108 on Linux, both with a zero at the end.
-#: The smaller one, so that a home has its socket at the same place on both.
+#: Longest Unix socket path in bytes. The limit is 104 on macOS and 108 on Linux, including the
+#: final NUL; using the smaller puts the socket at the same place on both.
 SOCKET_PATH_BYTES_MAX: Final = 103
 
 _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
@@ -33,14 +33,14 @@ _LOCK_BYTES_MAX: Final = 32
 
 
 def default_home() -> Path:
-    """`MESH_HOME` if it is set, else the user's data folder of the platform."""
+    """Return `MESH_HOME` if it is set, else the platform's user data folder."""
     named = os.environ.get("MESH_HOME")
     if named:
         return Path(named)
     if sys.platform == "darwin":
         return _user_folder() / "Library" / "Application Support" / NAME
     data = Path(os.environ.get("XDG_DATA_HOME", ""))
-    # The specification says that a relative path is to be ignored.
+    # The XDG specification says to ignore a relative path.
     return (data if data.is_absolute() else _user_folder() / ".local" / "share") / NAME
 
 
@@ -48,14 +48,14 @@ def _user_folder() -> Path:
     try:
         return Path.home()
     except RuntimeError as error:
-        # A container may run as a user that no table lists, and set no HOME.
+        # A container may run as a user with no passwd entry and no HOME.
         raise HomeRefused(
             f"user {os.geteuid()} has no home directory", hint="set --home or MESH_HOME"
         ) from error
 
 
 class HomeLock:
-    """The right to run on a home. The kernel takes it back when the process ends, however."""
+    """An exclusive lock on a home. The kernel releases it however the process ends."""
 
     __slots__ = ("__weakref__", "_handle")
 
@@ -75,24 +75,24 @@ class HomeLock:
         self.release()
 
     def fileno(self) -> int:
-        """What a child process can be given, to have the lock as well."""
+        """Return the descriptor, which a child process can inherit to share the lock."""
         return self._handle
 
     def release(self) -> None:
-        """Let others in; a second time does nothing."""
-        # The file stays: to remove it would let a third process lock a file of the same name.
+        """Release the lock. Further calls have no effect."""
+        # Keep the file: after an unlink, two processes could lock different files of this name.
         if self._handle >= 0:
             os.close(self._handle)
             self._handle = -1
 
 
 _LOCKS: Final[WeakSet[HomeLock]] = WeakSet()
-#: Of the homes that are this process's for as long as it lives.
+#: Locks that this process holds until it exits.
 _KEPT: Final[dict[Path, HomeLock]] = {}
 
 
 def _let_go() -> None:
-    # A forked child has the parent's open files, and would keep the lock of a parent that ended.
+    # A forked child inherits open files, and would keep the lock after its parent exits.
     for lock in list(_LOCKS):
         lock.release()
     _KEPT.clear()
@@ -102,14 +102,14 @@ os.register_at_fork(after_in_child=_let_go)
 
 
 class Home:
-    """The folder of one node. Making the object touches nothing; `open` and `create` check it."""
+    """One node's folder. The constructor does not validate it; `open` and `create` do."""
 
     __slots__ = ("path",)
 
     def __init__(self, path: Path) -> None:
-        """Raises HomeRefused for a path that names no folder, as links do that end in a circle."""
+        """Raise HomeRefused if the path cannot be resolved, as with a symlink loop."""
         try:
-            # One home has one name, since the socket's place is derived from it.
+            # The socket's location is derived from the path, so the path must be canonical.
             self.path = path.expanduser().resolve()
         except RuntimeError as error:
             raise HomeRefused(
@@ -123,12 +123,12 @@ class Home:
     @classmethod
     def create(cls, path: Path) -> Home:
         """
-        Make the folder (0700) and a new identity in it.
+        Create the folder (0700) and a new identity in it.
 
         Raises:
-            HomeExists: A node lives there already; nothing is changed.
-            HomeRefused: The folder is there, and somebody else's or open to others.
-            StorageError: The disk refused.
+            HomeExists: The folder already contains a node. Nothing is changed.
+            HomeRefused: The folder exists and is not private to this user.
+            StorageError: Disk I/O failed.
         """
         from mesh.storage import keyfile  # noqa: PLC0415 - see above
 
@@ -142,11 +142,11 @@ class Home:
     @classmethod
     def prepare(cls, path: Path) -> Home:
         """
-        Make the folder (0700), if it is not there, for what is to stand in it.
+        Create the folder (0700) if it does not exist.
 
         Raises:
-            HomeRefused: The folder is there, and somebody else's or open to others.
-            StorageError: The disk refused.
+            HomeRefused: The folder exists and is not private to this user.
+            StorageError: Disk I/O failed.
         """
         from mesh.storage import keyfile  # noqa: PLC0415 - see above
 
@@ -167,11 +167,11 @@ class Home:
     @classmethod
     def open(cls, path: Path) -> Home:
         """
-        The home in an existing folder.
+        Open the home in an existing folder.
 
         Raises:
-            HomeMissing: No node lives there.
-            HomeRefused: The folder is somebody else's, open to others, or closed to this user.
+            HomeMissing: The folder contains no node.
+            HomeRefused: The folder is inaccessible, or not private to this user.
         """
         home = cls(path)
         if not home.exists:
@@ -185,10 +185,10 @@ class Home:
     @property
     def exists(self) -> bool:
         """
-        Whether a node lives here: there is something where its key stands.
+        Whether the folder contains a node: something exists at the key's path.
 
         Raises:
-            HomeRefused: It cannot be looked at, so nobody can say.
+            HomeRefused: The folder is inaccessible.
         """
         try:
             self.key_path.lstat()
@@ -200,7 +200,7 @@ class Home:
         except PermissionError as error:
             raise _closed(self.path, error) from error
         except OSError as error:
-            # A name that is too long, or a disk that does not answer.
+            # For example, the name is too long or the disk is unavailable.
             raise HomeRefused(
                 f"{self.path} cannot be accessed: {error.strerror}",
                 hint="check the path and that its disk is available, or choose another --home",
@@ -226,10 +226,10 @@ class Home:
     @property
     def socket_path(self) -> Path:
         """
-        Where the running node listens: `run/node.sock`, by a name that the system takes.
+        The path of `run/node.sock`, short enough for the operating system.
 
-        Of a home with a long path that name leads through a link in a short folder; see
-        `_link_to_run`. It follows from the home's path alone, whoever asks and from where.
+        For a home with a long path, it leads through a link in a short folder; see `_link_to_run`.
+        It depends only on the home's path, not on the caller's environment.
         """
         inside = self._run_path / "node.sock"
         return inside if self._is_short else self._short_folder / self._hashed / "node.sock"
@@ -254,7 +254,7 @@ class Home:
         return Path(f"/tmp/{NAME}-{os.geteuid()}")  # noqa: S108 - checked to be ours
 
     def _link_to_run(self) -> None:
-        """Whoever needs the short name makes it: a service may have a /tmp of its own."""
+        """Create the short link. Each caller does so, because a service may have a private /tmp."""
         if self._is_short:
             return
         self._short_folder.mkdir(mode=0o700, exist_ok=True)
@@ -263,25 +263,25 @@ class Home:
             (self._short_folder / self._hashed).symlink_to(self._run_path)
 
     def _former_sockets(self) -> list[Path]:
-        """Where version 0.1 has the socket of a home with a long path."""
+        """Return where version 0.1 put the socket of a home with a long path."""
         runtime = (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}")
         folders = [Path(each) / NAME for each in runtime if Path(each).is_absolute()]
         return [folder / f"{self._hashed}.sock" for folder in (*folders, self._short_folder)]
 
     def seed(self) -> bytes:
-        """The identity's 32-byte seed. Raises KeyFileRefused unless the file is private."""
+        """Return the identity's 32-byte seed. Raises KeyFileRefused unless the file is private."""
         from mesh.storage.keyfile import read_key  # noqa: PLC0415 - see above
 
         return read_key(self.key_path)
 
     def prepare_socket_folder(self) -> Path:
         """
-        Make the folder of the socket (0700), see that it is ours alone, remove a dead socket.
+        Create the socket's folder (0700), check that it is private, and remove a stale socket.
 
-        Only the holder of the lock may call this.
+        The caller must hold the lock.
 
         Returns:
-            `socket_path`, free to be bound.
+            `socket_path`, ready to be bound.
         """
         try:
             self._run_path.mkdir(mode=0o700, exist_ok=True)
@@ -294,11 +294,11 @@ class Home:
 
     def find_socket(self) -> Path | None:
         """
-        The socket of the node that runs here, or ran here until it was killed; else None.
+        Return the socket of the running node, or one left by a killed node; else None.
 
         Raises:
-            HomeRefused: Somebody else may have put it there.
-            StorageError: The folder may not be looked into.
+            HomeRefused: Another user may have put it there.
+            StorageError: The folder is inaccessible.
         """
         try:
             if (self._run_path / "node.sock").is_socket():
@@ -308,7 +308,7 @@ class Home:
         except OSError as error:
             raise _folder_error(self._run_path, "look for the socket", error) from error
         for path in () if self._is_short else self._former_sockets():
-            # What is another user's, as XDG_RUNTIME_DIR after `su`, has none of this user's nodes.
+            # Skip another user's folder, such as XDG_RUNTIME_DIR after `su`.
             with suppress(OSError):
                 if path.is_socket():
                     _refuse_exposed_folder(path.parent)
@@ -317,10 +317,10 @@ class Home:
 
     def lock(self) -> HomeLock:
         """
-        Be the only process on this home, until released or dead. Not kept by children.
+        Lock the home until release or exit. Forked children do not keep the lock.
 
         Raises:
-            HomeInUse: Another process runs on it.
+            HomeInUse: Another process holds the lock.
             StorageError: The lock file cannot be opened.
         """
         if self.path in _KEPT:
@@ -346,13 +346,13 @@ class Home:
         return HomeLock(handle)
 
     def keep(self, lock: HomeLock) -> None:
-        """Have a *lock*, maybe a parent's, until the process ends; all in it are given it."""
+        """Hold *lock*, possibly inherited, until exit, and share it within this process."""
         _sign(lock.fileno())
         _KEPT[self.path] = lock
 
 
 def _sign(handle: int) -> None:
-    """Write into the lock who has it."""
+    """Record the holder in the lock file."""
     os.ftruncate(handle, 0)
     os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
 
@@ -385,7 +385,7 @@ def _refuse_exposed_folder(path: Path) -> None:
 
 
 def _closed(home: Path, error: OSError) -> HomeRefused:
-    """The first folder on the way to *home* that this user may not access, and whose it is."""
+    """Return the error naming the first inaccessible folder on the path, and its owner."""
     way = (*reversed(home.parents), home)
     folder = next((each for each in way if not os.access(each, os.X_OK)), home)
     try:

@@ -1,17 +1,17 @@
 """
 The key file: 46 bytes, private to its owner, written once and never replaced.
 
-    magic    8 bytes  "WNMKEY", CR, LF: a copy that went through a text mode is noticed
+    magic    8 bytes  "WNMKEY", CR, LF: detects a copy made in text mode
     version  1 byte   1
     kdf      1 byte   0: the seed is not encrypted (other values: reserved for passphrases)
     seed    32 bytes  an Ed25519 seed
-    check    4 bytes  BLAKE2b over all that stands before: one flipped bit would be another identity
+    check    4 bytes  BLAKE2b of the preceding bytes: one flipped bit would change the identity
 
-The file is written under another name, synced, and linked to its place: it is there whole or not
-at all, and no existing key is ever overwritten. Reading checks the open file, not the name, so
-nobody can exchange it in between.
+The file is written under a temporary name, synced and then linked into place, so it appears
+atomically and never overwrites an existing key. Reading checks the open file rather than its path,
+so the file cannot be swapped between the check and the read.
 
-Python cannot wipe memory, so the seed stays in the process; at least no core dump shall hold it.
+Python cannot wipe memory, so the seed stays in the process. Core dumps are disabled instead.
 """
 
 from __future__ import annotations
@@ -44,38 +44,36 @@ _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
 
 def disable_core_dumps() -> None:
-    """Let no crash of this process write its memory to a file, or into a program for reports."""
+    """Prevent a crash from writing this process's memory to a file or a crash reporter."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     if sys.platform == "linux":
         import ctypes  # noqa: PLC0415 - every command loads this module, and only the node needs it
 
-        # The limit is not heeded where the system pipes core dumps to a program, as systemd does.
+        # The resource limit is ignored when core dumps are piped to a program, as with systemd.
         ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
 
 
 def create_key(path: Path) -> bytes:
     """
-    Draw a new seed and write it to *path*; durable when it returns.
-
-    Two processes must not do this at the same time: the caller holds the home's lock.
+    Generate a seed and write it durably to *path*. The caller must hold the home's lock.
 
     Returns:
         The seed.
 
     Raises:
-        HomeExists: There is a file already; it is left alone.
-        StorageError: The disk refused.
+        HomeExists: The file already exists. It is not modified.
+        StorageError: Disk I/O failed.
     """
     seed = os.urandom(SEED_BYTES)
     new = path.with_name(f".{path.name}.new")
     try:
-        # What a crash before the link left behind: a seed that was never anybody's.
+        # Remove an unused seed left by a crash before the link.
         new.unlink(missing_ok=True)
         try:
             _write_whole(new, _encode(seed))
             os.link(new, path, follow_symlinks=False)
         finally:
-            # Half a key is of no use, and a whole one that was not linked is nobody's.
+            # A partial or unlinked key was never in use.
             new.unlink(missing_ok=True)
         sync_folder(path.parent)
     except FileExistsError as error:
@@ -90,14 +88,14 @@ def create_key(path: Path) -> bytes:
 
 def read_key(path: Path) -> bytes:
     """
-    The seed in a key file.
+    Return the seed in a key file.
 
     Raises:
-        KeyFileRefused: Missing, a link, not ours, open to others, or not a key file.
-        StorageError: The disk refused.
+        KeyFileRefused: The file is missing, a link, not private to this user, or not a key file.
+        StorageError: Disk I/O failed.
     """
     try:
-        # Without O_NONBLOCK, a pipe in its place would make us wait for its writer.
+        # Without O_NONBLOCK, opening a FIFO at this path would block.
         handle = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError as error:
         raise _open_error(path, error) from error
@@ -114,7 +112,7 @@ def read_key(path: Path) -> bytes:
 
 
 def sync_folder(path: Path) -> None:
-    """Make names that were made or removed in a folder durable."""
+    """Make the creation and removal of a folder's entries durable."""
     handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         full_fsync(handle)
@@ -126,7 +124,7 @@ def _write_whole(path: Path, data: bytes) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     handle = os.open(path, flags, 0o600)
     try:
-        # The umask may have taken bits from the owner too.
+        # The umask may have removed the owner's permissions too.
         os.fchmod(handle, 0o600)
         written = os.write(handle, data)
         if written != len(data):
@@ -179,7 +177,7 @@ def _encode(seed: bytes) -> bytes:
 
 
 def _decode(path: Path, data: bytes) -> bytes:
-    # No message shows any byte of the file: it may be a key after all.
+    # Never include the file's bytes in a message: they may still be a key.
     hint = "restore the key file from a copy that never ran, or make a new home with `mesh init`"
     if not data.startswith(MAGIC):
         raise KeyFileRefused(f"{path} is not a key file", hint=hint)

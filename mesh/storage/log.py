@@ -1,4 +1,4 @@
-"""Reading the log of a home: old entries from bundles, the others from rows of their own."""
+"""Reads a home's log: old entries from bundles, recent ones from individual rows."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from mesh.storage.bundles import Bundle, pack_entries
 from mesh.storage.rules import bundle_checksum
 from mesh.storage.schema import damaged
 
-#: Entries that one read of `entries` fetches; at 256 KiB for the largest, 16 MiB at worst.
+#: Entries fetched per read by `entries`: 16 MiB at worst, at 256 KiB per entry.
 ENTRIES_PAGE: Final = 64
-#: Bundles that are kept open: whoever reads one entry of a Worknode reads the next ones, too.
+#: Decoded bundles kept in a cache, because reads tend to hit neighbouring entries.
 BUNDLES_OPEN_MAX: Final = 8
 _AT: Final = "SELECT n, id, header, sig, body, seq FROM log WHERE n <= ? ORDER BY n DESC LIMIT 1"
 _PAGE: Final = "SELECT n, id, header, sig, body, seq FROM log WHERE n > ? ORDER BY n LIMIT ?"
@@ -28,12 +28,12 @@ Rows = Callable[..., list[tuple[Any, ...]]]
 
 def read_entry(row: tuple[object, ...]) -> Entry:
     """
-    The entry in a row of the log, its hashes checked: SQLite has no checksums of its own.
+    Decode the entry in a log row and verify its hashes, since SQLite has no checksums.
 
     Cost: 6 µs for 440 bytes (`python -m tests.mesh.storage.bench_commit`).
 
     Raises:
-        ValueError: It is not the one that was written.
+        ValueError: The row is damaged.
     """
     n, key, header_bytes, signature, body, _ = row
     try:
@@ -50,19 +50,19 @@ def read_entry(row: tuple[object, ...]) -> Entry:
 
 
 def entry_row(n: int, entry: Entry) -> tuple[object, ...]:
-    """The row of the table that has one entry."""
+    """Return the table row for a single entry."""
     header = entry.header
     at = header.author, header.lane, header.seq
     return n, *at, entry.id, entry.header_bytes, entry.signature, entry.body
 
 
 def is_bundle(row: tuple[Any, ...]) -> bool:
-    """Whether a row has many entries; then it has no header."""
+    """Whether a row is a bundle of entries, which has no header."""
     return bool(row[2] == b"")
 
 
 def read_bundle(row: tuple[Any, ...]) -> Bundle:
-    """The entries in a row of many. Raises ValueError if they are not those that were written."""
+    """Decode a bundle row. Raises ValueError if it is damaged."""
     first, checksum, _, _, data, last = row
     what = f"entries {first} to {last}"
     if not isinstance(data, bytes) or bundle_checksum(first, data) != checksum:
@@ -71,7 +71,7 @@ def read_bundle(row: tuple[Any, ...]) -> Bundle:
 
 
 def bundle_row(first: int, entries: Sequence[Entry]) -> tuple[object, ...]:
-    """The row of the table that has all of *entries*. Raises ValueError if they cannot be."""
+    """Return the table row that bundles *entries*. Raises ValueError if they cannot be packed."""
     data = pack_entries(entries)
     last = first + len(entries) - 1
     return first, b"", 0, last, bundle_checksum(first, data), b"", b"", data
@@ -79,14 +79,14 @@ def bundle_row(first: int, entries: Sequence[Entry]) -> tuple[object, ...]:
 
 @define(eq=False)
 class Log:
-    """The log in one database; `rows` runs a query there."""
+    """The log in one database. `rows` runs a query against it."""
 
     path: Path
     rows: Rows
     _open: dict[int, Bundle] = field(factory=dict)
 
     def entries(self, after: int) -> Iterator[StoredEntry]:
-        """All entries above *after*; those that are committed meanwhile come too."""
+        """Yield all entries above *after*, including those committed during the iteration."""
         while True:
             row = self.row_at(after + 1)
             if row is not None and is_bundle(row) and row[5] > after:
@@ -100,22 +100,22 @@ class Log:
                 return
             for row in rows:
                 if is_bundle(row):
-                    break  # Packed in this very moment.
+                    break  # The row was bundled concurrently.
                 after = row[0]
                 yield StoredEntry(after, self._read(row))
 
     def entry(self, n: int) -> Entry | None:
-        """The entry under this number."""
+        """Return the entry with this local number."""
         found = self._find(n)
         return self._whole(found[1])[n - found[0]] if isinstance(found, tuple) else found
 
     def glance(self, n: int) -> Entry | None:
-        """The same for its kind and body alone; see `mesh.core.ports`."""
+        """Return only an entry's kind and body; see `mesh.core.ports`."""
         found = self._find(n)
         return found[1].glance(n - found[0]) if isinstance(found, tuple) else found
 
     def _find(self, n: int) -> tuple[int, Bundle] | Entry | None:
-        """The entry, or the first number of the bundle that has it, with the bundle."""
+        """Return the entry, or the bundle that contains it and the bundle's first number."""
         for first, bundle in self._open.items():
             if first <= n < first + len(bundle):
                 return first, bundle
@@ -128,7 +128,7 @@ class Log:
         return self._read(row) if row[0] == n else None
 
     def by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
-        """Those of *ids* that are held. Cost: of old ones O(log); only tests ask."""
+        """Return the stored entries among *ids*. Only for tests: bundled ones cost a full scan."""
         found = {
             key: StoredEntry(row[0], self._read(row))
             for key in ids
@@ -141,7 +141,7 @@ class Log:
         return [found[key] for key in ids if key in found]
 
     def row_at(self, n: int) -> tuple[Any, ...] | None:
-        """The last row that begins at *n* or before: the entry, or the bundle that it may be in."""
+        """Return the last row that starts at or before *n*: the entry, or its possible bundle."""
         rows = self.rows(_AT, n)
         return rows[0] if rows else None
 

@@ -1,7 +1,7 @@
 """
-The store that forgets when it is dropped: for tests and the simulator; no file, no SQLite.
+An in-memory store for tests and the simulator.
 
-It keeps the same promises as `SqliteStore`, and one test suite holds both of them to it.
+It has the same contract as `SqliteStore`, and one conformance suite tests both.
 """
 
 from __future__ import annotations
@@ -68,20 +68,20 @@ class MemoryStore:
     # ---- faults
 
     def fail_next_commit(self, error: StorageError | None = None) -> None:
-        """Let the next commit raise *error* (disk full, by default) and apply nothing."""
+        """Make the next commit raise *error* (disk full by default) and apply nothing."""
         self._failure = error or StorageError(
             "memory: cannot commit: database or disk is full", hint="free space, then try again"
         )
 
     def crash(self) -> None:
-        """The process died: what is committed stays; a failure that waited is forgotten."""
+        """Simulate a crash: keep committed data and cancel any scheduled failure."""
         self._failure = None
 
     def close(self) -> None:
-        """Nothing to close; here so that both stores end alike."""
+        """Do nothing; present for symmetry with `SqliteStore`."""
 
     def copy(self) -> MemoryStore:
-        """Another store with the same content; what cannot change is shared. Cost: O(entries)."""
+        """Return an independent copy that shares immutable values. Cost: O(entries)."""
         twin = MemoryStore()
         twin._entries = list(self._entries)
         twin._numbers = dict(self._numbers)
@@ -99,7 +99,7 @@ class MemoryStore:
 
     def commit(self, records: Sequence[Record]) -> None:
         """
-        Apply all of *records*, in their order, or nothing.
+        Apply *records* atomically, in order.
 
         Raises:
             StorageError: `fail_next_commit` was called.
@@ -113,7 +113,7 @@ class MemoryStore:
             self._apply(record)
 
     def _check(self, records: Sequence[Record]) -> None:
-        """Assert whatever could go wrong while records are applied, so that all are, or none."""
+        """Check every precondition first, so that applying the records cannot fail halfway."""
         last_n = self.last_n()
         last_cursor = self.last_cursor()
         ids: set[bytes] = set()
@@ -175,7 +175,7 @@ class MemoryStore:
         return len(self._entries)
 
     def entries(self, after: int = 0) -> Iterator[StoredEntry]:
-        """All entries above *after*; those that are committed meanwhile come too."""
+        """Yield all entries above *after*, including those committed during the iteration."""
         while after < len(self._entries):
             after += 1
             yield StoredEntry(after, self._entries[after - 1])
@@ -187,7 +187,7 @@ class MemoryStore:
         return self.entry(n)
 
     def lend(self) -> Iterator[bytes]:
-        """Nothing: who forgets has no home to give."""
+        """Yield nothing: the in-memory store does not support bootstrap."""
         return iter(())
 
     def lend_state(self) -> Iterator[bytes]:
@@ -227,7 +227,7 @@ class MemoryStore:
     def events(self, after: int, limit: int) -> list[Event]:
         if not self._events:
             return []
-        # Cursors ascend by one, so the place of an event follows from its cursor.
+        # Cursors are consecutive, so an event's index follows from its cursor.
         start = max(0, after + 1 - self._events[0].cursor)
         return list(islice(self._events, start, start + limit))
 

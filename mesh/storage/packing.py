@@ -1,8 +1,9 @@
 """
-Many events in one row, many numbers in one column: a row of SQLite costs more than what is in it.
+Packing of many events into one row and many numbers into one column.
 
-An entry of a hundred operations makes a hundred events and touches a hundred Worknodes. A row for
-each took half the time of taking it in; by columns and runs of equal items they take a twentieth.
+An SQLite row costs more than its contents. An entry with a hundred operations creates a hundred
+events and touches a hundred Worknodes. One row for each took half of the time to ingest it;
+run-length encoded columns take a twentieth.
 """
 
 from __future__ import annotations
@@ -17,16 +18,16 @@ from crdt.errors import CodecError
 from mesh.core.compression import expand, squeeze
 from mesh.core.events import Event
 
-#: Events in one row: what a page of a subscriber reads.
+#: Events per row: one page for a subscriber.
 EVENTS_PER_ROW: Final = 256
-#: A field's value nests 13 deep, and stands 4 deep in a row.
+#: A field value nests up to 13 levels, and starts 4 levels deep in a row.
 _DEPTH_MAX: Final = 24
 
 EventRow = tuple[int, int, bytes]
 
 
 def _runs(column: Iterable[Value]) -> Value:
-    # By identity: in Python True == 1, and an entry's events share its very objects.
+    # Compare by identity: True == 1 in Python, and an entry's events share the same objects.
     values, counts = [], []
     for _, run in groupby(column, key=id):
         found = list(run)
@@ -40,30 +41,30 @@ def _spread(runs: Any) -> Iterator[Value]:
 
 
 def pack_events(events: Sequence[Event]) -> list[EventRow]:
-    """Rows (first cursor, last cursor, the rest) of events with ascending cursors."""
+    """Pack events with ascending cursors into rows of (first cursor, last cursor, data)."""
     rows = []
     for at in range(0, len(events), EVENTS_PER_ROW):
         chunk = events[at : at + EVENTS_PER_ROW]
         cursors, hlcs, types, nodes, *others = zip(*chunk, strict=True)
         packed = (_runs(hlcs), _runs(types), nodes, *map(_runs, others))
         data = encode(packed, depth_max=_DEPTH_MAX)
-        # One event alone has nothing that repeats.
+        # A single event has no repetition to compress.
         rows.append((cursors[0], cursors[-1], squeeze(data) if len(chunk) > 1 else data))
     return rows
 
 
 def pack_gap(last: int) -> EventRow:
-    """A row without events: numbers go on after *last*, which none has that came before."""
+    """Return a row without events, so that cursors continue after *last*."""
     empty = _runs(())
     return last, last, encode((empty, empty, (), empty, empty, empty), depth_max=_DEPTH_MAX)
 
 
 def unpack_events(first: int, data: bytes) -> list[Event]:
     """
-    The events of one row.
+    Unpack the events of one row.
 
     Raises:
-        CodecError: The bytes are not those of a row.
+        CodecError: The data is not a valid row.
     """
     plain = expand(data)
     packed: Any = decode(plain, size_max=len(plain), depth_max=_DEPTH_MAX)
@@ -76,13 +77,13 @@ def unpack_events(first: int, data: bytes) -> list[Event]:
 
 
 def pack_numbers(numbers: Sequence[int]) -> bytes:
-    """What follows the first of ascending *numbers*, as distances from it, four bytes each."""
+    """Encode ascending *numbers* after the first as four-byte offsets from it."""
     first = numbers[0]
     return struct.pack(f">{len(numbers) - 1}I", *(number - first for number in numbers[1:]))
 
 
 def unpack_numbers(first: int, data: bytes) -> list[int]:
-    """The ascending numbers of one row. Raises ValueError if they are damaged."""
+    """Decode the ascending numbers of one row. Raises ValueError if they are damaged."""
     if len(data) % 4:
         raise ValueError(f"{len(data)} bytes are not a valid list of numbers")
     return [first, *(first + step for step in struct.unpack(f">{len(data) // 4}I", data))]

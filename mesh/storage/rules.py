@@ -1,4 +1,4 @@
-"""What both stores must do alike: trim the event list, tell a whole snapshot from a damaged one."""
+"""Rules shared by both stores: event trimming and checksums."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from typing import Final
 
 from mesh.core import limits
 
-#: Events are trimmed when they are over their bound by this part of it, so not at each commit.
+#: Events are trimmed only when they exceed their limit by this fraction, not on every commit.
 TRIM_SLACK_DIVISOR: Final = 10
 CHECKSUM_BYTES: Final = 32
-#: Of a snapshot, which may have fifty megabytes: a sixth of the time.
+#: Size of a snapshot's CRC, which takes a sixth of the time of BLAKE2b on up to fifty megabytes.
 _QUICK_BYTES: Final = 4
 
 _SNAPSHOT_DOMAIN: Final = b"worknode-mesh/v1/snapshot\0"
 
 
 def events_kept_from(first: int, last: int) -> int | None:
-    """The least cursor to keep of those held, *first* .. *last*; None while none has to go."""
+    """Return the lowest cursor to keep among *first*..*last*, or None if no trim is due."""
     most = limits.EVENTS_KEPT_MAX
     if last - first + 1 <= most + most // TRIM_SLACK_DIVISOR:
         return None
@@ -26,19 +26,19 @@ def events_kept_from(first: int, last: int) -> int | None:
 
 
 def snapshot_checksum(n: int, data: bytes) -> bytes:
-    """CRC-32 over the number up to which the snapshot covers the log, and its bytes."""
+    """Return the CRC-32 of a snapshot's log position and data."""
     return zlib.crc32(data, zlib.crc32(n.to_bytes(8, "big"))).to_bytes(_QUICK_BYTES, "big")
 
 
 def is_undamaged(n: int, data: bytes, found: object) -> bool:
-    """Whether a snapshot is the one that was written with the checksum *found*."""
+    """Whether a snapshot matches the checksum *found*."""
     is_quick = isinstance(found, bytes) and len(found) == _QUICK_BYTES
-    # Earlier versions have written the other one.
+    # Earlier versions used the BLAKE2b checksum.
     return found == (snapshot_checksum if is_quick else bundle_checksum)(n, data)
 
 
 def bundle_checksum(n: int, data: bytes) -> bytes:
-    """BLAKE2b over the number of an entry, and the bytes of what begins with it."""
+    """Return the BLAKE2b checksum of an entry number and the data stored under it."""
     hashed = hashlib.blake2b(_SNAPSHOT_DOMAIN, digest_size=CHECKSUM_BYTES)
     hashed.update(n.to_bytes(8, "big"))
     hashed.update(data)

@@ -1,8 +1,8 @@
 """
-Reading what can be read of a damaged database, row by row. It works on a copy, which it changes.
+Row-by-row salvage of a damaged database.
 
-Whatever comes out is only a candidate: entries are believed by hash and signature. Where SQLite
-cannot find its way to a row any more, the row counts as unreadable.
+It works on a copy, which it modifies. The results are only candidates: entries must still pass
+their hash and signature checks. A row that SQLite cannot reach is counted as unreadable.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from mesh.storage.schema import is_refusal
 from mesh.storage.wal import heal, wal_of
 
 _PAGE: Final = 4096
-#: No entry takes less than its signature; so a file of a given size can hold no more of them.
+#: An entry is at least as large as its signature, which bounds the number of entries in a file.
 _ENTRY_BYTES_MIN: Final = 64
 _CHAIN_BYTES_MAX: Final = 64 * 1024
 META_KEYS: Final = (
@@ -53,20 +53,20 @@ META_KEYS: Final = (
 
 @define
 class Salvage:
-    """What was readable."""
+    """The readable contents of a database."""
 
     entries: list[Entry] = field(factory=list)
     meta: dict[str, bytes] = field(factory=dict)
     pending: list[tuple[int, bytes]] = field(factory=list)
     peers: list[tuple[NodeKey, bytes]] = field(factory=list)
     proofs: list[tuple[NodeKey, int, bytes]] = field(factory=list)
-    #: What subscribers may resume from, as rows.
+    #: Event rows from which subscribers can resume.
     events: list[tuple[int, int, bytes]] = field(factory=list)
     unreadable: int = 0
 
     @staticmethod
     def is_signed(entry: Entry, mesh_id: bytes) -> bool:
-        """Whether an entry is one of this mesh, and its author's."""
+        """Whether an entry belongs to this mesh and is signed by its author."""
         try:
             verify_entry(entry, mesh_id)
         except CapabilityError:
@@ -74,13 +74,13 @@ class Salvage:
         return True
 
     def signed(self, mesh_id: bytes) -> list[Entry]:
-        """The entries that can be believed; the others count as unreadable."""
+        """Return the authentic entries, and count the others as unreadable."""
         good = [entry for entry in self.entries if self.is_signed(entry, mesh_id)]
         self.unreadable += len(self.entries) - len(good)
         return good
 
     def mesh_id(self) -> bytes | None:
-        """Of the genesis that is held: its hash proves itself, a row of names does not."""
+        """Return the mesh id from the genesis, which unlike metadata is self-verifying."""
         named = self.meta.get("mesh_id")
         ids = [e.id for e in self.entries if e.header.kind == KIND_GENESIS]
         return named if named in ids else next(iter(ids), None)
@@ -88,11 +88,11 @@ class Salvage:
 
 def lay_events(path: Path, found: Salvage, *, wall_ms: int) -> None:
     """
-    Put the events into the new database at *path*, under the cursors that they have.
+    Copy the events into the new database at *path*, keeping their cursors.
 
-    Nobody knows how many more there were, and their cursors must not be given out again: whoever
-    has seen them would miss others. So numbers go on from the time of the repair, further than any
-    home gets by counting, and whoever resumes from before is told that something is missing.
+    An unknown number of later events may be lost. Reusing their cursors would make subscribers miss
+    events, so numbering continues from the time of the repair, far beyond any real count. A
+    subscriber that resumes from an earlier cursor is told about the gap.
     """
     last = max((row[1] for row in found.events), default=0)
     rows = [*found.events, pack_gap(max(wall_ms, last + 1))]
@@ -101,7 +101,7 @@ def lay_events(path: Path, found: Salvage, *, wall_ms: int) -> None:
 
 
 def salvage(path: Path) -> Salvage:
-    """Read the copy at *path*. Raises OSError and sqlite3.Error only for the disk under it."""
+    """Read the copy at *path*. Raises OSError or sqlite3.Error only if its disk fails."""
     if wal_of(path).exists():
         heal(path)
     found = Salvage()
@@ -115,7 +115,7 @@ def salvage(path: Path) -> Salvage:
 
 def _open(path: Path) -> sqlite3.Connection:
     connection = sqlite3.connect(path, isolation_level=None)
-    # A value that is no text any more must not end the reading.
+    # Invalid UTF-8 must not abort the salvage.
     connection.text_factory = bytes
     return connection
 
@@ -125,7 +125,7 @@ def _has_tables(path: Path) -> bool:
         try:
             connection.execute("SELECT n, header FROM log LIMIT 0")
         except UnicodeDecodeError:
-            # The message of an error that quotes the damage.
+            # SQLite's error message quoted the damaged bytes.
             return False
         except sqlite3.Error as error:
             _refuse_unread(error)
@@ -134,7 +134,7 @@ def _has_tables(path: Path) -> bool:
 
 
 def _lend_first_page(path: Path) -> None:
-    """Every database of one version has the same first page, but for its length."""
+    """Replace the first page, which is the same for every database except for the length."""
     from mesh.storage.sqlite import SqliteStore  # noqa: PLC0415 - it imports the schema in turn
 
     if not path.exists() or path.stat().st_size < _PAGE:
@@ -162,7 +162,7 @@ def _read(connection: sqlite3.Connection, path: Path, found: Salvage) -> None:
         found.peers.append(row)
     for row in _rows(connection, found, "SELECT author, lane, data FROM proof"):
         found.proofs.append(row)
-    # Backwards: what cannot be read ends the list at its old end, not at its new one.
+    # Read backwards, so that damage loses the oldest events rather than the newest.
     for row in _rows(connection, found, "SELECT first, last, data FROM events ORDER BY first DESC"):
         found.events.append(row)
 
@@ -173,7 +173,7 @@ def _read_log(connection: sqlite3.Connection, path: Path, found: Salvage) -> Non
     query = "SELECT header, sig, body, seq FROM log WHERE n = ?"
     last = 0
     failed: list[int] = []
-    # One by one: a page that cannot be read must not hide those after it.
+    # Read rows individually, so that an unreadable page does not hide later ones.
     for n in range(1, size // _ENTRY_BYTES_MIN + 2):
         try:
             row = connection.execute(query, (n,)).fetchone()
@@ -189,12 +189,12 @@ def _read_log(connection: sqlite3.Connection, path: Path, found: Salvage) -> Non
         fresh = [entry for entry in entries if entry.id not in seen]
         seen.update(entry.id for entry in fresh)
         found.entries += fresh
-    # Behind the last number that was found nothing says that there was ever a row.
+    # A failure after the last row found does not prove that a row ever existed there.
     found.unreadable += sum(1 for n in failed if n < last) or bool(failed)
 
 
 def _read_chain(found: Salvage) -> None:
-    """The ticket's chain is kept apart from the log, and begins with the genesis."""
+    """Read the ticket's chain, which is stored outside the log and starts with the genesis."""
     try:
         chain = decode(found.meta.get("join_chain", b""), size_max=_CHAIN_BYTES_MAX)
         items = chain if isinstance(chain, tuple) else ()
@@ -206,7 +206,7 @@ def _read_chain(found: Salvage) -> None:
 
 
 def _entries(n: int, row: tuple[Any, ...]) -> tuple[list[Entry], int]:
-    """What is whole of a row, one entry or a bundle of old ones, and how many are not."""
+    """Return the intact entries of a row or bundle, and the number of damaged ones."""
     header, _, data, last = row
     if header != b"" or not isinstance(last, int) or not n <= last < n + BUNDLE_ENTRIES:
         entry = _entry(row[:3])
@@ -242,10 +242,10 @@ def _rows(
 
 def _refuse_unread(error: sqlite3.Error) -> None:
     """
-    Raise *error* unless it speaks of what stands in the file.
+    Raise *error* unless it reports damage in the file.
 
-    SQLite writes to read (the index of a write-ahead log), so a disk without space refuses reads,
-    too: what it refuses is whole, and a home without it would have lost it.
+    SQLite writes the WAL index even to read, so reads also fail on a full disk. Treating that as
+    damage would discard intact data.
     """
     if is_refusal(error):
         raise error

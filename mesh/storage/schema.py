@@ -1,26 +1,25 @@
 """
-The tables of one home's database, how they came to be, and how a connection to them is set up.
+The database schema, its migrations, and connection setup.
 
-    log       n (this node's own number), author, lane, seq, id, header, sig, body; append-only.
-              Old entries are bundles: one row has the first one's n, the last one's as seq, and no
-              header (see `mesh.storage.bundles`)
-    worknode  k, id: a small number for each 16-byte Worknode id
-    touch     k, n, more: which entries a Worknode's fold depends on: n, and those of the same
-              commit after it
-    pending   slot, data: LOCAL writes that wait to be sealed
-    events    first, last, data: what subscribers may resume from, many in a row
+    log       n (local number), author, lane, seq, id, header, sig, body; append-only.
+              Old entries are bundled: such a row has the first entry's n, the last entry's n
+              as its seq, and no header (see `mesh.storage.bundles`)
+    worknode  k, id: a small integer for each 16-byte Worknode id
+    touch     k, n, more: the entries on which a Worknode's state depends: n, and later ones
+              from the same commit
+    pending   slot, data: LOCAL writes that are not sealed yet
+    events    first, last, data: events from which subscribers can resume, many per row
     meta      key, value
     peer      node, data
     proof     author, lane, data: fork proofs
     snapshot  one row: n, checksum, data
-    page      number, data: the entry table of the snapshot (see `mesh.replica.state.paged_index`)
-    fence     one row, rewritten after a commit that failed (see `mesh.storage.sqlite`)
+    page      number, data: the snapshot's entry table (see `mesh.replica.state.paged_index`)
+    fence     one row, rewritten after a failed commit (see `mesh.storage.sqlite`)
 
-The log is keyed by an ascending integer, so a commit appends; with random ids as keys it would
-rewrite a page per row. For the same reason `touch` holds small numbers instead of 16-byte ids, in
-the order in which Worknodes were first seen: what is worked on together lies together. There is
-no index by (author, lane, seq): nothing here reads by position, since the ledger keeps positions
-itself, and it would add 70 bytes to an entry; a migration can bring it.
+The log is keyed by an ascending integer, so a commit appends; random keys would rewrite a page per
+row. For the same reason `touch` uses small integers, assigned in the order in which Worknodes are
+first seen, which keeps related Worknodes close together. There is no index on (author, lane, seq):
+the ledger tracks positions itself, and the index would add 70 bytes per entry.
 """
 
 from __future__ import annotations
@@ -39,21 +38,22 @@ from mesh.storage.errors import DatabaseRefused
 from mesh.storage.packing import EVENTS_PER_ROW, pack_events
 from mesh.storage.wal import lost_commits
 
-#: The way out of a damaged file.
+#: The remedy for a damaged file.
 DAMAGED_HINT: Final = "the file is damaged; stop the node and run `mesh doctor --repair`"
 
 Migration = Callable[[sqlite3.Connection], None]
 
-#: "wnm1" in the file's header: tells this database from any other program's.
+#: "wnm1" in the file header, which identifies this program's databases.
 APPLICATION_ID: Final = 0x776E6D31
-#: Pages that one connection keeps in memory, in KiB (SQLite takes negative numbers as KiB).
+#: Page cache of one connection, in KiB (SQLite reads negative numbers as KiB).
 CACHE_KIB: Final = 8 * 1024
-#: The write-ahead log is cut back to this after a checkpoint, in bytes.
+#: The write-ahead log is truncated to this size after a checkpoint, in bytes.
 WAL_BYTES_KEPT_MAX: Final = 16 * 1024 * 1024
-#: How long a statement waits for another process, in s. Only `mesh doctor` and backups are one.
+#: How long a statement waits for another process (`mesh doctor` or a backup), in seconds.
 BUSY_TIMEOUT_S: Final = 5.0
 
-#: What the disk, the machine or another process says, not the file; but for a bad sector.
+#: Errors caused by the disk, the machine or another process rather than by the file's contents (bad
+#: sectors aside).
 _REFUSALS: Final = frozenset(
     {
         sqlite3.SQLITE_FULL,
@@ -66,12 +66,12 @@ _REFUSALS: Final = frozenset(
         sqlite3.SQLITE_LOCKED,
     }
 )
-#: Python has no name for it where it was built with SQLite before 3.34.
+#: Python has no constant for this if it was built with SQLite before 3.34.
 _IOERR_CORRUPTFS: Final = 8458
 _BAD_SECTORS: Final = frozenset(
     {sqlite3.SQLITE_IOERR_READ, sqlite3.SQLITE_IOERR_SHORT_READ, _IOERR_CORRUPTFS}
 )
-#: What a file system says that takes a write-ahead log, and then cannot share memory for it.
+#: Errors from a file system that accepts WAL mode but cannot provide shared memory.
 _UNSHARED: Final = frozenset({sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMMAP})
 
 _TABLES: Final = (
@@ -142,19 +142,19 @@ def _pack_rows(connection: sqlite3.Connection) -> None:
 
 
 def _allow_bundles(_: sqlite3.Connection) -> None:
-    """No table is another; but an earlier version would take a bundle for a damaged entry."""
+    """Change no table, but lock out earlier versions, which would take bundles for damage."""
 
 
 def _add_pages(connection: sqlite3.Connection) -> None:
     connection.execute("CREATE TABLE page (number INTEGER PRIMARY KEY, data BLOB NOT NULL)")
 
 
-#: The step at index i leads from version i to version i + 1. Steps are never edited, only added.
+#: Migration i upgrades version i to i + 1. Only add migrations; never edit them.
 MIGRATIONS: Final[tuple[Migration, ...]] = (_create_tables, _pack_rows, _allow_bundles, _add_pages)
 
 
 def is_refusal(error: sqlite3.Error | OSError) -> bool:
-    """Whether *error* says nothing of what stands in the file."""
+    """Whether *error* comes from the environment rather than the file's contents."""
     if isinstance(error, OSError):
         return error.errno != errno.EIO
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR)
@@ -162,14 +162,14 @@ def is_refusal(error: sqlite3.Error | OSError) -> bool:
 
 
 def is_unusable(error: MeshError) -> bool:
-    """Whether *error* says that a database cannot be used now, and nothing of what is in it."""
+    """Whether *error* means that the database cannot be used now, but may be intact."""
     cause = error.__cause__
     is_refused = isinstance(cause, sqlite3.Error | OSError) and is_refusal(cause)
     return is_refused or isinstance(error, DatabaseRefused)
 
 
 def storage_error(path: Path, doing: str, error: sqlite3.Error | OSError) -> StorageError:
-    """The error to raise for a failure of SQLite or of the system: file, cause, remedy."""
+    """Convert an SQLite or system error into one that names the file, cause and remedy."""
     code = getattr(error, "sqlite_errorcode", 0)
     if code in _UNSHARED:
         return _no_shared_memory(path)
@@ -188,12 +188,12 @@ def storage_error(path: Path, doing: str, error: sqlite3.Error | OSError) -> Sto
 
 
 def damaged(path: Path, what: str) -> StorageError:
-    """The error to raise for bytes that SQLite took for good and that are not."""
+    """Return the error for damage that SQLite did not detect."""
     return StorageError(f"{path}: {what}", hint=DAMAGED_HINT)
 
 
 def repair_mark(path: Path) -> Path:
-    """The file that stands beside the database while a repair puts another in its place."""
+    """Return the marker file that exists while a repair is replacing the database."""
     return path.with_name(path.name + ".repairing")
 
 
@@ -203,7 +203,7 @@ def _refuse_damaged_log(path: Path) -> None:
     except OSError as error:
         raise storage_error(path, "read the write-ahead log", error) from error
     if lost:
-        # Before SQLite opens it, which would throw away what stands behind the damage.
+        # Check before SQLite opens the file and discards everything after the damage.
         raise damaged(path, f"the write-ahead log is damaged before {lost} committed transactions")
 
 
@@ -219,7 +219,7 @@ def _pragma(connection: sqlite3.Connection, name: str) -> object:
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    # Which thread may use a connection is `SqliteStore`'s affair: worker threads come and go.
+    # `SqliteStore` serializes access itself, because worker threads come and go.
     connection = sqlite3.connect(
         path, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False
     )
@@ -227,7 +227,7 @@ def _connect(path: Path) -> sqlite3.Connection:
         connection.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
         connection.execute("PRAGMA trusted_schema = OFF")
     except UnicodeDecodeError as error:
-        # SQLite quotes the names that it cannot make sense of, and Python cannot read them.
+        # SQLite's error quoted damaged names, which Python cannot decode.
         connection.close()
         raise damaged(path, "malformed database schema") from error
     return connection
@@ -235,15 +235,15 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 def open_writer(path: Path, migrations: Sequence[Migration] = MIGRATIONS) -> sqlite3.Connection:
     """
-    The one connection that writes and checkpoints, on a database of the current version.
+    Open the only connection that writes and checkpoints, and migrate the database.
 
     Raises:
-        StorageError: The file cannot be opened, is damaged, of another program, or newer.
+        StorageError: The file cannot be opened, or is damaged, foreign or from a newer version.
     """
     _refuse_half_repaired(path)
     _refuse_damaged_log(path)
     try:
-        # SQLite would create it with the umask's mode; its companions copy the mode of this file.
+        # SQLite would create it with the umask's mode. The WAL and shm files copy this file's mode.
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
         connection = _connect(path)
     except (OSError, sqlite3.Error) as error:
@@ -252,13 +252,13 @@ def open_writer(path: Path, migrations: Sequence[Migration] = MIGRATIONS) -> sql
         _refuse_strangers(connection, path, len(migrations))
         if _pragma(connection, "journal_mode = WAL") != "wal":
             raise _no_shared_memory(path)  # noqa: TRY301 - the handler below closes
-        # FULL syncs the write-ahead log before COMMIT returns. On macOS a plain fsync stays in
-        # the drive's cache; the two other pragmas do nothing elsewhere.
+        # FULL syncs the write-ahead log before COMMIT returns. The other two pragmas apply only to
+        # macOS, where a plain fsync stops at the drive's cache.
         for pragma in ("synchronous = FULL", "fullfsync = ON", "checkpoint_fullfsync = ON"):
             connection.execute(f"PRAGMA {pragma}")
         connection.execute(f"PRAGMA journal_size_limit = {WAL_BYTES_KEPT_MAX}")
-        # Some builds fill each freed page with zeros, which doubles what a snapshot costs.
-        # What is deleted within a page that stays in use is still wiped.
+        # Some builds zero every freed page, which doubles the cost of a snapshot. Data deleted from
+        # a page that stays in use is still wiped.
         connection.execute("PRAGMA secure_delete = FAST")
         _upgrade(connection, migrations)
     except sqlite3.Error as error:
@@ -272,10 +272,12 @@ def open_writer(path: Path, migrations: Sequence[Migration] = MIGRATIONS) -> sql
 
 def open_reader(path: Path) -> sqlite3.Connection:
     """
-    A connection that sees what is committed and never writes, not even by a checkpoint.
+    Open a read-only connection that never checkpoints.
 
-    One checkpointer only: SQLite before 3.51.3 can lose pages when two connections checkpoint or
-    write at the same instant. Source: https://sqlite.org/wal.html, "The WAL-Reset Bug".
+    There must be only one checkpointer: SQLite before 3.51.3 can lose pages when two connections
+    checkpoint or write at the same instant.
+
+    Source: https://sqlite.org/wal.html, "The WAL-Reset Bug".
     """
     try:
         connection = _connect(path)
@@ -294,7 +296,7 @@ def _no_shared_memory(path: Path) -> DatabaseRefused:
 
 
 def _refuse_strangers(connection: sqlite3.Connection, path: Path, newest: int) -> None:
-    """Look before anything is changed: an empty file, or one of ours, and not from the future."""
+    """Check, before any change, that the file is empty or ours and not from a newer version."""
     version = _pragma(connection, "user_version")
     application = _pragma(connection, "application_id")
     is_empty = _pragma(connection, "schema_version") == 0
@@ -315,7 +317,7 @@ def _upgrade(connection: sqlite3.Connection, migrations: Sequence[Migration]) ->
     version = _pragma(connection, "user_version")
     assert isinstance(version, int)
     for number in range(version, len(migrations)):
-        # The step and the number that says it was taken stand in one transaction.
+        # A migration and its version number are committed together.
         connection.execute("BEGIN IMMEDIATE")
         try:
             migrations[number](connection)

@@ -1,4 +1,4 @@
-"""What takes the room in a database."""
+"""Disk usage of the database, by table."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from mesh.storage.schema import open_reader, storage_error
 
 def sizes(path: Path) -> dict[str, int] | None:
     """
-    The bytes of each table with its indexes; None if this SQLite does not tell.
+    Return the size of each table with its indexes, or None if SQLite cannot report it.
 
-    From any thread. Cost: reads the whole file, a second for each GB or so.
+    Thread-safe. Cost: reads the whole file, about a second per GB.
 
     Raises:
-        StorageError: It cannot be read.
+        StorageError: The database cannot be read.
     """
     try:
         with closing(open_reader(path)) as reader:

@@ -1,14 +1,14 @@
 """
-The durable store: one SQLite file in WAL mode, one connection that writes, one that reads.
+The durable store: one SQLite file in WAL mode, with one writer and one reader connection.
 
-`commit` is one transaction with `synchronous=FULL`: when it returns, the records survive kill -9
-and loss of power. It is called from worker threads, one at a time. All reads come from one thread
-and see only what is committed; none of them keeps a read transaction open between two calls, so
-that checkpoints can always go through.
+`commit` is one transaction with `synchronous=FULL`: once it returns, the records survive kill -9
+and power loss. It is called from worker threads, one at a time. All reads come from one thread and
+see only committed data. No read transaction stays open between calls, so checkpoints are never
+blocked.
 
-A failed commit leaves nothing behind. One case needs help: when the fsync inside COMMIT fails,
-SQLite rolls back, but the frames already stand in the write-ahead log, valid, and a crash would
-bring them back to life. So a row of no meaning (the *fence*) is committed over them at once.
+A failed commit leaves no trace. If the fsync inside COMMIT fails, SQLite rolls back, but valid
+frames remain in the write-ahead log and a crash would resurrect them. A dummy row (the *fence*) is
+therefore committed over them immediately.
 """
 
 from __future__ import annotations
@@ -40,28 +40,28 @@ from mesh.storage.rules import is_undamaged
 from mesh.storage.schema import damaged, is_unusable, open_reader, open_writer, storage_error
 from mesh.storage.transaction import LAST_CURSOR, LAST_N, Transaction
 
-#: Problems that `check` reports of one kind. Keeps the report readable.
+#: Problems of one kind that `check` reports, to keep the report readable.
 PROBLEMS_MAX: Final = 20
 
 
 class SqliteStore:
-    """The committed log and its companions in one file; implements `mesh.core.ports.LogReader`."""
+    """The committed log and related tables in one file. Implements `mesh.core.ports.LogReader`."""
 
     __slots__ = ("_keys", "_lock", "_log", "_path", "_reader", "_writer", "commits")
 
     def __init__(self, path: Path) -> None:
         """
-        Open *path*, create it, or bring it up to the current version. Cost: not that of the size.
+        Open, create or migrate the database at *path*. The cost is independent of its size.
 
         Raises:
-            StorageError: It cannot be opened, is damaged, of another program, or newer.
+            StorageError: It cannot be opened, or is damaged, foreign or from a newer version.
         """
         self._path = path
-        # Makes commits come one at a time, and `close` wait for the last of them.
+        # Serializes commits, and makes `close` wait for the last one.
         self._lock = Lock()
         self.commits = Timing()
         self._log = Log(path, self._rows)
-        # Small numbers of Worknodes, as committed; forgotten when a transaction is rolled back.
+        # The committed integer keys of Worknodes; cleared after a rollback.
         self._keys: dict[bytes, int] = {}
         self._writer = open_writer(path)
         try:
@@ -86,12 +86,12 @@ class SqliteStore:
         return self._path
 
     def close(self) -> None:
-        """Fold the write-ahead log into the file and close. Waits for a running commit."""
+        """Checkpoint the write-ahead log and close. Waits for a running commit."""
         with self._lock:
-            # The reader first: whoever closes last checkpoints, and that is the writer's to do.
+            # Close the reader first: the last connection checkpoints, and that must be the writer.
             self._reader.close()
-            # It fails if closed already or if the disk refuses; then what is committed stays in
-            # the write-ahead log.
+            # This fails if already closed or on a disk error. Committed data then stays in the
+            # write-ahead log.
             with suppress(sqlite3.Error):
                 self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)")
             self._writer.close()
@@ -100,10 +100,10 @@ class SqliteStore:
 
     def commit(self, records: Sequence[Record]) -> None:
         """
-        Write all of *records*, in their order, or nothing. Durable when it returns.
+        Write *records* atomically and durably, in order.
 
         Raises:
-            StorageError: The disk refused. Nothing is applied, and the store stays usable.
+            StorageError: Disk I/O failed. Nothing is applied, and the store stays usable.
         """
         with self._lock:
             committing, began_s = False, perf_counter()
@@ -117,7 +117,7 @@ class SqliteStore:
                 self._roll_back(fenced=False)
                 raise AssertionError(f"a record breaks the order of the store: {error}") from error
             except sqlite3.ProgrammingError:
-                # The store is closed: our own mistake too, not the disk's.
+                # The store is closed, which is a bug rather than a disk error.
                 raise
             except sqlite3.Error as error:
                 self.commits.add(perf_counter() - began_s, failed=True)
@@ -133,11 +133,11 @@ class SqliteStore:
 
     def begin_anew(self, write: Callable[[sqlite3.Connection], None]) -> None:
         """
-        Have *write* put another log in the place of this one: all of it, or nothing.
+        Atomically replace the log with the one that *write* stores.
 
         Raises:
-            StorageError: The disk refused.
-            ValueError: *write* did not like what it was given.
+            StorageError: Disk I/O failed.
+            ValueError: *write* rejected its input.
         """
         with self._lock:
             try:
@@ -156,12 +156,12 @@ class SqliteStore:
     @contextmanager
     def in_bulk(self) -> Iterator[None]:
         """
-        Within, nothing is read, and what is new is written once, past the write-ahead log.
+        Bypass the write-ahead log, so that bulk data is written once. No reads are allowed.
 
-        As safe: by SQLite's rollback journal, after which whoever opens the file goes on as ever.
+        This is equally safe: it uses SQLite's rollback journal, which the next open recovers from.
 
         Raises:
-            StorageError: The disk refused, or another process has the file open.
+            StorageError: Disk I/O failed, or another process has the file open.
         """
         self._reader.close()
         try:
@@ -176,7 +176,7 @@ class SqliteStore:
             self._reader = open_reader(self._path)
 
     def _roll_back(self, *, fenced: bool) -> bool:
-        """Undo the open transaction; whether the failed one cannot come back after a crash."""
+        """Roll back. Return whether the failed transaction cannot reappear after a crash."""
         self._keys.clear()
         try:
             if self._writer.in_transaction:
@@ -186,7 +186,7 @@ class SqliteStore:
                     "INSERT OR REPLACE INTO fence SELECT 1, coalesce(max(count), 0) + 1 FROM fence"
                 )
         except sqlite3.Error:
-            # What still is open ends here, or with the connection; a BEGIN would say so.
+            # Anything still open ends here or with the connection; a later BEGIN would report it.
             with suppress(sqlite3.Error):
                 self._writer.rollback()
             return not fenced
@@ -194,13 +194,13 @@ class SqliteStore:
 
     def backup_to(self, path: Path) -> None:
         """
-        Write a consistent copy of what is committed to the new file *path*, private to its owner.
+        Write a consistent, owner-only copy of the committed data to the new file *path*.
 
-        From any thread. Cost: reads and writes the whole file.
+        Thread-safe. Cost: reads and writes the whole file.
 
         Raises:
             Conflict: *path* exists.
-            StorageError: One of the two files cannot be read or written; no copy is left behind.
+            StorageError: Reading or writing failed. No partial copy is left behind.
         """
         copy_database(self._path, path)
 
@@ -217,7 +217,7 @@ class SqliteStore:
     def _typed(
         self, types: tuple[type, ...], statement: str, *values: object
     ) -> list[tuple[Any, ...]]:
-        """Rows whose columns are of *types*: in SQLite any column may hold anything, once hurt."""
+        """Return rows checked against *types*: a damaged SQLite column can hold any type."""
         rows = self._rows(statement, *values)
         for row in rows:
             if tuple(map(type, row)) != types:
@@ -233,7 +233,7 @@ class SqliteStore:
         return self._number(LAST_N)
 
     def entries(self, after: int = 0) -> Iterator[StoredEntry]:
-        """All entries above *after*; those that are committed meanwhile come too."""
+        """Yield all entries above *after*, including those committed during the iteration."""
         return self._log.entries(after)
 
     def entry(self, n: int) -> Entry | None:
@@ -243,16 +243,16 @@ class SqliteStore:
         return self._log.glance(n)
 
     def lend(self) -> Iterator[bytes]:
-        """All that is committed, in pieces for a new member (`mesh.storage.bootstrap`)."""
-        # Which is the last entry is asked when the first piece is.
+        """Yield all committed data as chunks for a new member (`mesh.storage.bootstrap`)."""
+        # The last entry is determined when the first chunk is requested.
         yield from lend(self._log, self._saved(), self.last_n())
 
     def lend_state(self) -> Iterator[bytes]:
-        """The snapshot first, for a new member that is to work at once."""
+        """Yield only the snapshot and recent entries, so that a new member can start at once."""
         yield from lend_state(self._log, self._saved(), self.last_n())
 
     def lend_log(self, after: int, until: int) -> Iterator[bytes]:
-        """What `lend_state` has left out."""
+        """Yield the part of the log that `lend_state` omits."""
         yield from lend_log(self._log, after, until)
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
@@ -286,7 +286,7 @@ class SqliteStore:
         return self._typed((bytes, bytes), "SELECT node, data FROM peer ORDER BY node")
 
     def snapshot(self) -> tuple[int, bytes] | None:
-        """The last own snapshot; None also if its bytes are not those that were written."""
+        """Return the latest snapshot, or None if there is none or it is damaged."""
         kept = self._saved()
         try:
             return kept and (kept[0], expand(kept[1]))
@@ -294,11 +294,11 @@ class SqliteStore:
             return None
 
     def _saved(self) -> tuple[int, bytes] | None:
-        """The same as it stands on disk."""
+        """Return the snapshot in its stored form."""
         if self._rows("SELECT one, typeof(data) FROM snapshot") != [(1, "blob")]:
             return None
         try:
-            # A query would copy it twice. While it is open, all reads see the same commit.
+            # A query would copy it twice. While the blob is open, all reads see the same commit.
             with self._reader.blobopen("snapshot", "data", 1, readonly=True) as blob:
                 (n, checksum), *_ = self._rows("SELECT n, checksum FROM snapshot")
                 data = blob.read()
@@ -315,7 +315,7 @@ class SqliteStore:
     def events(self, after: int, limit: int) -> list[Event]:
         found: list[Event] = []
         while len(found) < limit:
-            # The row that holds the next cursor, or the first after it.
+            # Start at the row that contains the next cursor, or the first after it.
             rows = self._typed(
                 (int, int, bytes),
                 "SELECT first, last, data FROM events WHERE first > coalesce("
@@ -336,20 +336,20 @@ class SqliteStore:
 
     def check(self) -> list[str]:
         """
-        What is wrong with the file, in words; empty if nothing is. For `mesh doctor`.
+        Describe any problems in the file, for `mesh doctor`.
 
         Cost: reads the whole file and hashes every entry, about 10 s per million entries.
 
         Raises:
-            StorageError: It cannot be looked at now.
+            StorageError: The file cannot be checked now.
         """
         try:
             rows = self._rows(f"PRAGMA integrity_check({PROBLEMS_MAX})")
             problems = [str(row[0]) for row in rows if row[0] != "ok"]
-            # Reading checks the hashes.
+            # Reading verifies the hashes.
             for _ in self.entries():
                 pass
-            # A bundle has the number of its last entry where others have their place in a lane.
+            # A bundle stores the number of its last entry in the seq column.
             held = "SELECT coalesce(sum(iif(length(header), 1, seq - n + 1)), 0) FROM log"
             is_behind = self.meta(META_BEHIND) is not None
             if not is_behind and self.last_n() != self._number(held):
@@ -362,7 +362,7 @@ class SqliteStore:
 
 
 def copy_database(source_path: Path, path: Path) -> None:
-    """See `SqliteStore.backup_to`; the process must have *source_path* open, or the home's lock."""
+    """See `SqliteStore.backup_to`. The process must have *source_path* open or hold the lock."""
     try:
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         os.close(os.open(path, flags, 0o600))
@@ -371,7 +371,7 @@ def copy_database(source_path: Path, path: Path) -> None:
     except OSError as error:
         raise storage_error(path, "create the copy", error) from error
     try:
-        # A reader of its own, so that the caller may be any thread.
+        # Use a separate connection, so that any thread can call this.
         with closing(open_reader(source_path)) as source, closing(sqlite3.connect(path)) as copy:
             source.backup(copy)
     except StorageError:

@@ -1,4 +1,4 @@
-"""How each kind of record is written, inside a transaction that somebody else opened and ends."""
+"""Writes each kind of record, inside a transaction that the caller opens and ends."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ from mesh.storage.log import bundle_row, entry_row, read_entry
 from mesh.storage.packing import EVENTS_PER_ROW, pack_events, pack_numbers, unpack_events
 from mesh.storage.rules import bundle_checksum, events_kept_from, snapshot_checksum
 
-#: Worknodes whose small numbers are remembered between commits. A guess: 5 MB.
+#: Worknode integer keys cached between commits. An estimate: 5 MB.
 KEYS_MAX: Final = 32_768
-#: Entries that have rows of their own: what came lately is read more often.
+#: Recent entries that keep individual rows, because they are read more often.
 LOOSE_ENTRIES_MIN: Final = 1_024
-#: Bundles that one commit makes: so a home of an earlier version gets there, and nobody waits long.
+#: Bundles made per commit, so that an old home is converted without long pauses.
 BUNDLES_AT_ONCE_MAX: Final = 2
-#: Where the first entry that has one is remembered: among the Worknodes. None is called so.
+#: The key under which the first unbundled entry is cached among the Worknodes. No Worknode has it.
 _LOOSE: Final = b""
 _KIND: Final = "SELECT seq, length(header) FROM log WHERE n = ?"
 _IS_BEHIND: Final = "SELECT 1 FROM meta WHERE key = ?"
 _OLDEST: Final = "SELECT n, id, header, sig, body, seq FROM log WHERE n >= ? ORDER BY n LIMIT ?"
-#: The last row may be of many entries: a log that was lent has no others.
+#: The last row may be a bundle: a transferred log contains only bundles.
 LAST_N: Final = (
     "SELECT coalesce((SELECT iif(length(header), n, seq) FROM log ORDER BY n DESC LIMIT 1), 0)"
 )
@@ -48,25 +48,25 @@ LAST_CURSOR: Final = "SELECT coalesce((SELECT last FROM events ORDER BY first DE
 
 
 def put_snapshot(connection: sqlite3.Connection, n: int, data: bytes) -> None:
-    """Write the one row, with *data* as they are."""
+    """Write the snapshot row, with *data* unchanged."""
     row = (n, snapshot_checksum(n, data), data)
     connection.execute("INSERT OR REPLACE INTO snapshot VALUES (1, ?, ?, ?)", row)
 
 
 class Transaction:
-    """One commit under way."""
+    """One commit in progress."""
 
     __slots__ = ("_connection", "_entries", "_keys", "_last_cursor", "_last_n", "_touched")
 
     def __init__(self, connection: sqlite3.Connection, keys: dict[bytes, int]) -> None:
-        """*keys* are small numbers of Worknodes; the owner forgets them if this is rolled back."""
+        """*keys* caches the Worknodes' integer keys. The caller clears it after a rollback."""
         self._connection = connection
         if len(keys) > KEYS_MAX:
             keys.clear()
         self._keys = keys
         self._last_n = self._number(LAST_N)
         self._last_cursor = self._number(LAST_CURSOR)
-        # Numbers of the entries that touch a Worknode, by its small number.
+        # The numbers of the entries that touch each Worknode, by its integer key.
         self._touched: dict[int, list[int]] = {}
         self._entries: list[tuple[object, ...]] = []
 
@@ -76,7 +76,7 @@ class Transaction:
         return number
 
     def write(self, records: Sequence[Record]) -> None:
-        """Write *records* in their order; an exception leaves the transaction half done."""
+        """Write *records* in order. After an exception, the caller must roll back."""
         for record in records:
             if isinstance(record, PutLent | PutTouches):
                 self._write_lent(record)
@@ -94,14 +94,14 @@ class Transaction:
             self._pack_old()
 
     def _pack_old(self) -> None:
-        """Put the oldest entries that have rows of their own into bundles, a few at a time."""
+        """Bundle the oldest individual entries, a few bundles at a time."""
         execute = self._connection.execute
         for _ in range(BUNDLES_AT_ONCE_MAX):
             first = self._first_loose()
             if self._last_n - first < LOOSE_ENTRIES_MIN + BUNDLE_ENTRIES:
                 return
             if execute(_IS_BEHIND, (META_BEHIND,)).fetchone():
-                # What is still being lent replaces whole rows: nothing newer may be in them.
+                # Backfill replaces whole rows, so they must not contain newer entries.
                 return
             rows = execute(_OLDEST, (first, BUNDLE_ENTRIES)).fetchall()
             try:
@@ -109,14 +109,14 @@ class Transaction:
                 some = found[: fitting(found)]
                 row = bundle_row(first, some)
             except ValueError:
-                # Damaged, which is for whoever reads it to say. All after it keeps its rows, too.
+                # Damaged; a reader will report it. Later entries stay unbundled too.
                 return
             execute("DELETE FROM log WHERE n >= ? AND n < ?", (first, first + len(some)))
             execute("INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row)
             self._keys[_LOOSE] = first + len(some)
 
     def _first_loose(self) -> int:
-        """The first entry that has a row of its own. Cost: O(bundles) once."""
+        """Return the first unbundled entry. Cost: O(bundles), once."""
         first = self._keys.get(_LOOSE, 1)
         while True:
             row = self._connection.execute(_KIND, (first,)).fetchone()
@@ -215,7 +215,7 @@ class Transaction:
         first = self._number("SELECT min(first) FROM events")
         kept_from = events_kept_from(first, self._last_cursor)
         if kept_from is not None:
-            # The row in which the first that is kept stands is written anew without the others.
+            # Rewrite the row that contains the first kept event, without the earlier ones.
             where = "FROM events WHERE first < ?"
             query = f"SELECT first, data {where} AND last >= ?"
             cut = self._connection.execute(query, (kept_from, kept_from)).fetchall()
@@ -225,7 +225,7 @@ class Transaction:
                 self._connection.executemany(insert, pack_events(kept))
 
     def _join_events(self, last: int) -> None:
-        """Put the events of the small commits up to *last* into one row, which takes a tenth."""
+        """Merge the event rows of small commits up to *last* into one, a tenth of the size."""
         where = "FROM events WHERE first > ? AND last <= ?"
         at = last - EVENTS_PER_ROW, last
         rows = self._connection.execute(f"SELECT first, last, data {where} ORDER BY first", at)
@@ -233,7 +233,7 @@ class Transaction:
         for first, end, data in rows.fetchall():
             found += unpack_events(first, data)
             if not found or found[-1].cursor != end:
-                return  # Numbers were left out here by a repair.
+                return  # A repair skipped cursors here.
         if len(found) > 1 and found[-1].cursor - found[0].cursor == len(found) - 1:
             self._connection.execute(f"DELETE {where}", at)
             insert = "INSERT INTO events VALUES (?, ?, ?)"

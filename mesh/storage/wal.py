@@ -1,15 +1,16 @@
 """
-The write-ahead log, looked at before SQLite opens it: was something lost that had been committed?
+Detection of lost commits in the write-ahead log, before SQLite opens it.
 
-SQLite reads it up to the first frame whose checksum is wrong and silently ignores the rest. That is
-right after a loss of power: the transaction that was being written is torn, and nobody was told
-that it had happened. It is wrong if the disk has damaged an older frame, since then commits that
-were acknowledged vanish without a word. The two are told apart by what follows: a transaction
-begins only when the one before it is on disk, so if two commits stand behind the break, and each
-frame continues the checksum of the one before it, then the first of them had been acknowledged.
+SQLite reads the WAL up to the first frame with a bad checksum and silently ignores the rest. That
+is correct after a power failure, when the torn transaction was never acknowledged. But if the disk
+has damaged an older frame, acknowledged commits vanish unnoticed.
 
-Damage to the very last transaction cannot be told from one that was torn. A peer that holds what
-it wrote notices, and the node stops writing.
+The frames after the break distinguish the two cases. A transaction starts only after the previous
+one is on disk. So if two commits follow the break, and each frame continues its predecessor's
+checksum, the first of them was acknowledged.
+
+Damage to the very last transaction looks like a torn write. A peer that has its entries will
+notice, and the node then stops writing.
 
 Source: https://sqlite.org/fileformat2.html, section 4 (the WAL).
 """
@@ -37,19 +38,19 @@ Sum = tuple[int, int]
 
 
 def wal_of(database: Path) -> Path:
-    """Where SQLite keeps the write-ahead log of *database*: beside the file, not beside a link."""
+    """Return the path of the WAL, which SQLite puts next to the file, not next to a symlink."""
     database = Path(os.path.realpath(database))
     return database.with_name(database.name + "-wal")
 
 
 def lost_commits(database: Path) -> int:
     """
-    Acknowledged commits that SQLite would ignore, as damage stands before them; 0 if none.
+    Return how many acknowledged commits SQLite would ignore because of earlier damage.
 
-    Cost: 0.05 s per MiB of the write-ahead log, which is empty after an orderly stop.
+    Cost: 0.05 s per MiB of the WAL, which is empty after a clean shutdown.
 
     Raises:
-        OSError: It cannot be read.
+        OSError: The WAL cannot be read.
     """
     path = wal_of(database)
     data = path.read_bytes() if path.exists() else b""
@@ -58,7 +59,7 @@ def lost_commits(database: Path) -> int:
 
 
 def heal(database: Path) -> None:
-    """Make SQLite read all that was acknowledged, behind damage too: for a copy to be salvaged."""
+    """Rewrite the WAL of a salvage copy so that SQLite reads every acknowledged commit."""
     path = wal_of(database)
     log = _Log.read(path.read_bytes(), _page_bytes(database))
     if log is not None:
@@ -77,14 +78,14 @@ def _page_bytes(database: Path) -> int:
 
 @define
 class _Log:
-    """The bytes of a write-ahead log, frame by frame."""
+    """A write-ahead log, parsed into frames."""
 
     data: bytes
     page: int
     salts: bytes
     order: str
     is_headed: bool
-    #: The frames of this generation, from the first one on.
+    #: The number of frames in the current generation.
     count: int = field(default=0)
 
     @classmethod
@@ -104,7 +105,7 @@ class _Log:
             return None
         salts = data[16:24] if is_headed else _repeated_salts(data, _FRAME + size)
         log = cls(data, size, salts, order, is_headed)
-        # Not the first without these salts: a damaged block may have taken those of some frames.
+        # Do not stop at the first frame with other salts: damage may have overwritten some.
         frames = (len(data) - _HEADER) // (_FRAME + size)
         log.count = next((n for n in range(frames, 0, -1) if log._is_of_this(n - 1)), 0)
         return log
@@ -134,7 +135,7 @@ class _Log:
         return first, second
 
     def _intact(self) -> tuple[int, Sum]:
-        """The frames before the first break, and the checksum that they end with."""
+        """Return the number of frames before the first break, and their final checksum."""
         seen = self._before_first()
         count = 0
         while self.is_headed and count < self.count and self._is_of_this(count):
@@ -150,17 +151,17 @@ class _Log:
         return max(0, self._behind(broken, seen)[1] - 1)
 
     def _behind(self, broken: int, seen: Sum) -> tuple[int, int]:
-        """Where the frames end that continue the broken one, and the commits from it on."""
+        """Return the end of the frames that continue the broken one, and their commit count."""
         if broken >= self.count:
             return broken, 0
-        # Which of the two was damaged, the frame or its checksum, the frame after it tells.
+        # The next frame shows whether the frame or its checksum was damaged.
         runs = [
             self._run(broken + 1, s) for s in (self._stored(broken), self._computed(broken, seen))
         ]
         end, commits = max(runs, key=lambda run: run[1])
         commits += self._is_commit(broken)
-        # A damaged block reaches into two frames, and what it leaves of the second continues
-        # nothing. Behind it two commits in one run tell as much: what is torn or refused has one.
+        # A damaged block can span two frames, breaking the chain at both. Two commits in one later
+        # run are equally conclusive, since a torn or failed transaction has only one.
         start = broken + 1
         while commits < 2 and start < self.count:
             run = self._run(start + 1, self._stored(start))
@@ -181,13 +182,12 @@ class _Log:
 
     def _acknowledged(self) -> int:
         """
-        The frames up to the last that is known to have been acknowledged.
+        Return the number of frames up to the last commit known to be acknowledged.
 
-        What follows may be torn, or left by a commit that the disk refused: its pages are older
-        than what they would replace, or no pages at all.
+        Later frames may be torn or left by a failed commit, and contain stale or invalid pages.
         """
         count, seen = self._intact()
-        # Where only the head is damaged, one whole transaction is no torn one.
+        # If only the WAL header is damaged, one complete transaction cannot be a torn one.
         least = 2 if self.is_headed else 1
         while count < self.count:
             end, commits = self._behind(count, seen)
@@ -202,7 +202,7 @@ class _Log:
         seen = _checksum((0, 0), head, self.order)
         parts = [head, struct.pack(">2I", *seen)]
         for index in range(self._acknowledged()):
-            # Whose page it was a frame without a head does not say: the next one stands in for it.
+            # A frame without a header has lost its page number, so substitute the next frame.
             source = index
             while self._is_headless(source):
                 source += 1
@@ -216,7 +216,7 @@ class _Log:
         return b"".join(parts)
 
     def _is_headless(self, index: int) -> bool:
-        """Whether nothing is left of both salts: then the number of the page is gone as well."""
+        """Whether both salts of a frame are destroyed, and with them its page number."""
         at = self._at(index) + 8
         return (
             self.data[at : at + 4] != self.salts[:4]
@@ -225,7 +225,7 @@ class _Log:
 
 
 def _repeated_salts(data: bytes, step: int) -> bytes:
-    """Those of the first two frames that agree: what has damaged the head may have reached one."""
+    """Return the salts of the first two frames that agree; header damage may have reached one."""
     found = [data[at + 8 : at + 16] for at in range(_HEADER, len(data) - _FRAME, step)]
     return next((one for one, two in pairwise(found) if one == two), found[0])
 

@@ -25,7 +25,7 @@ from mesh.core.ports import Peer, ReplicaPort
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.selection import heard_s
 
-#: The bit of the hello by which a node says that it answers `Written`.
+#: Hello feature bit: the node answers `Written`.
 FEATURE_CONFIRM: Final = 16
 #: The longest wait for a peer. Requests in progress are bounded by the driver.
 CONFIRM_MS_MAX: Final = 2_000
@@ -33,7 +33,7 @@ CONFIRM_MS_MAX: Final = 2_000
 
 @frozen
 class Written:
-    """The sender's data log has *seq* entries; the receiver is to say when it has them."""
+    """The sender's data log has *seq* entries. The receiver replies once it has them."""
 
     seq: int
 
@@ -69,7 +69,7 @@ class _Link:
     #: An answer that names entries which have not arrived yet.
     answer: Seen | None = None
     is_late: bool = False
-    #: The peer's unanswered question.
+    #: The peer's unanswered request.
     owed: int | None = None
 
 

@@ -84,7 +84,7 @@ def is_helper_grant(authority: Authority) -> bool:
 
 @frozen
 class Rights:
-    """What each member may do at one instant, according to one replica."""
+    """The members' permissions at one instant, according to one replica."""
 
     store: Store
     ledger: Ledger

@@ -1,13 +1,13 @@
 """
-Beats: which members are alive, as far as this node can hear.
+Heartbeats: this node's view of which members are alive.
 
-Every node says each `beat_ms` that it runs, and passes a newer beat of another on once, to whoever
-may lack it: see `mesh.swarm.relays`. Entries count as beats, and a new link is told the last ones.
-Whom nobody has heard for long enough is *silent*: others are offered the tasks that it holds. Beats
-are no part of the log, and nothing that replicas have in common depends on them.
+Every node sends a heartbeat each `beat_ms`, and relays each new heartbeat of another node once to
+peers that may lack it (`mesh.swarm.relays`). Entries count as heartbeats, and a new link receives
+the latest ones. A node unheard for long enough is *silent* (unresponsive), and its claimed tasks
+are offered to others. Heartbeats are not part of the log, and no replicated state depends on them.
 
-Time is counted in periods of `beat_ms`. A period counts against those who were not heard in it only
-if this node ran all the time and heard somebody: else it may have been cut off itself.
+Time is counted in periods of `beat_ms`. A period counts as missed only if this node ran throughout
+it and heard some other node; otherwise this node may have been the one cut off.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, PEERS_MAX, SKEW_MS_MAX
 from mesh.core.ports import Peer
 from mesh.swarm.relays import Relay, Relays
 
-#: The bit of the hello by which a node says that it passes beats on and sees who holds a task.
+#: Hello feature bit: the node relays heartbeats and understands claims.
 FEATURE_BEATS: Final = 1
-#: So many beats are missed before a node is silent, whatever lease it asked for.
+#: Minimum missed heartbeats before a node is unresponsive, whatever its lease.
 MISSED_MIN: Final = 3
-#: So many periods without anybody: others may be alive, and this node cut off.
+#: Periods for which a node that hears nobody assumes that it may be the one cut off.
 ALONE_MIN: Final = 24
-#: Takeovers double the silence that the next one needs, up to this, in ms. A guess.
+#: Each takeover doubles the silence required for the next, up to this limit, in ms. An estimate.
 SILENCE_MS_MAX: Final = 2 * 3_600_000
 _DOUBLINGS_MAX: Final = 32
-#: A node whose agents become idle beats early, but no sooner than this after its last beat.
+#: When its agents become idle, a node sends an early heartbeat, at least this long after the last.
 EARLY_BEAT_MS: Final = 1_000
 
 
 @frozen
 class Beat:
-    """*author* was alive at *wall_ms* by its own clock, and beats each *beat_ms*."""
+    """A heartbeat: *author* was alive at *wall_ms* on its clock, and sends one every *beat_ms*."""
 
     author: NodeKey
     wall_ms: int
@@ -55,27 +55,27 @@ class Beat:
     signature: bytes = b""
 
     def signed_bytes(self, mesh_id: bytes) -> bytes:
-        """What the signature is over."""
+        """Return the bytes that the signature covers."""
         fields = (self.author, self.wall_ms, self.region, self.idle, self.beat_ms)
         return DOMAIN_BEAT + mesh_id + encode(fields)
 
 
 @define
 class _Heard:
-    """What is known of one member; times are monotonic ms."""
+    """The liveness record of one member. Times are in monotonic ms."""
 
     heard_ms: int = 0
     #: `Beats.counted_ms` at the end of the last period in which it was heard.
     counted_ms: int = 0
     beat: Beat | None = None
-    #: That beat as it is said.
+    #: The encoded heartbeat.
     data: bytes = b""
     beat_heard_ms: int = 0
 
 
 @define
 class Beats:
-    """The ears and the voice of one node; a `beat_ms` of 0 silences both."""
+    """Sends and receives one node's heartbeats. A `beat_ms` of 0 disables both."""
 
     mesh_id: bytes
     signer: Signer
@@ -86,13 +86,13 @@ class Beats:
     region: str = ""
     #: Local agents that wait for work.
     idle: int = 0
-    #: Links whose peers pass beats on.
+    #: Links whose peers relay heartbeats.
     links: dict[int, NodeKey] = field(factory=dict)
     #: At most `PEERS_MAX`.
     heard: dict[NodeKey, _Heard] = field(factory=dict)
-    #: Who was heard in this period.
+    #: The nodes heard in the current period.
     near: set[NodeKey] = field(factory=set)
-    #: The periods in which somebody was heard, and those since anybody was.
+    #: Total time of the periods in which any node was heard, and the time since then.
     counted_ms: int = 0
     alone_ms: int = 0
     began: Now | None = None
@@ -107,12 +107,12 @@ class Beats:
 
     def silent(self, author: NodeKey, *, lease_ms: int, lapses: int = 0) -> bool:
         """
-        Whether others may be offered what *author* holds.
+        Whether the tasks that *author* holds can be offered to others.
 
         Args:
-            author: The node that claimed it.
-            lease_ms: The silence that its claim asked for, 0: it is never silent.
-            lapses: Takeovers of the task so far.
+            author: The node that claimed the task.
+            lease_ms: The claim's lease; 0 never expires.
+            lapses: The task's takeovers so far.
         """
         if lease_ms == 0 or author == self.signer.public:
             return False
@@ -124,19 +124,19 @@ class Beats:
         ) or self.alone_ms >= _doubled(max(lease_ms, ALONE_MIN * beat_ms), lapses)
 
     def last_heard_s(self, author: NodeKey, now: Now) -> float | None:
-        """How long ago it was alive; None if it was not heard since this node started."""
+        """Return the seconds since *author* was alive; None if unheard since start-up."""
         if author == self.signer.public:
             return 0.0
         known = self.heard.get(author)
         return None if known is None else (now.mono_ms - known.heard_ms) / 1000
 
     def unheard(self, for_ms: int, now: Now) -> set[NodeKey]:
-        """Others that were heard once, and for more than *for_ms* not any more."""
+        """Return the nodes that were heard once, but not within the last *for_ms*."""
         since_ms = now.mono_ms - for_ms
         return {author for author, known in self.heard.items() if known.heard_ms < since_ms}
 
     def alive(self, now: Now) -> dict[NodeKey, str]:
-        """Others that have missed fewer than `MISSED_MIN` beats, with their regions."""
+        """Return the regions of the other nodes that missed fewer than `MISSED_MIN` heartbeats."""
         return {
             author: known.beat.region
             for author, known in self.heard.items()
@@ -145,7 +145,7 @@ class Beats:
         }
 
     def last_beat(self, author: NodeKey) -> Beat | None:
-        """Its region and idle agents, as it last said them."""
+        """Return a node's latest heartbeat, with its region and idle agents."""
         if author == self.signer.public:
             return self.own
         return self.heard.get(author, _NEVER).beat
@@ -153,9 +153,9 @@ class Beats:
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Its hello is a sign of life; if it is new here it is told who else has given one."""
+        """Count a hello as a sign of life, and send a new peer the known heartbeats."""
         known = self.heard.get(peer.key, _NEVER)
-        # Whoever's beats come here hears those of others, too.
+        # A peer whose heartbeats arrive here already receives those of others.
         is_near = known.beat is not None and now.mono_ms < known.beat_heard_ms + self.beat_ms
         self._hear(peer.key, now)
         if not peer.features & FEATURE_BEATS:
@@ -173,10 +173,10 @@ class Beats:
 
     def handle(self, link: int, message: Beat | Relay, now: Now) -> list[Effect]:
         """
-        A beat, which is passed on if it is news of a member, or a wish as to whose are.
+        Handle a heartbeat, relaying it if it is new and a member's, or a relay request.
 
         Raises:
-            ProtocolViolation: Its author has not signed it.
+            ProtocolViolation: The heartbeat's signature is invalid.
         """
         if isinstance(message, Relay):
             missed = map(self.last_beat, self.relays.asked(link, message))
@@ -194,7 +194,7 @@ class Beats:
         ):
             return []
         ahead_ms = message.wall_ms - now.wall_ms
-        # A stamp far ahead would keep all later beats of its author from being news.
+        # A timestamp far in the future would make its author's later heartbeats look stale.
         if (
             author == self.signer.public
             or ahead_ms > SKEW_MS_MAX
@@ -216,7 +216,7 @@ class Beats:
         return []
 
     def held(self, entries: Sequence[Entry], now: Now) -> None:
-        """What was written since the last beat of its author is as good as one."""
+        """Count entries written since their author's last heartbeat as heartbeats."""
         for entry in entries:
             header = entry.header
             beat = self.heard.get(header.author, _NEVER).beat
@@ -225,7 +225,7 @@ class Beats:
                 self._hear(header.author, now, now.wall_ms - milliseconds(header.hlc))
 
     def _hear(self, author: NodeKey, now: Now, ago_ms: int = 0) -> _Heard:
-        # What a new link tells may be hours old; but clocks differ, too.
+        # Entries from a new link may be hours old, but small differences may be clock skew.
         said_ms = now.mono_ms - (ago_ms if ago_ms > SKEW_MS_MAX else 0)
         known = self.heard.get(author)
         if known is None:
@@ -244,7 +244,7 @@ class Beats:
 
     @property
     def deadline(self) -> int | None:
-        """The end of this period, in monotonic ms, or sooner if links are to be told something."""
+        """The end of this period in monotonic ms, or earlier if a message is due."""
         if self.began is None:
             return None
         dues = (self.relays.due_ms, self._early_ms, self.began.mono_ms + self.beat_ms)
@@ -256,7 +256,7 @@ class Beats:
         return self.sent_ms + EARLY_BEAT_MS if is_news else None
 
     def tick(self, now: Now) -> list[Effect]:
-        """At the end of a period: count who was missed, and beat."""
+        """At the end of a period, count the missed heartbeats and send this node's."""
         if self.beat_ms == 0:
             return []
         if self.began is not None and now.mono_ms < self.began.mono_ms + self.beat_ms:
@@ -276,12 +276,12 @@ class Beats:
         return [*self._relay(now), *self._send(self.encode(self.own), self.signer.public)]
 
     def _relay(self, now: Now) -> list[Effect]:
-        """Whoever is missed may be heard by others, and what comes twice is to come once."""
+        """Ask other links for missed heartbeats, and prune links that deliver duplicates."""
         said = self.relays.say(self.links, now.mono_ms)
         return [Send(link, self.encode(relay)) for link, relay in said]
 
     def _count(self, began: Now, now: Now) -> None:
-        # A process that was stopped, or a machine that slept, has heard nobody: that shows nothing.
+        # A stopped process or a sleeping machine hears nothing, which proves nothing.
         took_ms = max(now.mono_ms - began.mono_ms, now.wall_ms - began.wall_ms)
         if took_ms < 2 * self.beat_ms:
             if self.near:
@@ -296,7 +296,7 @@ class Beats:
         wall_ms = max(now.wall_ms, 0)
         last_ms = 0 if self.own is None else self.own.wall_ms
         if wall_ms <= last_ms <= wall_ms + SKEW_MS_MAX:
-            # The clock was set back a little; peers would take its beats for old ones.
+            # The clock was set back slightly; peers would discard the heartbeat as stale.
             wall_ms = last_ms + 1
         beat = Beat(self.signer.public, wall_ms, self.region, self.idle, self.beat_ms)
         return evolve(beat, signature=self.signer.sign(beat.signed_bytes(self.mesh_id)))
@@ -312,5 +312,5 @@ _NEVER: Final = _Heard()
 
 
 def _doubled(least_ms: int, lapses: int) -> int:
-    # A person who says that an agent may be away for a day is not overruled by the greatest.
+    # The limit never shortens a lease that the user chose.
     return max(least_ms, min(least_ms << min(lapses, _DOUBLINGS_MAX), SILENCE_MS_MAX))

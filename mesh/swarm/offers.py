@@ -1,10 +1,10 @@
 """
-What a node's agents may take now, and which of it one of them does.
+Offers: the tasks that a node's agents can claim now, and the choice among them.
 
-Tasks of the node's region, and of none, come first; then those of a region that needs help, as
-`mesh.swarm.regions` reckons it. A region is no border: who asks once gets whatever there is, and
-who goes on asking waits for a while before he takes what a region's own idle agents have left
-lying.
+Tasks of the node's region, or of no region, come first, then those of a region that needs help
+(`mesh.swarm.regions`). A region is a preference, not a restriction. A one-off request gets any
+available task; a polling agent waits a while before it takes a task that the region's own idle
+agents have left.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from mesh.swarm.selection import choose, missing
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import Store
 
-#: A task, and for how many seconds to wait for others before it is claimed.
+#: A task, and how many seconds to wait for other nodes before claiming it.
 Choice = tuple[WorknodeId | None, float]
 
 
@@ -31,7 +31,7 @@ def _is_any(_task: WorknodeId) -> bool:
 
 
 def is_silent(beats: Beats, store: Store, task: WorknodeId) -> bool:
-    """Whether others are offered what somebody holds, because he has not been heard for long."""
+    """Whether a claimed task is offered to others because its holder is unresponsive."""
     course = store.course(task)
     claim = course.holder
     if claim is None or not isinstance(claim.value, int):
@@ -42,18 +42,18 @@ def is_silent(beats: Beats, store: Store, task: WorknodeId) -> bool:
 
 @define
 class Offers:
-    """The offers to one caller at one moment; *wanted* is what it asks for."""
+    """The offers to one caller at one instant. *wanted* is the caller's filter."""
 
     beats: Beats
     backlog: Backlog
     now: Now
     random: Random
     wanted: Callable[[WorknodeId], bool] = _is_any
-    #: How far other regions are.
+    #: The distance to other regions.
     far: Mapping[str, float] = field(factory=dict)
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
-        """Whether *task* is to be done in another region than this node's."""
+        """Whether *task* belongs to a region other than this node's."""
         home = self.beats.region
         return bool(home) and self.backlog.region(task) not in {"", home}
 
@@ -61,10 +61,10 @@ class Offers:
 
     def everywhere(self) -> Iterator[WorknodeId]:
         """
-        All tasks that may be taken, the most urgent first.
+        Yield all claimable tasks, most urgent first.
 
-        Those of this node's region, or of none, come first; those whose holder is silent behind
-        the free ones of their priority.
+        Those of this node's region, or of none, come first. Within a priority, tasks with an
+        unresponsive holder follow the unclaimed ones.
         """
         yield from self.at_home()
         home = self.beats.region
@@ -73,7 +73,7 @@ class Offers:
             yield from self._offered(others, self.is_elsewhere)
 
     def at_home(self) -> Iterator[WorknodeId]:
-        """Of these the tasks of this node's region, and of none; whoever is nowhere has all."""
+        """Yield the tasks of this node's region or of none; all, if the node has no region."""
         home = self.beats.region
         regions = {"", home} if home else None
         return self._offered(regions, lambda task: not self.is_elsewhere(task))
@@ -98,12 +98,12 @@ class Offers:
 
     def best(self, *, waited_ms: int, waits: bool, is_bound: bool = False) -> Choice:
         """
-        What the caller should do next.
+        Choose the caller's next task.
 
         Args:
-            waited_ms: How long it has had nothing to do.
+            waited_ms: How long it has been idle.
             waits: Whether it will ask again.
-            is_bound: What it wants is so narrow that regions do not matter.
+            is_bound: Its filter is so narrow that regions are ignored.
         """
         if not self.beats.region or is_bound:
             return self._one_of(self.everywhere()), 0.0
@@ -113,11 +113,11 @@ class Offers:
         task, pause = self._of_a_region_in_need(waited_ms)
         if task is not None or (waits and not is_patient(self.beats, waited_ms)):
             return task, pause
-        # Also what somebody holds who is silent: all of his region may be gone.
+        # Include tasks with an unresponsive holder, whose whole region may be gone.
         return self._one_of(self.everywhere()), 0.0
 
     def elsewhere(self) -> Choice:
-        """A task of another region: of one that needs help, if there is one."""
+        """Choose a task of another region, preferring one that needs help."""
         task, pause = self._of_a_region_in_need(0)
         if task is not None:
             return task, pause

@@ -33,7 +33,7 @@ from mesh.core.ports import Peer
 from mesh.swarm.heartbeats import Beats
 from mesh.worknode.store import Reported, Store
 
-#: The bit of the hello by which a node says that it receives and relays `Report`.
+#: Hello feature bit: the node receives and relays `Report`.
 FEATURE_PROGRESS: Final = 32
 DELTA_MS: Final = 1_000
 FULL_MS: Final = 15_000

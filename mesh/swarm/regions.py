@@ -1,8 +1,9 @@
 """
-Regions: who is where, what they have to do, and which of them needs help.
+Regions: their nodes, their workload, and which of them need help.
 
-Everybody holds every task, so to help is to claim. A region needs help while more of its tasks are
-ready than its own agents are idle, by what its nodes have last said. Nobody has to agree to it.
+Every node has every task, so helping a region just means claiming its tasks, without negotiation. A
+region needs help while it has more ready tasks than idle agents, according to its nodes' latest
+heartbeats.
 """
 
 from __future__ import annotations
@@ -21,20 +22,20 @@ from mesh.swarm.heartbeats import MISSED_MIN, Beats
 from mesh.swarm.selection import competitors, weight
 from mesh.worknode.backlog import Backlog
 
-#: Helpers choose among so many of the least urgent tasks, since a region's own agents begin with
-#: the most urgent. A guess.
+#: Helpers choose among this many of the least urgent tasks, because a region's own agents start
+#: with the most urgent. An estimate.
 HELPED_MAX: Final = 64
-#: Of these a helper looks at so many, its own least shares, for who comes before it. A guess: with
-#: a hundred helpers the best one is behind these once in a thousand times.
+#: A helper counts the rivals ahead of it only for this many of its best-ranked tasks. An estimate:
+#: with a hundred helpers, this misses the best task once in a thousand times.
 COUNTED_MAX: Final = 8
-#: A helper waits for so long, in seconds, before it takes what is another's share, and again for
-#: each doubling of those who come before it. A guess: once over an ocean.
+#: Delay before a helper takes another node's share, in seconds, repeated for each doubling of the
+#: nodes ahead of it. An estimate: one intercontinental hop.
 _PAUSE_S: Final = 0.1
 
 
 @frozen
 class Region:
-    """What is known of one region; `heard_s` is the age of its latest news, None without any."""
+    """The known state of one region. `heard_s` is the age of its latest heartbeat, or None."""
 
     nodes: int = 0
     running: int = 0
@@ -44,17 +45,17 @@ class Region:
 
 def survey(beats: Beats, backlog: Backlog, now: Now) -> dict[str, Region]:
     """
-    All regions that a node is in. Cost: O(nodes, and of those that have claimed since their tasks).
+    Return every region that has a node. Cost: O(nodes + tasks claimed since their heartbeats).
 
-    A node that has missed beats while others of its region were heard is not counted; of a region
-    that is cut off all stand as they were last heard.
+    A node that missed heartbeats is omitted if others in its region were heard. A region that is
+    cut off entirely keeps its last known state.
     """
     backlog.refresh()
     return {name: _region(beats, there, backlog) for name, there in _ages(beats, now).items()}
 
 
 def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:
-    """Region → node → how long ago it was heard, in seconds."""
+    """Return region → node → seconds since it was last heard."""
     ages: defaultdict[str, dict[NodeKey, float]] = defaultdict(dict)
     ages[beats.region][beats.signer.public] = 0.0
     for author in beats.heard:
@@ -75,7 +76,7 @@ def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Re
         nodes += 1
         running += len(claimed)
         if beat is not None and beat.idle and author != beats.signer.public:
-            # Who has taken something since that beat is idle no more.
+            # Agents that have claimed a task since that heartbeat are no longer idle.
             taken = sum(1 for claimed_ms in claimed.values() if claimed_ms > beat.wall_ms)
             idle += max(0, beat.idle - taken)
     return Region(nodes, running, idle, heard_s)
@@ -85,15 +86,15 @@ def whom_to_help(
     beats: Beats, backlog: Backlog, now: Now, *, far: Mapping[str, float], waited_ms: int = 0
 ) -> list[str]:
     """
-    Other regions in which more tasks are ready than agents are idle, the nearest first.
+    Return the other regions with more ready tasks than idle agents, nearest first.
 
     Args:
-        beats: What the nodes have said of themselves.
-        backlog: What there is to do.
+        beats: The nodes' heartbeats.
+        backlog: The open tasks.
         now: Both clocks.
-        far: How far other regions are; who is not named is farther.
-        waited_ms: How long the helper has had nothing to do. After some beats it takes whatever is
-            ready: the idle agents of that region do not, or are gone.
+        far: The distance to other regions. Unlisted ones are the farthest.
+        waited_ms: How long the helper has been idle. After a few heartbeats it takes any ready
+            task, assuming that the region's idle agents will not.
     """
     others = [name for name in backlog.regions() if name not in {"", beats.region}]
     if not others:
@@ -111,7 +112,7 @@ def whom_to_help(
 
 
 def is_patient(beats: Beats, waited_ms: int) -> bool:
-    """Whether the agents of other regions had time enough to take what is theirs."""
+    """Whether other regions' agents have had enough time to take their own tasks."""
     return waited_ms >= MISSED_MIN * beats.beat_ms
 
 
@@ -123,14 +124,14 @@ def task_to_help_with(
     beats: Beats, backlog: Backlog, region: str, now: Now, wanted: Callable[[WorknodeId], bool]
 ) -> tuple[WorknodeId, float] | None:
     """
-    One of the least urgent tasks that are ready in *region*, and how long to wait before a claim.
+    Return one of the least urgent ready tasks of *region*, and the delay before claiming it.
 
-    Every competing node, including the region's own, has its share of them by rendezvous hashing.
-    It takes that at once, and leaves the others time to take theirs. Cost: O(nodes).
+    Rendezvous hashing gives each competing node, including the region's own, a share of the tasks.
+    A node takes its own share at once, and leaves the others time to take theirs. Cost: O(nodes).
     """
     last = filter(wanted, backlog.ready(now.wall_ms, (region,), from_last=True))
     own, others = beats.signer.public, competitors(beats, backlog, now)
-    # Where the own share is small few come before it, and the others need not be counted.
+    # Few nodes rank ahead where this node's hash is low, so only those tasks need counting.
     shares = nsmallest(
         COUNTED_MAX, ((weight(own, task), task) for task in islice(last, HELPED_MAX))
     )
@@ -145,7 +146,7 @@ def task_to_help_with(
 
 
 def _before(others: Iterable[NodeKey], task: WorknodeId, share: bytes, most: int) -> int:
-    """How many of *others* come before a *share* of *task*; no more than *most* are counted."""
+    """Count the *others* that rank before *share* for *task*, up to *most*."""
     count = 0
     for other in others:
         if weight(other, task) < share:

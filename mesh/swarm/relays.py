@@ -1,13 +1,14 @@
 """
-On which links a beat is passed on: for each author a tree, as the push has one for entries.
+Heartbeat relaying along one tree per author, like the broadcast of entries.
 
-At first everybody passes every beat to all, and most of what comes is known already. So a node asks
-whoever brings what it has to keep an author's beats to itself, and keeps the one link that was
-first, or the author's own. When that link ends it asks another one that had them, and when a beat
-does not come in time all; it is told at once what it has missed.
+Initially every node relays every heartbeat on all links, so most arrivals are duplicates. A node
+asks peers that deliver duplicates to stop relaying that author, and keeps the fastest link or the
+author's own. If that link closes, it asks another that had delivered them. If a heartbeat is late,
+it asks all links. Either way, it is immediately sent what it missed.
 
 Source: Leitão, Pereira, Rodrigues, "Epidemic broadcast trees", SRDS 2007, §3.
-Differs: Beats come anyway, so nothing is announced in between: who misses one asks.
+
+Differs: Heartbeats are periodic, so no announcements are needed: a node that misses one asks.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field, frozen
 from mesh.core.limits import PEERS_MAX
 
-#: What comes twice is gathered for this long, in ms: links are told of many at once. A guess.
+#: Duplicates are collected for this long, in ms, so that one message prunes many. An estimate.
 GATHER_MS: Final = 1_000
 
 
 @frozen
 class Relay:
-    """Whether the listener is to pass on these authors' beats on this link; ascending."""
+    """A request to start or stop relaying these authors' heartbeats (ascending) on this link."""
 
     wanted: bool
     authors: tuple[NodeKey, ...]
@@ -36,28 +37,28 @@ class Relay:
 
 @define
 class Relays:
-    """What one node has asked of its links, and they of it."""
+    """The relay requests that one node has sent and received."""
 
-    #: Link → authors whose beats its peer has from elsewhere; ≤ PEERS_MAX, the oldest first.
+    #: Link → authors whose heartbeats its peer gets elsewhere; ≤ PEERS_MAX, oldest first.
     spared: dict[int, dict[NodeKey, None]] = field(factory=dict)
-    #: Author → the link that brings its beats; as many as were heard.
+    #: Author → the link that delivers its heartbeats; one per node heard.
     source: dict[NodeKey, int] = field(factory=dict)
-    #: Author → a link that could bring its beats as well; as many at most.
+    #: Author → a fallback link for its heartbeats.
     spare: dict[NodeKey, int] = field(factory=dict)
-    #: Link → authors whose beats it has brought after another; it is not told yet.
+    #: Link → authors whose heartbeats it duplicated, and that are not pruned yet.
     _late: dict[int, set[NodeKey]] = field(factory=dict)
     _late_ms: int = 0
-    #: Authors whose beats come on no link any more, and whom to ask: a link, or None for all.
+    #: Authors with no source link, and the link to ask; None for all links.
     missing: dict[NodeKey, int | None] = field(factory=dict)
 
     def opened(self, link: int, peer: NodeKey) -> Relay | None:
-        """What a new link need not bring, since it comes already."""
+        """Return the request that prunes a new link for authors that already have a source."""
         has = sorted(author for author in self.source if author != peer)
         self.spare.update(dict.fromkeys(has, link))
         return Relay(wanted=False, authors=tuple(has)) if has else None
 
     def closed(self, link: int) -> None:
-        """What came by it has to come by another."""
+        """Find other sources for the heartbeats that a closed link delivered."""
         self.spared.pop(link, None)
         self._late.pop(link, None)
         for author in [author for author, spare in self.spare.items() if spare == link]:
@@ -71,20 +72,20 @@ class Relays:
             self.missing[author] = None
 
     def miss(self, author: NodeKey) -> None:
-        """Ask everybody for its beats, once until one comes."""
+        """Ask all links for an author's heartbeats, once until the next arrives."""
         if self.source.pop(author, None) is not None:
             self.missing[author] = None
 
     def came(self, link: int, author: NodeKey) -> None:
-        """The first to bring a beat of *author*."""
+        """Record the first link to deliver a heartbeat of *author*."""
         self.source[author] = link
         self.missing.pop(author, None)
 
     def came_again(self, link: int, author: NodeKey, *, is_own: bool, now_ms: int) -> None:
-        """Another one brought it, too; *is_own*: the author itself."""
+        """Record a duplicate heartbeat. *is_own* means that it came directly from the author."""
         source = self.source.get(author)
         if source is None and not is_own:
-            # It was asked what it had heard last, and may wait for this node to hear more.
+            # It only answered a request for its latest, and may itself depend on this node.
             return
         source = self.source.setdefault(author, link)
         if source == link:
@@ -96,13 +97,13 @@ class Relays:
         self._late.setdefault(link, set()).add(author)
 
     def forget(self, author: NodeKey) -> None:
-        """Nothing more is remembered of it."""
+        """Forget an author."""
         self.source.pop(author, None)
         self.spare.pop(author, None)
         self.missing.pop(author, None)
 
     def asked(self, link: int, relay: Relay) -> list[NodeKey]:
-        """A peer asks; the authors of whom it lacks what was said meanwhile."""
+        """Apply a peer's request. Return the authors whose latest heartbeat it may lack."""
         spared = self.spared.setdefault(link, {})
         if relay.wanted:
             missed = [author for author in relay.authors if author in spared]
@@ -116,16 +117,16 @@ class Relays:
         return []
 
     def spares(self, link: int, author: NodeKey) -> bool:
-        """Whether the peer does not want to hear of *author* on this link."""
+        """Whether the peer has pruned *author* on this link."""
         return author in self.spared.get(link, ())
 
     @property
     def due_ms(self) -> int | None:
-        """When `say` has something to say, in monotonic ms."""
+        """When `say` has a request to send, in monotonic ms."""
         return 0 if self.missing else self._late_ms if self._late else None
 
     def say(self, links: Collection[int], now_ms: int) -> Iterator[tuple[int, Relay]]:
-        """What is to be asked of which of the *links*; each once."""
+        """Yield each due request once, with the link among *links* to send it on."""
         missing, self.missing = self.missing, {}
         for link in links if missing else ():
             named = sorted(author for author, whom in missing.items() if whom in {None, link})
@@ -135,7 +136,7 @@ class Relays:
             return
         late, self._late = self._late, {}
         for link, authors in late.items():
-            # Whose source has gone meanwhile is wanted from all.
+            # Authors that have since lost their source are wanted from every link.
             named = sorted(author for author in authors if self.source.get(author, link) != link)
             if named:
                 self.spare.update(dict.fromkeys(named, link))
@@ -143,7 +144,7 @@ class Relays:
 
 
 def read_relay(fields: tuple[Value, ...]) -> Relay:
-    """Its fields as they stand on the wire. Raises FormError."""
+    """Decode the message's fields. Raises FormError."""
     wanted, authors = record(fields, 2, "relay")
     if not isinstance(wanted, bool):
         raise FormError(f"relay: expected a flag, got {wanted!r:.80}")

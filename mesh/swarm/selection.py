@@ -24,19 +24,19 @@ from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
 from mesh.worknode.backlog import Backlog
 
-#: So long after a claim by another node its asker is still thought to be choosing, in ms.
+#: A node is assumed to be still choosing tasks for this long after a claim, in ms.
 _CROWD_MS: Final = 1_000
-#: A claim is heard in this time by whoever is linked, in seconds. A guess: ten times a LAN's worst.
+#: Time for a claim to reach linked nodes, in seconds. An estimate: ten times a LAN's worst case.
 HEARD_S: Final = 0.1
-#: In a mesh of so many nodes not every pair is linked, and a claim takes several hops. A guess:
-#: five over an ocean, or two and a graft.
+#: Above this many nodes not every pair is linked, and a claim takes several hops. An estimate: five
+#: intercontinental hops, or two and a graft.
 PAIRS_NODES_MAX: Final = 16
 FAR_HEARD_S: Final = 0.5
-#: Who has not been heard for longer is not away, but gone.
+#: A node unheard for longer than this is considered gone rather than away.
 _GONE_S: Final = 3_600.0
-#: Beats that are missed before somebody is away.
+#: Missed heartbeats after which a node is away.
 _AWAY_BEATS: Final = 2
-#: Equally urgent tasks among which a share is looked for. A guess: an hour's work of a node.
+#: Equally urgent tasks searched for this node's share. An estimate: an hour's work for one node.
 _SHARED_MAX: Final = 256
 #: Tasks per competing node among which a connected node looks for its own; it finds one 99.97 % of
 #: the time.
@@ -53,7 +53,7 @@ def heard_s(beats: Beats) -> float:
 def choose(
     beats: Beats, backlog: Backlog, offered: Iterator[WorknodeId], now: Now, random: Random
 ) -> WorknodeId | None:
-    """One of the tasks on offer, the most urgent first; None if there is none."""
+    """Choose among the offered tasks, given most urgent first. Return None if there are none."""
     best = next(offered, None)
     if best is None:
         return None
@@ -64,7 +64,7 @@ def choose(
         shared = [best, *islice(equal, _SHARED_MAX)]
         everybody = [beats.signer.public, *beats.heard]
         own = [task for task in shared if _whose(task, everybody) not in away]
-        # What is left over is anybody's, and the other side begins somewhere, too.
+        # Any node may take the leftovers, so randomize to avoid the other side's choice.
         return random.choice(own[: 1 + _choosing(beats, backlog, now)] or shared)
     rivals = competitors(beats, backlog, now)
     if not rivals:
@@ -100,13 +100,13 @@ def _own_share(
 
 
 def _away(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
-    """Nodes that are not heard now, and may be working on the same backlog."""
+    """Return the unreachable nodes that may be working on the same backlog."""
     lost = missing(beats, backlog, now)
     return {key for key in lost if (beats.last_heard_s(key, now) or _GONE_S) < _GONE_S}
 
 
 def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
-    """Nodes that have not been heard for more than some beats, or never since this one began."""
+    """Return the nodes that have missed several heartbeats, or were not heard since start-up."""
     gone = beats.unheard(_AWAY_BEATS * beats.beat_ms, now)
     return (gone | (backlog.holders() - beats.heard.keys())) - {beats.signer.public}
 
@@ -121,7 +121,7 @@ def weight(node: NodeKey, item: bytes) -> bytes:
 
 
 def _choosing(beats: Beats, backlog: Backlog, now: Now) -> int:
-    """How many claims of other nodes were made just now."""
+    """Count the claims that other nodes have just made."""
     return len(_recent_claimants(beats, backlog, now.wall_ms - _CROWD_MS))
 
 

@@ -1,1 +1,11 @@
-"""What happens by itself: triggers, and the controllers that every node runs alike."""
+"""
+Automation: triggers, escalations, and the controllers that run them on every node.
+
+There is no central scheduler. A controller (`control`) reads the replica and the time, and returns
+the writes that are due. Their ids and timestamps are derived from the cause, so two nodes that fire
+the same trigger, even during a partition, create the same Worknodes. Nodes take turns, so usually
+only one acts.
+
+`triggers` finds the due firings, `effects` builds their writes, `moments` evaluates cron schedules,
+and `escalations` notifies people.
+"""

@@ -1,4 +1,4 @@
-"""What is to be looked at, and when: each thing once, and the earliest first."""
+"""The agenda: a priority queue of items to evaluate, each listed once, earliest first."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 
-#: A trigger and the Worknode that it is about, or nothing if it is about none.
+#: A trigger and its subject Worknode, if it has one.
 Item: TypeAlias = tuple[WorknodeId, WorknodeId]
 #: Stands in for the second id of an item. It is not None because items must be sortable.
 NO_WORKNODE: Final = WorknodeId(b"")
@@ -16,13 +16,13 @@ NO_WORKNODE: Final = WorknodeId(b"")
 
 @define
 class Agenda:
-    """Times are in ms. To look once too often does no harm, so the earliest time stands."""
+    """Times are in ms. An extra evaluation is harmless, so the earliest time wins."""
 
     _when: dict[Item, int] = field(factory=dict)
     _heap: list[tuple[int, Item]] = field(factory=list)
 
     def put(self, item: Item, at_ms: int) -> None:
-        """Look at *item* then, if not earlier."""
+        """Schedule *item* for *at_ms*, unless it is already scheduled earlier."""
         known = self._when.get(item)
         if known is None or at_ms < known:
             self._when[item] = at_ms
@@ -30,14 +30,14 @@ class Agenda:
 
     @property
     def next_ms(self) -> int | None:
-        """When the first is due."""
+        """Return when the first item is due."""
         heap = self._heap
         while heap and self._when.get(heap[0][1]) != heap[0][0]:
             heapq.heappop(heap)
         return heap[0][0] if heap else None
 
     def take(self, now_ms: int) -> Item | None:
-        """The first that is due; it is off the agenda then."""
+        """Remove and return the first due item, if any."""
         next_ms = self.next_ms
         if next_ms is None or next_ms > now_ms:
             return None

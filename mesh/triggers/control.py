@@ -1,10 +1,10 @@
 """
-The seam for what happens by itself: a controller says what is to be written now.
+The controller interface: a controller returns the writes that are due now.
 
-It reads what a node sees and the time, and neither writes nor waits; a node runs it, and so does
-the simulator. Every node runs the same ones, also where it is cut off: what they write has keys and
-stamps that follow from the cause, so that to do it twice is to do it once. `turn_ms` sees to it
-that mostly one of them does it, and the next one only if that is gone.
+It reads the replica and the time, and never writes or waits itself, so both a node and the
+simulator can run it. Every node runs the same controllers, even when partitioned. Their writes are
+idempotent, because keys and timestamps are derived from the cause. `turn_ms` staggers the nodes, so
+that usually one acts and the next only if it has failed.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from mesh.core.inputs import Now
 from mesh.core.writes import Write
 from mesh.worknode.reading import Readable
 
-#: How much later each further node acts: an entry has gone everywhere by then.
+#: The delay between the turns of two nodes, long enough for an entry to reach every node.
 TURN_MS: Final = 5_000
 _ORDER: Final = b"worknode-mesh controller order"
 
 
 @frozen
 class View:
-    """What a controller sees: the replica, and the nodes that are alive, this one among them."""
+    """A controller's input: the replica and the live nodes, including this one."""
 
     replica: Readable
     live: Callable[[], Sequence[NodeKey]]
@@ -34,7 +34,7 @@ class View:
 
 @frozen
 class Program:
-    """A process: what it is called, its words, and how long it may take; 0: as long as it likes."""
+    """A process to start: its name, arguments and time limit (0 for none)."""
 
     name: str
     command: tuple[str, ...]
@@ -44,14 +44,14 @@ class Program:
 @frozen
 class Act:
     """
-    Writes of which all are made or none, and why.
+    An atomic set of writes, and its cause.
 
     Attributes:
-        by: The Worknode that asks for it, such as a trigger.
-        place: Where something is created.
-        writes: What to write. None if *problem* says why it cannot be done.
-        program: What is to be started on this machine.
-        call: What people are to be told besides, by mail or however this node reaches them.
+        by: The Worknode that requests it, such as a trigger.
+        place: The parent of the new Worknode.
+        writes: The writes; none if *problem* explains why it cannot be done.
+        program: A process to start on this machine.
+        call: A notification to send through this node's channels, such as mail.
     """
 
     by: WorknodeId
@@ -63,22 +63,22 @@ class Act:
 
 
 class Controller(Protocol):
-    """One kind of thing that happens by itself, in one store."""
+    """One kind of automation for one store."""
 
     @property
     def deadline_ms(self) -> int | None:
-        """When it is to be asked again though nothing has changed, by the wall clock."""
+        """When to call `decide` even if nothing changes, in wall-clock ms."""
 
     def decide(self, view: View, now: Now) -> list[Act]:
-        """What is to be done now. What is not done is said again later."""
+        """Return the due actions. Any that are not carried out are returned again later."""
 
 
 def said_of(error: Exception) -> str:
     """
-    Why something cannot be done, for the log.
+    Describe a failure for the log.
 
     Raises:
-        DamagedRecord: It was this: the store is at fault, and not what somebody has written.
+        DamagedRecord: *error* is one: the store is at fault, not a member's input.
     """
     if isinstance(error, DamagedRecord):
         raise error
@@ -88,7 +88,7 @@ def said_of(error: Exception) -> str:
 
 
 def turn_ms(view: View, cause: bytes) -> int:
-    """How much later than its time this node does what *cause* asks for. Cost: O(live nodes)."""
+    """Return this node's delay before it acts on *cause*. Cost: O(live nodes)."""
     me = view.replica.author
     mine = digest(_ORDER, me + cause)
     return TURN_MS * sum(digest(_ORDER, one + cause) < mine for one in view.live() if one != me)

@@ -1,4 +1,4 @@
-"""All controllers, for whoever runs them: a node, or the simulator."""
+"""The list of controllers, shared by the node and the simulator."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ from mesh.worknode.store import Store
 
 
 def controllers_of(store: Store) -> tuple[Controller, ...]:
-    """Those of one store; made anew when that is."""
+    """Create the controllers for one store. Call this again when the store is rebuilt."""
     return Triggers(store), Escalations(store)

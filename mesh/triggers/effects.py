@@ -1,9 +1,9 @@
 """
-What a firing does: Worknodes whose ids follow from the trigger and the cause.
+The effects of a firing: Worknodes whose ids are derived from the trigger and the cause.
 
-So two nodes that do it while they are parted have done the same. Their fields are stamped as old
-as the trigger: what somebody has changed since stands, also when a node that was cut off comes
-later with the first values.
+Two partitioned nodes that fire the same trigger therefore create the same Worknodes. The fields are
+backdated to the trigger's timestamp, so later edits win even if a partitioned node delivers the
+initial values afterwards.
 """
 
 from __future__ import annotations
@@ -42,15 +42,15 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, node_value
 
 _KEY: Final = b"worknode-mesh firing"
-#: The birth key of the folder of processes, below the root.
+#: The origin key of the folder of processes below the root.
 PROCESSES: Final = "processes"
-#: The field by which what a trigger has made names it.
+#: The field that names the trigger that created a Worknode.
 MADE_BY: Final = "trigger"
-#: Stands among the recipients for those who are assigned to what it is about.
+#: A recipient that stands for the subject's assignees.
 ASSIGNEES: Final = "assignees"
-#: Marks the alerts for which `mesh.triggers.escalations` calls people.
+#: Marks the alerts that `mesh.triggers.escalations` handles.
 ESCALATES: Final = "_escalates"
-#: Begins the address of a person, by the name that tasks are assigned to.
+#: The prefix of a person's address, followed by the name used for assignments.
 PERSON: Final = "@"
 _TITLE_CHARACTERS: Final = 120
 _GENERATION: Final = "_generation"
@@ -59,12 +59,12 @@ _GENERATION: Final = "_generation"
 @frozen
 class Cause:
     """
-    Why a trigger fires.
+    The reason for one firing.
 
     Attributes:
-        name: What no other firing of this trigger has, and every node finds.
-        at_ms: When it was to fire.
-        about: The Worknode that it is about, if any.
+        name: Unique among this trigger's firings, and the same on every node.
+        at_ms: When the firing was due.
+        about: Its subject Worknode, if any.
     """
 
     name: str
@@ -74,7 +74,7 @@ class Cause:
 
 @frozen
 class Effect:
-    """One Worknode, where it is made, and what makes it."""
+    """One Worknode to create, its parent, and the writes that create it."""
 
     node: WorknodeId
     place: WorknodeId
@@ -84,10 +84,10 @@ class Effect:
 
 def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effect]:
     """
-    All that one firing does.
+    Yield the effects of one firing.
 
     Raises:
-        LocalError: A field of what is to be created does not fit, or names what is not there.
+        LocalError: A field of a new Worknode is invalid or refers to something missing.
     """
     action = trigger.action
     if isinstance(made := action.get("create"), dict):
@@ -101,12 +101,12 @@ def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effec
 
 
 def key_of(trigger: Trigger, cause: Cause, what: str) -> bytes:
-    """The birth key of what a firing makes: the same on every node."""
+    """Return the origin key of a Worknode that a firing creates; the same on every node."""
     return digest(_KEY, trigger.node + f"{what}\0{cause.name}".encode())
 
 
 def filled(replica: Readable, text: str, trigger: Trigger, cause: Cause) -> str:
-    """A text with `{date}`, `{time}`, `{title}` and `{id}` filled in; other braces stay."""
+    """Substitute `{date}`, `{time}`, `{title}` and `{id}` in *text*, leaving other braces."""
     at = datetime.fromtimestamp(cause.at_ms / 1_000, zone_of(trigger.zone))
     found = {"date": f"{at:%Y-%m-%d}", "time": f"{at:%H:%M}"}
     if cause.about is not None:
@@ -141,7 +141,7 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, made: dict[str, J
 
 
 def _notify(replica: Readable, trigger: Trigger, cause: Cause, told: dict[str, Json]) -> Effect:
-    """A message below the trigger, as `mesh tell` writes one."""
+    """Build a message below the trigger, like those of `mesh tell`."""
     key = key_of(trigger, cause, "notify")
     message = worknode_id(trigger.node, CLASS_SHARED, key)
     text = filled(replica, str(told.get("text") or trigger.title), trigger, cause)
@@ -157,7 +157,7 @@ def _notify(replica: Readable, trigger: Trigger, cause: Cause, told: dict[str, J
 
 
 def _escalate(replica: Readable, trigger: Trigger, cause: Cause, said: dict[str, Json]) -> Effect:
-    """An alert, for which people are called one after the other."""
+    """Build an alert that escalates through its recipients."""
     key = key_of(trigger, cause, "escalate")
     alert = worknode_id(trigger.place, CLASS_SHARED, key)
     text = filled(replica, str(said.get("text") or trigger.title), trigger, cause)
@@ -172,10 +172,10 @@ def _escalate(replica: Readable, trigger: Trigger, cause: Cause, said: dict[str,
 
 def _start(replica: Readable, trigger: Trigger, cause: Cause) -> Effect:
     """
-    A process of this machine, which its keeper notes in the mesh.
+    Build a process on this machine, which the supervisor records in the mesh.
 
-    Only what this very machine has written is started: whoever may add triggers elsewhere shall not
-    run programs here.
+    Only programs that this node configured itself are started, so that permission to add triggers
+    elsewhere does not allow running code here.
     """
     name = f"trigger-{id_text(WorknodeId(key_of(trigger, cause, 'program')[:16]))}"
     place = folder_named(replica.store, PROCESSES)
@@ -197,13 +197,13 @@ def _to(replica: Readable, told: dict[str, Json], cause: Cause) -> list[str]:
         elif cause.about is not None:
             assigned = look(replica, cause.about).members(NS_PLAIN, "assignees", SET)
             found += [PERSON + searchable(one) for one in assigned if isinstance(one, str)]
-            # Whoever holds it is concerned, too.
+            # Notify its holder too.
             found.append(id_text(cause.about))
     return list(dict.fromkeys(found))
 
 
 def _marks(replica: Readable, trigger: Trigger, cause: Cause, node: WorknodeId) -> list[Write]:
-    """Who has made it, and what it is about."""
+    """Return the writes that link a new Worknode to its trigger and subject."""
     writes: list[Write] = [SetRegister(node, NS_PLAIN, MADE_BY, node_value(trigger.node))]
     if cause.about is not None:
         generation = generation_of(replica, cause.about) + 1
@@ -220,11 +220,11 @@ def _as_old_as(trigger: Trigger, writes: list[Write]) -> tuple[Write, ...]:
 
 
 def is_made_by(replica: Readable, node: WorknodeId, trigger: WorknodeId) -> bool:
-    """Whether *trigger* has made *node*: it does not fire because of that."""
+    """Whether *trigger* created *node*. A trigger never fires on its own output."""
     return look(replica, node).register(NS_PLAIN, MADE_BY) == node_value(trigger)
 
 
 def generation_of(replica: Readable, node: WorknodeId) -> int:
-    """How many triggers have fired one because of the other before *node* was there."""
+    """Return the length of the chain of firings that created *node*."""
     found = look(replica, node).register(NS_PLAIN, _GENERATION)
     return found if type(found) is int else 0

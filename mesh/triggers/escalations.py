@@ -1,9 +1,10 @@
 """
-The controller of escalations: who is stuck calls one after the other, and a person at last.
+The escalation controller: notifies recipients in turn about stuck work, a person last.
 
-Whom to call is said on a place, for all below it, as a path with times between its stations. An
-escalation is a Worknode of kind `alert`; each station is called once, by a message whose id follows
-from the two. It ends when what it is about is done, or not as it was any more, or by hand.
+An escalation path is set on a subtree, and lists its stations with the delay between them. An
+escalation is a Worknode of kind `alert`. Each station is notified once, by a message whose id is
+derived from the alert and the station. The escalation ends when its subject is done, when its cause
+no longer applies, or manually.
 """
 
 from __future__ import annotations
@@ -31,17 +32,16 @@ from mesh.worknode.text import node_of, to_json
 from mesh.worknode.view import kind_of, walk
 
 KIND: Final = "alert"
-#: The field of a place that says whom to call for what stands below it.
+#: The field that sets the escalation path for a subtree.
 PATH: Final = "escalation"
-#: Worknodes that one step looks at for escalations among them.
-#: This keeps a step to a few milliseconds.
+#: Changed Worknodes scanned for escalations per step, which keeps a step to a few milliseconds.
 CHANGED_AT_ONCE_MAX: Final = 2_000
 _KEY: Final = b"worknode-mesh escalation"
 
 
 @frozen
 class Station:
-    """Whom to call, and how long after the one before."""
+    """A recipient, and its delay after the previous station."""
 
     to: str
     called: str
@@ -49,7 +49,7 @@ class Station:
 
 
 def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[Station]]:
-    """Whom to call for *node*, and where that is said: on it, or on the nearest above it."""
+    """Return the nearest of *node* and its ancestors that has a path, and that path."""
     for place in (node, *above(replica.store, node)):
         said = to_json(look(replica, place).register(NS_PLAIN, PATH))
         if isinstance(said, list):
@@ -58,7 +58,7 @@ def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, lis
 
 
 def _station(said: object) -> Station | None:
-    """One that can be read; what members have written is taken as it comes."""
+    """Parse a station. Any member can write one, so a malformed value gives None."""
     match said:
         case {"to": str(to), "called": str(called), "after_s": int(after_s)}:
             return Station(to, called, max(0, after_s))
@@ -67,11 +67,11 @@ def _station(said: object) -> Station | None:
 
 @define(eq=False)
 class Escalations:
-    """The escalations of one store that are not over."""
+    """The open escalations of one store."""
 
     store: Store
     _agenda: Agenda = field(factory=Agenda)
-    #: What those are about → which are.
+    #: Subject → its escalations.
     _about: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
     _changed: set[WorknodeId] = field(init=False, repr=False)
 
@@ -81,11 +81,11 @@ class Escalations:
 
     @property
     def deadline_ms(self) -> int | None:
-        """When the next station is due; at once if there is more to look at."""
+        """When the next station is due; immediately if changes are still unprocessed."""
         return 0 if self._changed else self._agenda.next_ms
 
     def decide(self, view: View, now: Now) -> list[Act]:
-        """The calls that are due, and that nobody has made."""
+        """Return the notifications that are due and that no node has sent."""
         for _ in range(min(len(self._changed), CHANGED_AT_ONCE_MAX)):
             node = self._changed.pop()
             for alert in self._about.get(node, ()):
@@ -93,7 +93,7 @@ class Escalations:
             if kind_of(self.store, node) == KIND and _escalates(view.replica, node):
                 self._agenda.put((node, NO_WORKNODE), now.wall_ms)
         if not self._changed:
-            # It keeps its room until it is told that it is empty.
+            # An emptied set keeps its memory until it is cleared.
             self._changed.clear()
         if (self._agenda.next_ms or now.wall_ms + 1) > now.wall_ms:
             return []
@@ -138,7 +138,7 @@ class Escalations:
 
     def _is_turn(self, seen: Seen, alert: WorknodeId, cause: bytes, at_ms: int) -> bool:
         due_ms = at_ms + turn_ms(seen.view, cause)
-        # If it cannot be written now, it is tried again.
+        # Retry later in case the write fails now.
         self._agenda.put(
             (alert, NO_WORKNODE), due_ms if seen.wall_ms < due_ms else seen.wall_ms + 60_000
         )
@@ -151,12 +151,12 @@ class Escalations:
     def _is_over(
         self, seen: Seen, alert: WorknodeId, about: WorknodeId | None, place: WorknodeId
     ) -> bool:
-        """Whether nobody need be called any more."""
+        """Whether the escalation needs no further notifications."""
         replica = seen.view.replica
         made_by = node_of(look(replica, alert).register(NS_PLAIN, MADE_BY))
         trigger = None if made_by is None else read_trigger(replica, made_by, is_any=True)
         if about is None:
-            # Nothing was done, and now somebody does something.
+            # An idle alert ends when activity resumes.
             return trigger is not None and trigger.type == "idle" and self._has_moved(alert, place)
         if is_archived(self.store, about) or not is_open_task(self.store, about):
             return True
@@ -166,7 +166,7 @@ class Escalations:
             return False
 
     def _has_moved(self, alert: WorknodeId, place: WorknodeId) -> bool:
-        """Whether a task below has changed since."""
+        """Whether a task below *place* has changed since the alert."""
         since_ms = self._created_ms(alert)
         for _, node in walk(self.store, place):
             if is_open_task(self.store, node):

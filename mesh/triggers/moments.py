@@ -1,11 +1,11 @@
 """
-When a schedule of cron fires, by the clock of its zone.
+Evaluation of cron schedules in a time zone.
 
-A moment is called what that clock shows, so that two machines that do not agree on the rules of a
-zone, which governments change, still mean the same firing.
+A firing is named after the local time, so two machines with different time zone data still agree on
+its identity.
 
-Source: `cronsim`, which does as Debian's cron does. On the nights when clocks change, what is set
-for a time of day happens once; what is set for each hour or minute goes on by time that passes.
+Source: `cronsim`, which follows Debian's cron. When daylight saving time changes, a schedule for a
+    time of day fires once, and hourly or minutely schedules follow elapsed time.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from zoneinfo import ZoneInfo
 from crdt.classes import frozen
 from mesh.core.errors import UsageError
 
-#: Firings that nobody could do in time are all made up for within this, as cron does when a clock
-#: jumps ahead; of older ones only the last.
+#: All firings missed within this time are caught up, as cron does when the clock jumps ahead. Of
+#: older ones, only the last is.
 CATCH_UP_MS: Final = 300_000
-#: Characters of a schedule. A guess: nobody types more.
+#: The longest schedule accepted. An estimate.
 SCHEDULE_CHARACTERS_MAX: Final = 200
 _SHORT: Final = {
     "@hourly": "0 * * * *",
@@ -37,7 +37,7 @@ _SHORT: Final = {
 
 @frozen
 class Moment:
-    """One firing: when it is, and what the clock of its zone shows then."""
+    """One firing: its time, and its name in local time."""
 
     at_ms: int
     name: str
@@ -45,7 +45,7 @@ class Moment:
 
 @lru_cache(maxsize=256)
 def zone_of(name: str) -> ZoneInfo:
-    """The zone of that name, such as `Europe/Berlin`. Raises UsageError."""
+    """Return the named time zone, such as `Europe/Berlin`. Raises UsageError."""
     try:
         return ZoneInfo(name)
     except (ValueError, OSError, LookupError) as error:
@@ -54,7 +54,7 @@ def zone_of(name: str) -> ZoneInfo:
 
 
 def following(schedule: str, zone: str, after_ms: int) -> Moment | None:
-    """The first firing after *after_ms*; None if there is none within 50 years."""
+    """Return the first firing after *after_ms*, or None if there is none within 50 years."""
     # In a repeated hour, cronsim may return a firing from the hour's first pass, which is over.
     return next((one for one in _each(schedule, zone, after_ms) if one.at_ms > after_ms), None)
 
@@ -79,9 +79,9 @@ def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
 
 def missed(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Moment]:
     """
-    The firings up to now that are to be done if nobody has, the last one first.
+    Return the past firings to catch up on, latest first.
 
-    Those of the last `CATCH_UP_MS`, and the last one before, unless it was before *since_ms*.
+    These are the firings of the last `CATCH_UP_MS` and one more, but none before *since_ms*.
     """
     found: list[Moment] = []
     minute_ms = now_ms - now_ms % 60_000 + 60_000
@@ -114,7 +114,7 @@ def _each(schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False) -
             hint="use five fields: minute hour day month weekday, such as '0 9 * * 1-5' or @daily",
         ) from error
     for at in every:
-        # Where a clock is set back it shows the same twice.
+        # When the clock is set back, the same local time occurs twice.
         name = at.strftime("%Y-%m-%dT%H:%M") + ("+" if at.fold else "")
         yield Moment(round(at.timestamp() * 1_000), name)
 

@@ -1,4 +1,4 @@
-"""What controllers look up once for one step: Worknodes as conditions see them."""
+"""A per-step cache of the Worknode views on which controllers evaluate conditions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from mesh.worknode.view import Views, kind_of
 
 @define
 class Seen:
-    """All that one step sees, at one time of the wall clock."""
+    """The views of one step, at one wall-clock time."""
 
     view: View
     wall_ms: int
@@ -36,7 +36,7 @@ class Seen:
         self._views = Views(replica, registry=self._registry)
 
     def fulfils(self, trigger: Trigger, node: WorknodeId) -> bool:
-        """Whether the trigger's condition is true of *node*. Raises UsageError if it is none."""
+        """Whether *node* matches the trigger's condition. Raises UsageError if that is invalid."""
         if not trigger.condition:
             return True
         test = self._tests.get(trigger.node)
@@ -48,18 +48,18 @@ class Seen:
 
 
 def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:
-    """A Worknode's view, where conditions find how often it has failed in a row."""
+    """Return a Worknode's view, extended with its number of consecutive failures."""
     found = views.view(node)
     failures = views.replica.store.course(node).failures
     return {**found, "fields": {**found["fields"], "failures": failures}}
 
 
 def is_open(store: Store, node: WorknodeId) -> bool:
-    """Whether it is still to be done, or is nothing that ever is."""
+    """Whether *node* is unfinished, or of a kind that is never finished."""
     row = row_of(store, node)
     return row is not None and (row.is_open or not (row.is_task or row.status))
 
 
 def is_open_task(store: Store, node: WorknodeId) -> bool:
-    """Whether it is a task that is still to be done."""
+    """Whether *node* is an unfinished task."""
     return kind_of(store, node) in CLAIMABLE and is_open(store, node)

@@ -27,7 +27,7 @@ KIND: Final = "trigger"
 PROGRAM: Final = "program"
 #: The owner's copy of `SETTINGS`, in the same namespace.
 APPROVED: Final = "_approved"
-#: What makes one fire: a time, a condition that becomes true, a due date, or inactivity.
+#: The trigger types: a schedule, a condition that becomes true, a due date, or inactivity.
 TYPES: Final = ("cron", "event", "deadline", "idle")
 #: The registers that define a trigger, with their namespaces. A change to one restarts it: earlier
 #: events do not make it fire.
@@ -71,7 +71,7 @@ class Trigger:
 
 
 def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
-    """Return the trigger *node*, or None if it is none. A paused or removed one needs *is_any*."""
+    """Return the trigger *node*, or None. Paused and removed triggers need *is_any*."""
     store = replica.store
     creation, birth = store.creation(node), store.births.get(node)
     if creation is None or birth is None or creation[1].kind != KIND:

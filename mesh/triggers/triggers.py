@@ -1,9 +1,9 @@
 """
-The controller of triggers: it follows the store, and says which firings are due and not done.
+The trigger controller: follows the store and returns the firings that are due.
 
-What fires is a function of what is held and the time, and nothing is remembered of it: a firing is
-done when what it makes exists. So a restart forgets nothing, and what two parts of a mesh have done
-while they were parted is one thing when they meet.
+Firings are a function of the replica and the time, and have no stored state: a firing is done once
+its Worknodes exist. A restart therefore loses nothing, and firings on both sides of a partition
+merge into one.
 """
 
 from __future__ import annotations
@@ -31,20 +31,20 @@ from mesh.worknode.task_state import FREE, is_word
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of, walk
 
-#: Triggers of one mesh; further ones rest.
+#: Active triggers per mesh. Further ones do not fire.
 TRIGGERS_MAX: Final = 1_024
 #: Worknodes examined per step (about 20 ms), so that other work is not starved.
 LOOKS_MAX: Final = 200
 #: Actions per step. Each one costs a commit.
 ACTS_MAX: Final = 50
-#: A node that has just started, or was asleep, first hears what the others have done.
+#: After start-up or sleep, a node waits this long to learn what other nodes have done.
 SETTLE_MS: Final = 10_000
-#: Between two steps; after more the node was asleep, or its clock was set.
-#: A busy machine may stall for several seconds, which must not count as sleep.
+#: A longer gap between two steps means that the node slept or its clock was set. A busy machine may
+#: stall for several seconds, which must not count as sleep.
 GAP_MS_MAX: Final = 30_000
-#: What could not be done is tried again after this time.
+#: Delay before a failed action is retried.
 AGAIN_MS: Final = 60_000
-#: Triggers that fire because of what triggers have made, one after the other.
+#: The longest chain of triggers that fire on each other's output.
 GENERATIONS_MAX: Final = 8
 #: Firings of one trigger per minute on one node that start a program, or are caused by what another
 #: trigger created. Either can feed itself. Further firings wait. A guess.
@@ -54,15 +54,15 @@ _MINUTE_MS: Final = 60_000
 
 @define(eq=False)
 class Triggers:
-    """The triggers of one store, which is asked for its changes."""
+    """The triggers of one store, updated from its changes."""
 
     store: Store
     known: dict[WorknodeId, Trigger] = field(factory=dict)
     _agenda: Agenda = field(factory=Agenda)
     _changed: set[WorknodeId] = field(init=False, repr=False)
-    #: Changed Worknodes that triggers may be about.
+    #: Changed Worknodes that triggers may be watching.
     _concerned: set[WorknodeId] = field(factory=set, repr=False)
-    #: When a task below the place of an idle trigger has changed last.
+    #: For each idle trigger, when a task in its subtree last changed.
     _busy: dict[WorknodeId, int] = field(factory=dict)
     #: The times of each trigger's latest rate-limited firings.
     _fired: dict[WorknodeId, deque[int]] = field(factory=dict)
@@ -76,11 +76,11 @@ class Triggers:
 
     @property
     def deadline_ms(self) -> int | None:
-        """When something is due; at once if there is more to look at."""
+        """The next deadline; immediately if changes are still unprocessed."""
         return 0 if self._changed or self._concerned else self._agenda.next_ms
 
     def decide(self, view: View, now: Now) -> list[Act]:
-        """The firings that are due, and that nobody has done."""
+        """Return the firings that are due and that no node has carried out."""
         wall_ms = now.wall_ms
         if not 0 <= wall_ms - self._asked_ms <= GAP_MS_MAX:
             self._began_ms = wall_ms
@@ -106,7 +106,7 @@ class Triggers:
     # -- following ------------------------------------------------------------------------------
 
     def _learn(self, wall_ms: int) -> None:
-        """Find the triggers among what has changed."""
+        """Find the triggers among the changed Worknodes."""
         is_watched = any(trigger.type != "cron" for trigger in self.known.values())
         for _ in range(min(len(self._changed), 10 * LOOKS_MAX)):
             node = self._changed.pop()
@@ -129,10 +129,10 @@ class Triggers:
                 self._concerned.update(self.store.worknodes)
 
     def _concern(self, wall_ms: int) -> None:
-        """Which triggers are about what has changed."""
+        """Schedule the triggers that watch the changed Worknodes."""
         if self._changed:
             return
-        # An empty set keeps its room until it is told that it is empty.
+        # An emptied set keeps its memory until it is cleared.
         self._changed.clear()
         watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
         for _ in range(min(len(self._concerned), LOOKS_MAX)):
@@ -179,7 +179,7 @@ class Triggers:
             yield Act(trigger.node, trigger.place, (), said_of(error))
 
     def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Act]:
-        """What is not done yet of one firing, if it is this node's turn."""
+        """Yield the outstanding actions of one firing, if it is this node's turn."""
         view, wall_ms = self._step.view, self._step.wall_ms
         missing = [
             effect
@@ -196,7 +196,7 @@ class Triggers:
         since_ms = max(cause.at_ms, self._began_ms + SETTLE_MS)
         turn = turn_ms(view, key_of(trigger, cause, ""))
         for effect in missing:
-            # Nobody else can start a program here.
+            # Only this node can start its program, so it need not wait for a turn.
             due_ms = since_ms + (0 if effect.program else turn)
             if wall_ms >= due_ms and (generation or effect.program):
                 due_ms = self._reserve(trigger, wall_ms)
@@ -223,17 +223,17 @@ class Triggers:
             yield Cause(moment.name, moment.at_ms)
 
     def _by_standstill(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """Once for each time that no task below has changed for so long, though some are open."""
+        """Fire once per period in which the subtree has open tasks but none has changed."""
         span_ms = 1_000 * max(1, trigger.span_s)
         last_ms = max(self._busy.get(trigger.node, 0), trigger.since_ms)
         if self._step.wall_ms < last_ms + span_ms:
             self._agenda.put(item, last_ms + span_ms)
         elif any(is_open_task(self.store, node) for _, node in walk(self.store, trigger.place)):
-            # Two parts of a mesh have seen different last changes, but mostly near ones.
+            # Partitions see different last changes, but these usually fall in the same period.
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 
     def _by_worknode(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """An event or a deadline of one Worknode."""
+        """Yield the event or deadline causes for one Worknode."""
         about, replica = item[1], self._step.view.replica
         if is_made_by(replica, about, trigger.node) or is_archived(self.store, about):
             return
@@ -251,7 +251,7 @@ class Triggers:
         yield Cause(f"{id_text(about)} {name}", at_ms, about)
 
     def _due(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
-        """The date of what is open: its name, when it is near, and when it is over."""
+        """Return an open Worknode's due date as (firing name, warning time, due time)."""
         if trigger.schedule:
             return self._overrun(trigger, node)
         match look(self._step.view.replica, node).register(NS_PLAIN, "due"):
@@ -260,7 +260,7 @@ class Triggers:
         return None
 
     def _overrun(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
-        """When work on it takes so many percent longer than its estimate, once for each attempt."""
+        """Return when work exceeds its estimate by the set percentage, once per attempt."""
         claim = self.store.course(node).holder
         estimate_s = look(self._step.view.replica, node).register(NS_PLAIN, "estimate")
         if claim is None or type(estimate_s) is not int:
@@ -271,9 +271,9 @@ class Triggers:
 
     def _held(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
-        Since when it is as it is; and how often somebody has set it free by hand.
+        Return since when the Worknode is in this state, named by its number of manual resets.
 
-        So a task that is tried again, and fails again, is a new event.
+        A task that is retried and fails again is therefore a new event.
         """
         record = self.store.worknodes.get(node)
         if record is None:
