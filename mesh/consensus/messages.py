@@ -18,9 +18,7 @@ SAID_MAX: Final = 16
 
 @frozen
 class Ask:
-    """
-    The sender's *session* requests the task *node* or, without `wants`, withdraws the request.
-    """
+    """A request for the task *node* by the sender's *session*; without `wants`, a withdrawal."""
 
     number: int
     lot: bytes

@@ -1,8 +1,8 @@
 """
-The replica: everything that one node holds of a mesh, as one machine.
+The replica: one node's copy of a mesh, as a single state machine.
 
-It joins admission, fold and pen, and keeps what depends on all three: the frontier, the state
-hash, the events with their cursors. It never waits and never asks the network.
+It combines admission, the fold and the writer, and maintains what depends on all three: the
+frontier, the state hash, and the events with their cursors. It never blocks or uses the network.
 """
 
 from __future__ import annotations
@@ -46,21 +46,21 @@ from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import Step
 
-#: The rules of verdicts and fold that this program follows.
+#: The version of the validation and fold rules that this program implements.
 RULES_VERSION = 1
-#: Why a node stops writing; its log would fork.
-#: Stored under `META_BLOCKED` and compared later: this text is part of the storage format.
+#: Why a node stops writing to avoid forking its log. Stored under `META_BLOCKED` and compared
+#: later: this text is part of the storage format.
 RESTORED = (
     "this home is older than what its peers hold of it: it was restored from a copy, or the same "
     "home runs twice"
 )
-#: A snapshot is worth its cost when this many entries came since the last one.
+#: New entries after which another snapshot is worth its cost.
 SNAPSHOT_ENTRIES = 256
 _UNKNOWN_PEER: Final = NodeKey(b"")
-# Past the Python code of a named tuple's constructor: 0.1 µs against 0.3 µs.
+# Bypass the named tuple's Python constructor: 0.1 µs instead of 0.3 µs.
 _new_event: Final[Callable[[Iterable[object]], Event]] = partial(tuple.__new__, Event)
 
-#: Of a release and its echo, encoded, at most.
+#: An upper bound on the encoded size of a release and its status echo.
 _RELEASE_BYTES: Final = 256
 
 
@@ -79,7 +79,7 @@ class Replica:
     reissue: Reissue
     next_cursor: int
     snapshot_n: int = 0
-    #: The wall clock less the monotonic one, as of the last look at both.
+    #: The wall clock minus the monotonic clock, when they were last read.
     wall_less_mono_ms: int = 0
 
     @classmethod
@@ -87,10 +87,10 @@ class Replica:
         cls, reader: LogReader, *, signer: Signer, now: Now, notary: Notary = ED25519
     ) -> Replica:
         """
-        Build the state from disk.
+        Build the state from storage.
 
         Raises:
-            StorageError: The home holds no mesh, or its log is damaged.
+            StorageError: The home contains no mesh, or its log is damaged.
         """
         mesh_id = reader.meta("mesh_id")
         if mesh_id is None:
@@ -160,16 +160,16 @@ class Replica:
         return self.writer.pending
 
     def state_hash(self) -> bytes:
-        """The hash over all that is folded from sealed entries. Cost: O(touched since the last)."""
+        """Return the hash of the state from sealed entries. Cost: O(changes since last call)."""
         self.held.hash.update(self.store)
         return self.held.hash.value(RULES_VERSION)
 
     def frontier_hash(self) -> bytes:
-        """One hash over both frontier roots."""
+        """Return a single hash of both frontier roots."""
         return self.port.frontier.auth_root[:16] + self.port.frontier.data_root[:16]
 
     def counts(self) -> dict[str, int]:
-        """How much is held, and how much waits and why."""
+        """Return the numbers of stored and waiting items, by reason."""
         held = self.held
         return {
             "entries": held.table.last,
@@ -182,13 +182,13 @@ class Replica:
         }
 
     def forked(self) -> list[LaneKey]:
-        """Lanes whose author is proven to have forked them."""
+        """Return the lanes that are proven to have forked."""
         ledger = self.held.ledger
         lanes = ((key, ledger.lane(*key)) for key in ledger.lanes())
         return [key for key, lane in lanes if lane is not None and lane.fork_seq is not None]
 
     def label(self, author: NodeKey) -> str:
-        """What an author calls itself, else the name that its member grant gives it; or empty."""
+        """Return an author's own name, else the one in its member grant, else an empty string."""
         return name_on_card(self.store, author) or label_of(self.held.ledger, author)
 
     def operations_on(self, node: WorknodeId) -> list[Op]:
@@ -207,7 +207,7 @@ class Replica:
     # -- changing -------------------------------------------------------------------------------
 
     def receive(self, batch: Sequence[bytes], now: Now) -> tuple[Outcome, list[Effect], str]:
-        """Entries of a peer: what became of them, effects, and the peer's offence if any."""
+        """Admit a peer's entries. Return the outcome, effects and any protocol violation."""
         assert self.writer.group is None, "nothing is folded between a group's opening and its seal"
         offence = ""
         try:
@@ -219,7 +219,7 @@ class Replica:
     def receive_proof(
         self, first: SignedHeader, second: SignedHeader, now: Now
     ) -> tuple[Outcome, list[Effect], str]:
-        """A fork proof of a peer."""
+        """Admit a peer's fork proof."""
         try:
             outcome = self.admission.receive_proof(first, second)
         except BadEntry as error:
@@ -234,7 +234,7 @@ class Replica:
         outcome.records += self._proofs(outcome)
         goes_on = self.author in outcome.introduced or (self.author, LANE_DATA) in outcome.ended
         if goes_on and self.pending.rows:
-            self.pending.due_ms = now.mono_ms  # They may be sealed again.
+            self.pending.due_ms = now.mono_ms  # The rows can be sealed again.
         if outcome.records:
             effects.append(Persist(tuple(outcome.records)))
         for r in outcome.refused:
@@ -248,7 +248,7 @@ class Replica:
         return effects + self.finish()
 
     def _proofs(self, outcome: Outcome) -> list[Record]:
-        """The fork proofs that are new and of which the log does not hold both halves."""
+        """Return records for the new fork proofs whose two entries are not both in the log."""
         records: list[Record] = []
         for author, lane in sorted(outcome.settled):
             held = self.held.ledger.lane(author, lane)
@@ -261,11 +261,11 @@ class Replica:
         return records
 
     def submit(self, request: Submit, now: Now) -> list[Effect]:
-        """A local session's writes; the reply comes with the sealed group."""
+        """Apply a local session's writes. The reply follows when the group is sealed."""
         return self.writer.submit(request, now)
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
-        """A grant of this node: effects and its id."""
+        """Issue a grant. Return the effects and its id."""
         effects, grant_id = self.writer.issue_grant(request, now)
         outcome = self.admission.admit_newcomers(wall_ms=now.wall_ms)
         self.writer.fresh += outcome.held
@@ -273,34 +273,34 @@ class Replica:
 
     def seal(self) -> list[Effect]:
         """Seal the open group, if any."""
-        # Also when no group is open: the pen may have issued a grant, or sealed one, on the way.
+        # Finish even without an open group: the writer may have issued a grant or sealed a group.
         return self.writer.seal() + self.finish()
 
     def seal_pending(self, now: Now, only: set[WorknodeId] | None = None) -> list[Effect]:
         """Seal all LOCAL rows, or those of the Worknodes *only*."""
-        self.held.tell_displaced()  # When a node stops this is the last that it does.
+        self.held.tell_displaced()  # This is the last call before a node stops.
         return self.writer.seal_pending(now, only=only) + self.writer.seal() + self.finish()
 
     def finish(self) -> list[Effect]:
-        """Bring the frontier and the fold up to date and give out events."""
+        """Update the frontier and the materialized state, and emit events."""
         self.port.refresh()
         effects = self._recover()
         self.held.fold.fold_due(self.held.clock.last)
         return effects + self.events()
 
     def look_at_clocks(self, now: Now) -> None:
-        """One of them may have been set: what is parked is due at another monotonic time then."""
+        """Track clock adjustments, which move the monotonic deadline of parked entries."""
         self.wall_less_mono_ms = now.wall_ms - now.mono_ms
         self.held.look_at_places(now.mono_ms)
 
     def wake(self, now: Now) -> list[Effect]:
-        """Fold what is no longer in the future, and look what became of moves."""
+        """Apply parked entries that are due, and report displaced Worknodes."""
         self.look_at_clocks(now)
         self.held.wake(now)
         return self.events()
 
     def _pin_joins(self, now: Now) -> list[Effect]:
-        """The inviter pins the log of a join key at first sight, so that theft shows."""
+        """As the inviter, pin a join key's log on first sight, so that theft is detected."""
         keys = self.held.ledger.join_keys
         by_leaf: dict[bytes, list[PinRow]] = {}
         for row in keys.pins_wanted(self.author):
@@ -311,7 +311,7 @@ class Replica:
         return effects
 
     def events(self) -> list[Effect]:
-        """Number what the fold has changed: durable before anybody is told."""
+        """Assign cursors to the fold's events, and persist them before they are emitted."""
         drafts, parked = self.held.fold.drafts, self.held.note_parked()
         if not drafts:
             return [Persist(tuple(parked))] if parked else []
@@ -323,7 +323,7 @@ class Replica:
 
     @property
     def wake_mono_ms(self) -> int | None:
-        """When something parked may be folded, or said again: monotonic ms as of the last look."""
+        """When a parked entry or a reissue step is due, in monotonic ms."""
         wake, dues = self.held.next_wake_ms(), [self.reissue.due_ms, self.held.places_due_ms]
         if wake is not None:
             dues.append(wake - self.wall_less_mono_ms)
@@ -331,9 +331,9 @@ class Replica:
 
     def own_chain(self) -> tuple[bytes, ...]:
         """
-        The chain by which this node is a member, and the pin of its join if one is held.
+        Return this node's membership chain, with the pin of its join if that is stored.
 
-        Empty until the ledger holds it.
+        Empty until the ledger has the chain.
         """
         ledger = self.held.ledger
         if ledger.leads(self.author):
@@ -342,16 +342,16 @@ class Replica:
         return self.port.chain_of(grant_id) + self.port.pin_of(grant_id) if grant_id else ()
 
     def lowest_deferred(self, author: NodeKey, lane: int) -> int:
-        """The least seq that waits behind a gap in this lane."""
+        """Return the lowest seq deferred behind a gap in this lane."""
         return self.admission.deferred.least(author, lane)
 
     def take_fresh(self) -> list[Entry]:
-        """Own entries made since the last call, for the push."""
+        """Return this node's entries since the last call, for broadcast."""
         fresh, self.writer.fresh = self.writer.fresh, []
         return fresh
 
     def snapshot(self, *, least: int = SNAPSHOT_ENTRIES) -> list[Effect]:
-        """An own snapshot, if at least so many entries came since the last."""
+        """Take a snapshot if at least *least* entries have arrived since the last one."""
         n = self.held.table.last
         if n - self.snapshot_n < least:
             return []
@@ -365,7 +365,7 @@ class Replica:
         self.recovery.unsaved.append(PutMeta(META_BLOCKED, reason.encode()))
 
     def _recover(self) -> list[Effect]:
-        """Let the pen go, once the own log is whole again."""
+        """Unblock the writer once this node's log is fully recovered."""
         recovery = self.recovery
         if not (recovery.is_active or recovery.unsaved or self.found.unsaved):
             return []
@@ -388,7 +388,7 @@ class Replica:
         return effects + more + ([Persist(tuple(dropped))] if dropped else [])
 
     def say_again(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
-        """Give back lost claims; once enough are *equal*, say found rows and an old key's rest."""
+        """Release lost claims. With enough *equal* peers, also release held rows and reissue."""
         if self.found.waits and not self.writer.blocked and any(equal()):
             self.found.release()
         if not self.reissue.is_active or not self.reissue.is_due(equal(), now):
@@ -399,10 +399,10 @@ class Replica:
         self, heads: Sequence[SignedHeader | None], peer: NodeKey = _UNKNOWN_PEER
     ) -> str:
         """
-        Compare what a peer states of this node's own lanes; empty if each is an ancestor or equal.
+        Check a peer's heads of this node's lanes. Return an empty string if they are known.
 
-        A peer that holds more than this node has written means that the home was restored from an
-        old copy or is used twice. Then nothing may be written: it would fork the log.
+        If the peer has more than this node has written, the home was restored from an old copy or
+        is running twice. Writing is then blocked, because it would fork the log.
         """
         for lane, head in enumerate(heads):
             if head is None:
@@ -424,16 +424,17 @@ class Replica:
             return RESTORED
         if not self.recovery.is_active and not self.writer.blocked:
             self.found.heard(heads)
-        # Whoever holds less would ask for what others hold otherwise, and so spread the fork.
+        # A peer that has less would fetch the conflicting entries, and so spread the fork.
         return RESTORED if self.writer.blocked == RESTORED else ""
 
 
 def give_back(writer: Writer, now: Now) -> list[Effect]:
     """
-    Release each own claim that does not hold any more, in the session that has made it.
+    Release each of this node's lost claims, in the session that made it.
 
-    The group stays open, as after a submit. Nothing is written before the log has gone on since the
-    start, by a person's hand or by a peer's entries: a copy of a home must not write by itself.
+    The group stays open, as after a submit. Nothing is written until the log has grown since
+    start-up, through a user's write or a peer's entries, because a copied home must not write on
+    its own.
     """
     held = writer.held
     held.claims.look()
