@@ -1,10 +1,12 @@
 """
-The one name that an installation takes for itself: where `mesh` begins, and finds its packages.
+The only top-level name that an installation claims: the entry point and package finder.
 
-Other projects, too, have packages called `cli` or `simulations`. So ours are installed in a folder
-that is on no path. The command puts it first on its own; everybody else is offered what is in it
-last, after whatever else answers to a name. Each Python of the environment loads this when it
-starts (`worknode_mesh.pth`, and `.start` from Python 3.15 on), hence no import that costs anything.
+Other projects also have packages called `cli` or `simulations`, so ours are installed in a folder
+that is not on the import path. The `mesh` command puts that folder first on its own path. For other
+programs it is searched last, after every other source of a name.
+
+Every Python process in the environment loads this module at start-up (`worknode_mesh.pth`, or
+`.start` from Python 3.15 on), so it must not import anything expensive.
 """
 
 from __future__ import annotations
@@ -27,12 +29,12 @@ _SDK = {"Snooze": "work", "connect": "connection", "open_node": "embedded"}
 
 _HERE = os.path.dirname(os.path.abspath(__file__))  # noqa: PTH100, PTH120 - see above
 _INSTALLED = os.path.join(_HERE, "_worknode_mesh")  # noqa: PTH118 - see above
-#: Where the packages are: in a clone beside this file.
+#: The folder of the packages; in a source checkout, this file's folder.
 FOLDER = _INSTALLED if os.path.isdir(_INSTALLED) else _HERE  # noqa: PTH112 - see above
 
 
 class _LastFinder:
-    """Finds in `FOLDER` what nobody else has."""
+    """Finds modules in `FOLDER` after all other finders have failed."""
 
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:  # noqa: ARG004
@@ -44,9 +46,9 @@ class _LastFinder:
 
 
 def offer() -> None:
-    """Let `import mesh` and the like find this project, unless another one has the name."""
+    """Make `mesh` and our other packages importable, unless another project has the name."""
     sys.meta_path.append(_LastFinder)
-    # For type checkers, which tidy the paths that they are told. Python does not: no such folder.
+    # For type checkers, which normalize this path. Python ignores it: the folder does not exist.
     sys.path.append(f"{FOLDER}/types/..")
 
 

@@ -1,7 +1,7 @@
 """
-A node of the mesh: worknodes, replica, gossip, engine, and the drivers around them.
+A mesh node: Worknodes, replica, gossip, engine, and the drivers around them.
 
-`import mesh` stays cheap. Names that need trio are resolved when they are first asked for.
+`import mesh` is cheap. Names that need trio are imported on first use.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
-`python -m simulations SCENARIO …`: as `mesh sim`, for people who have only the source.
+`python -m simulations SCENARIO …`: the equivalent of `mesh sim` in a source checkout.
 
-`python -m simulations drill …` plants mistakes instead: see `simulations.drills`.
+`python -m simulations drill …` seeds known bugs instead; see `simulations.drills`.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from simulations.run import Plan
 
 @click.command(epilog=command.NAMES)
 @command.options
-def main(**given: object) -> None:
-    """Run the mesh's own protocol in virtual time, and see what happens."""
-    request = command.Request(**given)  # type: ignore[arg-type] # click has made them
+def main(**args: object) -> None:
+    """Simulate a mesh under injected faults, in virtual time."""
+    request = command.Request(**args)  # type: ignore[arg-type] # click has made them
     command.prepare_report(request)
     plans = command.plans_of(request)
     by_seed: dict[int, Plan] = {plan.seed: plan for plan in plans}
@@ -38,7 +38,7 @@ def main(**given: object) -> None:
 
 
 def run(arguments: Sequence[str]) -> None:
-    """As `main`, and with the exit codes of `mesh`: 2 for what cannot be run or written."""
+    """Run `main` with the exit codes of `mesh`: 2 for a usage or output error."""
     try:
         main(list(arguments), prog_name="python -m simulations", standalone_mode=False)
     except click.ClickException as error:

@@ -1,8 +1,8 @@
 """
-Agents at work: they claim tasks, report, finish, fail and give back, and people interfere.
+Simulated agents that claim, report on, finish, fail and release tasks, while users interfere.
 
-An agent knows only what its host shows. It takes a task that nobody holds, or whose holder is
-silent for its host. Who is told that he has lost stops, or delivers what he has finished.
+An agent knows only its own host's state. It claims a task that is free or whose holder's lease has
+expired there. An agent that loses its claim stops, or delivers the work if it is finished.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 LEASE_MS: Final = 45_000
-#: Between two looks of an agent at its task or at the backlog, in seconds, on average.
+#: The mean time between an agent's checks of its task or the backlog, in seconds.
 PAUSE_S: Final = 4.0
-#: Agents choose among so many tasks, so that they meet.
+#: Agents choose among this many tasks, so that they compete.
 CHOICE: Final = 3
-#: What people set by hand, whatever the task is at.
+#: The statuses that users set manually, whatever the task's state.
 WORDS: Final = ("pending", "in_progress", "blocked", "completed", "cancelled")
-#: How often a look is that of a person instead.
+#: The probability that a step is a manual change instead.
 _BY_HAND: Final = 0.06
 
 
 @define(eq=False)
 class Agent:
-    """One session of a host; `job` is the claim that it works under: task and attempt."""
+    """One session on a host. `job` is its current claim: the task and attempt."""
 
     host: Host
     session: str
@@ -50,7 +50,7 @@ class Agent:
 
 @define(eq=False)
 class Agents(Watcher):
-    """All of them, at the *tasks* that the load has made."""
+    """All agents, working on the *tasks* that the workload created."""
 
     world: World
     tasks: Sequence[WorknodeId]
@@ -68,11 +68,11 @@ class Agents(Watcher):
         self.world.watch.add(self)
         for host in self.world.hosts:
             for number in range(self.per_host):
-                # As commands name what they find: such sessions need no grants.
+                # Named like the sessions that the CLI detects, which need no grants.
                 self._later(Agent(host, f"@agent:{number}:0" if number else ""))
 
     def stop(self) -> None:
-        """Nobody begins or ends anything from now on."""
+        """Stop starting and finishing tasks."""
         self.is_stopped = True
 
     def _later(self, agent: Agent) -> None:
@@ -116,7 +116,7 @@ class Agents(Watcher):
         if course.holder is None or course.is_ended:
             return not course.is_ended
         author, lease_ms = store.order(dot_entry(course.holder.at))[0], course.holder.value
-        assert isinstance(lease_ms, int), "a claim says its lease"
+        assert isinstance(lease_ms, int), "a claim includes its lease"
         beats = engine.machines.beats
         return beats.silent(author, lease_ms=lease_ms, lapses=course.lapses)
 
@@ -139,7 +139,7 @@ class Agents(Watcher):
         is_over = self.world.now_us >= agent.until_us
         write: Write | None = None
         if claim is None or claim is not course.holder:
-            # Told to stop; what is finished is not thrown away.
+            # The claim was lost, but finished work is still delivered.
             agent.job = None
             if claim is not None and is_over and _may_deliver(course, claim):
                 write = FinishTask(task, ok=True)
@@ -161,6 +161,6 @@ def _is_own(host: Host, claim: Step, agent: Agent) -> bool:
 
 
 def _may_deliver(course: Course, claim: Step) -> bool:
-    """Whether the work was not reported yet."""
+    """Whether no result has been reported for the claim yet."""
     results = (course.result, *course.alternates)
     return all(result is None or result.attempt != claim.attempt for result in results)

@@ -10,7 +10,7 @@ from attrs import define, field
 from mesh.core.effects import FileJob, ReadRange, StoreRange
 from mesh.core.inputs import RangeRead, RangeStored
 
-#: How long one job takes, in µs. A guess.
+#: The estimated duration of one job, in µs.
 JOB_US: Final = 500
 
 

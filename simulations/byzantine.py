@@ -1,12 +1,13 @@
 """
-A member that lies: its home and its key are a real member's, its software is somebody else's.
+A Byzantine node (*liar*): a real member's home and key, run by malicious software.
 
-A host turns into a liar by a restart. An engine still runs beneath, so that it is let in and hears
-what it is sent; on its open links the liar says what it likes beside, or in place of, what that
-engine would say, and signs with its own key alone. It turns only once every honest host has on
-disk all that it has promised its sessions, none of it stamped ahead of the clocks, and serves none
-from then on: so it is known what of it may be shown. What it does is `simulations.lies`; when, a
-strike says.
+A host turns Byzantine through a restart. A real engine still runs underneath, so the host is
+admitted and receives messages. The liar sends its own messages in addition to or instead of the
+engine's, and can sign only with its own key. It turns only after every honest host has stored all
+its acknowledged writes, none with a future timestamp, and serves no sessions afterwards. The
+checkers therefore know which of its writes may be visible.
+
+`simulations.lies` defines the attacks, and a strike schedules them.
 """
 
 from __future__ import annotations
@@ -38,46 +39,46 @@ if TYPE_CHECKING:
     from simulations.pipe import End
     from simulations.world import World
 
-#: Messages that it remembers to say again.
+#: Received messages kept for replay.
 HEARD_MAX: Final = 256
-#: Of so many hosts at most one lies. Nothing in the mesh needs it, as nobody votes; but a run in
-#: which most lie compares few.
+#: At most one in this many hosts is Byzantine. The protocol does not need this limit, but a run
+#: with few honest hosts compares little.
 HOSTS_PER_LIAR: Final = 3
-#: So many hosts at least stay honest: two, that can be compared.
+#: The minimum number of honest hosts: a comparison needs two.
 HONEST_MIN: Final = 2
 
-#: What leaves in place of a message of the engine beneath: (link, message) -> message or nothing.
+#: A filter on the engine's outgoing messages: (link, message) -> message or None.
 Outlet = Callable[[int, bytes], bytes | None]
 
 
 @define(eq=False)
 class Liar(Watcher):
-    """The mind of one host's process, from its turn to the end of the run."""
+    """The attacker that controls one host, from its turn to the end of the run."""
 
     world: World
     host: Host
     random: Random
     has_turned: bool = False
-    #: Kinds of lies that last, with how many strikes ask for each.
+    #: The active kinds of attack, with the number of strikes that request each.
     kinds: Counter[str] = field(factory=Counter)
     outlets: dict[str, Outlet] = field(factory=dict)
-    #: What it was sent, as (link, message), the latest last.
+    #: Received (link, message) pairs, oldest first.
     heard: deque[tuple[int, bytes]] = field(factory=lambda: deque(maxlen=HEARD_MAX))
-    #: Its logs with two ends: by what forks, the branches.
+    #: The two branches of each of its forked logs.
     branches: dict[str, tuple[list[Entry], list[Entry]]] = field(factory=dict)
-    #: Entries that must never be held by anybody: nobody has signed them as they are.
+    #: Entries with invalid signatures, which no host may ever store.
     forged: dict[bytes, None] = field(factory=dict)
-    #: Keys that it let in by grants that must not count.
+    #: Keys that it admitted with grants that must be invalid.
     accomplices: dict[NodeKey, None] = field(factory=dict)
-    #: Worknodes made by entries that must not count.
+    #: Worknodes created by entries that must be invalid.
     created: dict[WorknodeId, None] = field(factory=dict)
-    #: Messages that it has said of its own.
+    #: The number of messages that it injected.
     said: int = 0
 
     # -- its life -------------------------------------------------------------------------------
 
     def turn(self) -> bool:
-        """Become a liar if it can be done yet; whether it is one now."""
+        """Turn Byzantine if that is possible yet; return whether the host now is."""
         host = self.host
         if self.has_turned or not host.is_up or host.is_paused:
             return self.has_turned
@@ -86,7 +87,7 @@ class Liar(Watcher):
             return False
         others = [one for one in self.world.honest if one is not host and not one.is_gone]
         if not are_connected(others):
-            # Who was to lie, too, and has not turned, would hear of the others by liars alone.
+            # Another recruit that has not turned yet would be linked only to Byzantine hosts.
             return False
         self.has_turned = True
         host.is_honest = False
@@ -96,11 +97,11 @@ class Liar(Watcher):
         return True
 
     def takes_up(self, kind: str) -> None:
-        """One strike more asks for *kind*."""
+        """Start an attack of *kind*, or count one more strike for it."""
         self.kinds[kind] += 1
 
     def lays_down(self, kind: str) -> None:
-        """One strike less; after the last its machine runs honest software again."""
+        """End one strike. After the last, the host runs honest software again."""
         if self.kinds[kind] <= 0:
             return
         self.kinds[kind] -= 1
@@ -110,7 +111,7 @@ class Liar(Watcher):
             self._repent()
 
     def stop(self) -> None:
-        """The world is healed: no lie outlasts that."""
+        """End all attacks when the world is healed."""
         if self.kinds.total():
             self.kinds.clear()
             self.outlets.clear()
@@ -134,7 +135,7 @@ class Liar(Watcher):
                     self.heard.append((item.link, item.data))
 
     def outlet(self, link: int, data: bytes) -> bytes | None:
-        """What leaves in place of *data*; None if nothing does."""
+        """Return what to send instead of *data*, or None to drop it."""
         said: bytes | None = data
         for kind in sorted(self.outlets):
             if said is not None:
@@ -143,7 +144,7 @@ class Liar(Watcher):
 
     @property
     def ends(self) -> list[End]:
-        """Links on which it may speak, by number: both sides have said hello."""
+        """Return the links that have completed their hello, by number."""
         host = self.host
         if not self.has_turned or not host.is_up or host.is_paused:
             return []
@@ -155,7 +156,7 @@ class Liar(Watcher):
         ]
 
     def say(self, end: End, message: Message | bytes) -> None:
-        """Send what no engine would."""
+        """Inject a message."""
         data = message if isinstance(message, bytes) else encode_message(message)
         self.said += 1
         self.world.network.send(self.host, end.link, data)
@@ -164,7 +165,7 @@ class Liar(Watcher):
 
     @property
     def leaf(self) -> bytes:
-        """The grant by which it is a member."""
+        """Its membership grant."""
         granted = self.host.running.replica.held.ledger.grants_to(self.host.signer.public)
         return next(leaf for leaf, held in granted if held.akind == MEMBER)
 
@@ -173,29 +174,29 @@ class Liar(Watcher):
         return self.host.running.replica.mesh_id
 
     def log(self, lane: int) -> list[Entry]:
-        """Its own entries of a lane, as they lie on its disk."""
+        """Return its own entries of a lane from its disk."""
         own = self.host.signer.public
         entries = [stored.entry for stored in self.host.disk.store.entries()]
         return [e for e in entries if e.header.author == own and e.header.lane == lane]
 
     def stamp(self, after: Entry | None) -> int:
-        """A stamp that nobody objects to, later than that of *after*."""
+        """Return a plausible timestamp later than that of *after*."""
         wall_ms = WALL_MS_START + self.world.now_us // 1000
         return max(wall_ms << COUNTER_BITS, after.header.hlc + 1 if after else 0)
 
     def victim(self) -> Host:
-        """Some honest host."""
+        """Choose an honest host."""
         return self.random.choice(self.world.honest)
 
 
 def recruit(world: World, host: Host) -> Liar | None:
-    """The liar of *host*, which may have to wait for its turn; None if this host shall not lie."""
+    """Return a `Liar` for *host*, which may not turn at once; None if it must stay honest."""
     if host.liar is not None:
         return host.liar
     liars = sum(one.liar is not None for one in world.hosts)
     honest = [one for one in world.honest if one is not host and one.liar is None]
     if (
-        # The founder's key is the root of the mesh: all that anybody may hangs on it.
+        # The founder's key is the root of all authority.
         host.number == 0
         or not host.is_honest
         or len(honest) < HONEST_MIN
@@ -208,7 +209,7 @@ def recruit(world: World, host: Host) -> Liar | None:
 
 
 def _has_spread(world: World, host: Host) -> bool:
-    """Whether all honest others have on disk all that it has written."""
+    """Whether every other honest host has stored all its entries."""
     author = host.signer.public
     own = tuple(s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author)
     return all(
@@ -219,7 +220,7 @@ def _has_spread(world: World, host: Host) -> bool:
 
 
 def _is_ahead(host: Host) -> bool:
-    """Whether it may have written what others park, since its clock was ahead of theirs."""
+    """Whether its clock ran ahead, so that others may have parked its entries."""
     wall_ms = WALL_MS_START + host.world.now_us // 1000
     return milliseconds(host.running.replica.held.clock.last) > wall_ms + SKEW_MS_MAX
 

@@ -1,7 +1,7 @@
 """
-Agents that change the same few fields, about which voters decide, and what they were told.
+Agents that compete to change a few consensus fields, and a linearizability check.
 
-An agent changes what its own replica shows, as a person would, and writes down what stands then.
+Like a user, an agent bases its change on its own replica's value and then records the decided one.
 """
 
 from __future__ import annotations
@@ -28,26 +28,26 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: The field that all want to change.
+#: The contended field.
 FIELD: Final = "live"
-#: What it holds before the first decision.
+#: Its value before the first decision.
 FIRST: Final = ""
-#: Between two moments at which some of them want to change the same field, in seconds, on average,
-#: and how far apart they begin, in µs.
+#: The mean time between bursts of competing changes, in seconds, and the spread of their start
+#: times, in µs.
 PAUSE_S: Final = 1.0
 APART_US: Final = 20_000
 
 
 @define(eq=False)
 class Changing(Watcher):
-    """One agent on each host; all change the same field of the same few *nodes*."""
+    """One agent per host; all change the same field of the same few *nodes*."""
 
     world: World
     nodes: Sequence[WorknodeId]
     is_stopped: bool = False
-    #: By Worknode, all that was answered, or never will be.
+    #: By Worknode: the changes that were answered or never will be.
     told: dict[WorknodeId, list[Change]] = field(factory=lambda: defaultdict(list))
-    #: How often a change was made, was late, was refused, and may have been made.
+    #: How many changes succeeded, lost a race, were refused, or have an unknown outcome.
     made: int = 0
     late: int = 0
     refused: int = 0
@@ -64,7 +64,7 @@ class Changing(Watcher):
         self._later()
 
     def stop(self) -> None:
-        """Nobody changes anything from now on."""
+        """Stop making changes."""
         self.is_stopped = True
 
     def _later(self) -> None:
@@ -97,14 +97,14 @@ class Changing(Watcher):
         host.put(DecideValue(request, group.keys, group.lot, node, NS_PLAIN, FIELD, after, value))
 
     def shown(self, host: Host, node: WorknodeId) -> str:
-        """What voters have decided, as far as *host* knows."""
+        """Return the decided value that *host* knows."""
         store = host.running.replica.store
         level = level_of(store, node, FIELD)
         found = None if level is None else standing(store, node, level, NS_PLAIN, FIELD)
         return FIRST if found is None else str(found.value)
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """What was decided is written down by whoever hears of it."""
+        """Record a reply, and write the decision that it contains to the log."""
         node, change = self._asked.pop((host.number, reply.request), (WorknodeId(b""), None))
         if change is None:
             return
@@ -112,7 +112,7 @@ class Changing(Watcher):
         if isinstance(reply.value, Stands):
             store = host.running.replica.store
             level = level_of(store, node, FIELD)
-            assert level is not None, "nobody takes it back"
+            assert level is not None, "the level is never removed"
             if writes := published(store, node, level, reply.value.decision):
                 self.world.submit(host, *writes)
             stands = str(Decision.decode(reply.value.decision).value)
@@ -126,25 +126,25 @@ class Changing(Watcher):
             self.unknown += 1
             change = evolve(change, ended_us=NEVER_US)
         else:
-            # It was told that nothing has happened, so its value may be seen nowhere.
+            # The change was refused, so its value must never become visible.
             self.refused += 1
             return
         self.told[node].append(change)
 
     def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
-        """Whoever waited there hears no answer, and it may have been made."""
+        """Mark the host's pending changes as having an unknown outcome."""
         for key in [key for key in self._asked if key[0] == host.number]:
             node, change = self._asked.pop(key)
             self.told[node].append(change)
 
     def check(self) -> None:
         """
-        Whether each field was one register, as far as anybody can tell.
+        Check that each field's history is linearizable.
 
         Raises:
-            Violation: No order of the changes explains what was answered.
+            Violation: No order of the changes explains the replies.
         """
         for node in self.nodes:
             under_way = [change for other, change in self._asked.values() if other == node]
             if order_of([*self.told[node], *under_way], FIRST) is None:
-                raise Violation("one register", "all", f"nothing explains {node.hex()}")
+                raise Violation("one register", "all", f"{node.hex()} is not linearizable")

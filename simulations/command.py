@@ -1,7 +1,7 @@
 """
-What `mesh sim` and `python -m simulations` do: options to plans, plans to results and words.
+The shared implementation of `mesh sim` and `python -m simulations`.
 
-Its own options, in one place, so that both doors have the same.
+It defines the options, turns them into plans, runs the plans and formats the results.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from simulations.watch import Progress
 
 
 def _listed(group: str) -> list[str]:
-    """A group's kinds, in lines that no terminal breaks."""
+    """Format a group's fault kinds as short lines."""
     lines = wrap(", ".join(GROUPS[group]), 60)
     return [f"  {group if at == 0 else '':<12}{line}" for at, line in enumerate(lines)]
 
@@ -43,16 +43,16 @@ RUNS_MAX: Final = 100_000
 MINUTES_MAX: Final = 60.0 * 24 * 7
 PACE_MIN: Final = 0.001
 PACE_MAX: Final = 100.0
-#: Below the help's options: what may be named in them.
+#: The help's epilogue, which lists the scenarios and fault kinds.
 NAMES: Final = "\n".join(
     [
-        "\b\nScenarios (everything; calm with --strike):",
+        "\b\nScenarios (default: everything, or calm with --strike):",
         *(f"  {name:<16} {SCENARIOS[name].about}" for name in sorted(SCENARIOS)),
-        "\n\b\nKinds of faults, in groups:",
+        "\n\b\nFault kinds, by group:",
         *(line for group in GROUPS for line in _listed(group)),
     ]
 )
-#: The argument and the options of a simulation, in the order of its help.
+#: The argument and options of a simulation, in help order.
 _OPTIONS: Final = (
     click.argument(
         "scenario",
@@ -60,40 +60,53 @@ _OPTIONS: Final = (
         required=False,
         metavar="[SCENARIO]",
     ),
-    click.option("--seed", type=click.IntRange(0, 2**63 - 1), default=0, help="Of the first run."),
-    click.option("--runs", type=click.IntRange(1, RUNS_MAX), default=1, help="Seeds in a row."),
-    click.option("--nodes", type=click.IntRange(2, NODES_MAX), help="Hosts; a thousand take 6 GB."),
-    click.option("--minutes", type=click.FloatRange(0.1, MINUTES_MAX), help="Virtual minutes."),
+    click.option(
+        "--seed", type=click.IntRange(0, 2**63 - 1), default=0, help="Seed of the first run."
+    ),
+    click.option(
+        "--runs",
+        type=click.IntRange(1, RUNS_MAX),
+        default=1,
+        help="Number of consecutive seeds to run.",
+    ),
+    click.option(
+        "--nodes", type=click.IntRange(2, NODES_MAX), help="Number of hosts; 1,000 need 6 GB."
+    ),
+    click.option(
+        "--minutes", type=click.FloatRange(0.1, MINUTES_MAX), help="Duration in virtual minutes."
+    ),
     click.option(
         "--faults",
         default="",
-        help="Kinds or groups that are drawn, with commas; `all`, `none`.",
+        help="Comma-separated fault kinds or groups to draw from, or `all` or `none`.",
     ),
-    click.option("--all-kinds", is_flag=True, help="All of them, not a random half."),
-    click.option("--only", default="", help="Of the strikes only these, by place; or `none`."),
+    click.option("--all-kinds", is_flag=True, help="Enable every fault kind, not a random half."),
+    click.option(
+        "--only", default="", help="Inject only the faults with these indexes, or `none`."
+    ),
     click.option(
         "--strike",
         multiple=True,
-        metavar="WORDS",
-        help="This, and nothing drawn: `4 drift`, `flapping at eu,us-west for 60m`, "
-        "`2 kill from 5m for 90s`. Again for more.",
+        metavar="SPEC",
+        help="Inject this fault instead of random ones: `4 drift`, "
+        "`flapping at eu,us-west for 60m`, `2 kill from 5m for 90s`. Repeatable.",
     ),
     click.option(
         "--regions",
         default="",
         metavar="NAME,…",
-        help=f"Where hosts are, in turn: {', '.join(REGIONS)}.",
+        help=f"Spread the hosts over these regions: {', '.join(REGIONS)}.",
     ),
     click.option(
         "--pace",
         type=click.FloatRange(PACE_MIN, PACE_MAX),
         default=1.0,
-        help="How busy agents are; 0.1 has a tenth of the writes, and is sooner done.",
+        help="Relative write rate; 0.1 makes a tenth of the writes and runs faster.",
     ),
     click.option(
         "--overlay",
         type=click.Choice([*OVERLAYS, DRAWN]),
-        help="Who is linked with whom; by default the scenario's.",
+        help="Network topology; defaults to the scenario's.",
     ),
     click.option(
         "--signatures",
@@ -101,15 +114,17 @@ _OPTIONS: Final = (
         default="stand-in",
         show_default=True,
     ),
-    click.option("--jobs", type=click.IntRange(0), default=1, help="Runs at once; 0: all cores."),
-    click.option("--cluster", default="", metavar="ADDRESS", help="A Dask scheduler to run on."),
-    click.option("--report", default="", metavar="DIR", help="Write a report with pictures there."),
+    click.option(
+        "--jobs", type=click.IntRange(0), default=1, help="Parallel runs; 0 uses all cores."
+    ),
+    click.option("--cluster", default="", metavar="ADDRESS", help="Run on this Dask scheduler."),
+    click.option("--report", default="", metavar="DIR", help="Write an HTML report to DIR."),
 )
 
 
 @attrs.frozen
 class Request:
-    """What was asked for, with the command line's names."""
+    """The parsed command-line options."""
 
     scenario: str | None
     seed: int
@@ -130,7 +145,7 @@ class Request:
 
 
 def options(function: F) -> F:
-    """The arguments and options of a simulation, for a click command."""
+    """Add the argument and options of a simulation to a click command."""
     for add in reversed(_OPTIONS):
         function = add(function)
     return function
@@ -138,16 +153,16 @@ def options(function: F) -> F:
 
 def plans_of(request: Request) -> list[Plan]:
     """
-    The plans that a request asks for.
+    Return one plan for each requested seed.
 
     Raises:
-        click.BadParameter: A kind of fault that there is not, or a strike that there is not.
+        click.BadParameter: A fault kind, region or strike is invalid.
     """
     return [_plan_of(request, request.seed + at) for at in range(request.runs)]
 
 
 def _plan_of(request: Request, seed: int) -> Plan:
-    # From its own seed: that draws a scenario's load and how many strikes there are, too.
+    # Each seed draws its own load and number of strikes.
     name = request.scenario or ("calm" if request.strike else "everything")
     plan = plan_of(name, seed=seed, nodes=request.nodes, minutes=request.minutes)
     plan = attrs.evolve(
@@ -164,13 +179,13 @@ def _plan_of(request: Request, seed: int) -> Plan:
     if request.strike:
         plan = _with_strikes(plan, request)
     if request.only:
-        plan = attrs.evolve(plan, only=_places(request.only, plan))
+        plan = attrs.evolve(plan, only=_indexes(request.only, plan))
     return plan
 
 
 def _with_strikes(plan: Plan, request: Request) -> Plan:
     if request.faults:
-        raise click.BadParameter("--faults draws strikes and --strike names them: give one of both")
+        raise click.BadParameter("--faults and --strike cannot be combined; use one of them")
     plan = attrs.evolve(plan, asked=request.strike)
     try:
         strikes_of(plan)
@@ -183,8 +198,8 @@ def _regions(text: str) -> tuple[str, ...]:
     names = tuple(word.strip() for word in text.split(","))
     for name in names:
         if name not in REGIONS:
-            there = ", ".join(REGIONS)
-            raise click.BadParameter(f"--regions: no region is called {name!r}; there are {there}")
+            choices = ", ".join(REGIONS)
+            raise click.BadParameter(f"--regions: unknown region {name!r}; choose from {choices}")
     return names
 
 
@@ -197,22 +212,22 @@ def _kinds(text: str) -> tuple[str, ...]:
         raise click.BadParameter(str(error)) from None
 
 
-def _places(text: str, plan: Plan) -> tuple[int, ...]:
+def _indexes(text: str, plan: Plan) -> tuple[int, ...]:
     if text == "none":
         return ()
     try:
-        places = tuple(sorted({int(word) for word in text.split(",")}))
+        indexes = tuple(sorted({int(word) for word in text.split(",")}))
     except ValueError:
-        raise click.BadParameter(f"--only takes places such as 0,3,4, got {text!r}") from None
+        raise click.BadParameter(f"--only takes indexes such as 0,3,4, got {text!r}") from None
     count = len(strikes_of(plan))
-    if places and not 0 <= places[0] <= places[-1] < count:
-        there = f"strikes 0 to {count - 1}" if count else "no strikes"
-        raise click.BadParameter(f"--only: seed {plan.seed} has {there}, got {text!r}")
-    return places
+    if indexes and not 0 <= indexes[0] <= indexes[-1] < count:
+        choices = f"strikes 0 to {count - 1}" if count else "no strikes"
+        raise click.BadParameter(f"--only: seed {plan.seed} has {choices}, got {text!r}")
+    return indexes
 
 
 def _quiet(_text: str) -> None:
-    """Nobody waits for it."""
+    """Discard a progress message."""
 
 
 def run_all(
@@ -222,17 +237,17 @@ def run_all(
     progress: Callable[[str], None] = _quiet,
 ) -> Iterator[Result]:
     """
-    The results, as they are ready.
+    Run the plans and yield each result when it is ready.
 
     Args:
-        request: What was asked for.
-        plans: What is to be run.
-        measured: Takes the run that `write_report` will show, if that is known already: one that
-            takes an hour need not be made again for its pictures.
-        progress: Told how far a run is that is the only one.
+        request: The options.
+        plans: The plans to run.
+        measured: Receives the run that `write_report` will show, if it is known in advance, so
+            that a long run need not be repeated for its charts.
+        progress: Receives progress messages if there is only one run.
 
     Raises:
-        click.ClickException: The cluster's library is not installed.
+        click.ClickException: The cluster library is not installed.
     """
     if len(plans) == 1 and not request.cluster:
         watchers = [partial(Progress, minutes=plans[0].minutes, say=progress)]
@@ -249,15 +264,15 @@ def run_all(
 
 
 def in_words(result: Result) -> str:
-    """A few lines for a person."""
+    """Format a result as a few lines of text."""
     took = result.converged_after_s
-    healed = "did not converge" if took is None else f"equal {took:.1f} s after the heal"
+    healed = "did not converge" if took is None else f"converged {took:.1f} s after healing"
     size = f"{result.entries:,} entries, {result.messages:,} messages, {result.bytes / 1e6:.1f} MB"
     head = f"{result.scenario} seed {result.seed}: {healed}; {size}, trace {result.trace_hash[:8]}"
     lines = [head]
     if result.apart_s:
-        most = f"{result.apart_longest_s:,} s at the longest"
-        lines.append(f"  before it: not all equal for {result.apart_s:,} s, {most}")
+        most = f"at most {result.apart_longest_s:,} s in a row"
+        lines.append(f"  under faults: diverged for {result.apart_s:,} s, {most}")
     if result.worked:
         lines += _work_in_words(result)
     if result.faults:
@@ -268,17 +283,17 @@ def in_words(result: Result) -> str:
 
 
 def _work_in_words(result: Result) -> list[str]:
-    """Who has worked for whom, and what it was worth."""
+    """Format which regions did whose tasks, and how long it took."""
     took = _seconds(result.makespan_s)
     if result.at_home_s is not None:
-        took += f"; if everybody stays at home: {_seconds(result.at_home_s)}"
+        took += f"; without help between regions: {_seconds(result.at_home_s)}"
     worked = ", ".join(f"{name} {count}" for name, count in result.worked.items())
-    more = f"{result.begun_again} begun again, {result.lost_claims} claims lost"
-    return [f"  all tasks done: {took}", f"  by whom: {worked}; {more}"]
+    more = f"{result.begun_again} restarted, {result.lost_claims} claims lost"
+    return [f"  all tasks done: {took}", f"  by region: {worked}; {more}"]
 
 
 def _seconds(seconds: float | None) -> str:
-    return "not in this time" if seconds is None else f"{seconds:g} s"
+    return "not within the run" if seconds is None else f"{seconds:g} s"
 
 
 def explain(
@@ -287,7 +302,7 @@ def explain(
     say: Callable[[str], None],
     progress: Callable[[str], None] = _quiet,
 ) -> Plan:
-    """A plan that failed: print how to run it again, make it small, and print that."""
+    """Print how to reproduce a failed plan, then shrink it and print the result."""
     say(f"  again: {command_of(plan)}")
     promises = {promise_of(violation) for violation in result.violations}
     tried = count(1)
@@ -311,12 +326,12 @@ def write_report(
     measured: Sequence[Measured] = (),
 ) -> Path:
     """
-    The report: the first run that failed, or else the first of all, in full.
+    Write the report, showing in full the first failed run, or else the first run.
 
-    The same seed does the same again, so that it is run once more for it, unless it was *measured*.
+    Unless that run was already *measured*, it is repeated from its seed with meters.
 
     Raises:
-        click.ClickException: There is nothing to draw with, or the folder cannot be written to.
+        click.ClickException: matplotlib is missing, or the folder is not writable.
     """
     failed = {result.seed for result in results if result.violations}
     shown = next((plan for plan in plans if plan.seed in failed), plans[0])
@@ -331,10 +346,10 @@ def write_report(
 
 def prepare_report(request: Request) -> None:
     """
-    See that the report can be written, before runs that may take hours.
+    Check that the report can be written, before runs that may take hours.
 
     Raises:
-        click.ClickException: There is nothing to draw with, or the folder cannot be written to.
+        click.ClickException: matplotlib is missing, or the folder is not writable.
     """
     if not request.report:
         return
@@ -351,6 +366,5 @@ def prepare_report(request: Request) -> None:
 
 def _unwritable(folder: str, error: OSError) -> click.ClickException:
     return click.ClickException(
-        f"--report {folder}: {error.strerror}; name a folder that you may write to, "
-        "on a disk with space"
+        f"--report {folder}: {error.strerror}; name a writable folder on a disk with free space"
     )

@@ -1,10 +1,9 @@
 """
-Which faults have met which checkers, and how often.
+Coverage: how often each checker has run after each kind of fault.
 
-A fault has met a checker when the checker has made a judgement, one that could have failed, after
-the fault took effect. Of a kind that befalls each message, occurrences with no check between them
-count once: what nobody looked at has shown nothing. Tallies of runs are added; `lacking` says what
-was met too seldom.
+A fault *meets* a checker when the checker makes a check that could have failed after the fault took
+effect. For per-message faults, occurrences with no check between them count once. The tallies of
+several runs can be added, and `lacking` lists the pairs that met too rarely.
 """
 
 from __future__ import annotations
@@ -23,10 +22,10 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Coverage(Watcher):
-    """Counts the meetings of one run."""
+    """Counts the meetings of faults and checkers in one run."""
 
     checkers: Sequence[Checker]
-    #: By kind: what each checker had checked when the kind last took effect.
+    #: By fault kind: each checker's count of checks when that kind last took effect.
     _since: dict[str, list[int]] = field(factory=dict)
     _met: Counter[str] = field(factory=Counter)
 
@@ -53,7 +52,7 @@ class Coverage(Watcher):
 
 
 def key(fault: str, checker: str) -> str:
-    """How a tally names a fault and a checker that have met."""
+    """Return the tally key of a fault and a checker."""
     return f"{fault} × {checker}"
 
 
@@ -68,7 +67,7 @@ def merged(tallies: Iterable[Mapping[str, int]]) -> dict[str, int]:
 def lacking(
     tally: Mapping[str, int], *, faults: Iterable[str], checkers: Iterable[str], least: int
 ) -> dict[str, int]:
-    """The pairs that have met less than *least* times, with how often they have."""
+    """Return the counts of the pairs that met fewer than *least* times."""
     names = list(checkers)
     pairs = (key(fault, checker) for fault in faults for checker in names)
     return {pair: tally.get(pair, 0) for pair in pairs if tally.get(pair, 0) < least}

@@ -1,8 +1,8 @@
 """
-Agents that want exclusive tasks while their voters change, and a checker that no two have the same.
+Agents that compete for exclusive tasks while voters change, and a mutual exclusion check.
 
-An agent has a task from the moment in which its claim is answered until it gives it back, or dies
-with its host. Whoever was killed gives back when he starts again, as a node does for its agents.
+An agent holds a task from the reply to its claim until it releases it or its host dies. A restarted
+host releases its old claims, as a real node does for its agents.
 """
 
 from __future__ import annotations
@@ -30,29 +30,29 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Between two looks of an agent, in seconds, on average, and how long it works.
+#: The mean time between an agent's steps, and its working time, in seconds.
 PAUSE_S: Final = 2.0
 WORK_S: Final = 5.0
-#: Between two changes of the voters, on average, and how many there are.
+#: The mean time between changes of the voters, and the number of voters.
 NAMED_S: Final = 30.0
 VOTERS: Final = 3
-#: Of those who want a task whose voters are others by now, such a part lets these decide.
+#: The probability that an agent hands a task with outdated voters over to the new ones.
 PASSED_ON: Final = 0.5
 
 
 @define(eq=False)
 class Deciding(Watcher):
-    """One agent on each host; all want the same few tasks."""
+    """One agent per host; all compete for the same few tasks."""
 
     world: World
     tasks: Sequence[WorknodeId]
     is_stopped: bool = False
-    #: Who has which task now, by the number of its host.
+    #: The host number of each task's current holder.
     holders: dict[WorknodeId, int] = field(factory=dict)
-    #: How often a task was had, and how often no majority could be reached.
+    #: How often a task was acquired, and how often no majority was reachable.
     had: int = 0
     refused: int = 0
-    #: How often others came to decide about a task.
+    #: How often a task was handed over to new voters.
     passed_on: int = 0
     random: Random = field(init=False)
     _asked: dict[tuple[int, int], tuple[str, WorknodeId]] = field(factory=dict)
@@ -66,7 +66,7 @@ class Deciding(Watcher):
             self._later(host)
 
     def stop(self) -> None:
-        """Nobody wants anything from now on."""
+        """Stop claiming tasks."""
         self.is_stopped = True
 
     def _later(self, host: Host) -> None:
@@ -88,12 +88,12 @@ class Deciding(Watcher):
         for task in self.tasks:
             holder = store.course(task).holder
             author = None if holder is None else store.order(dot_entry(holder.at))[0]
-            # What it had when it was killed.
+            # A claim left over from before the host was killed.
             if author == host.signer.public:
                 self._give_back(host, task)
                 return
             if author in self._gone() and host is self.world.hosts[0]:
-                # Its founder has looked: that machine will never work again.
+                # The founder has confirmed that the holder's machine is permanently gone.
                 self.world.submit(host, ReleaseTask(task, by_right=True))
                 return
         if host is self.world.hosts[0] and self.random.random() < PAUSE_S / NAMED_S:
@@ -105,7 +105,7 @@ class Deciding(Watcher):
         return {host.signer.public for host in self.world.hosts if host.is_gone}
 
     def _name(self, host: Host) -> None:
-        """Other voters shall decide."""
+        """Choose new voters."""
         there = [one.signer.public for one in self.world.hosts if not one.is_gone]
         keys = sorted(self.random.sample(there, VOTERS))
         root = host.running.replica.store.root
@@ -125,16 +125,16 @@ class Deciding(Watcher):
             host.put(Decide(request, seat.keys, seat.lot, task, b"", is_alone=True))
 
     def _give_back(self, host: Host, task: WorknodeId) -> None:
-        # It stops before it says so.
+        # The agent stops working before it releases the claim.
         self.holders.pop(task, None)
         self.world.submit(host, ReleaseTask(task))
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """A permit leads to a claim, and that to having the task."""
+        """Follow a permit with a claim, and a claim with holding the task."""
         what, task = self._asked.pop((host.number, reply.request), ("", WorknodeId(b"")))
         if what == "permit" and isinstance(reply.value, bytes):
             record = host.running.replica.store.worknodes.get(task)
-            assert record is not None, "it was asked for"
+            assert record is not None, "it was requested"
             try:
                 index = record.seats[-1].base + Permit.decode(reply.value).index
             except FormError:
@@ -164,6 +164,6 @@ class Deciding(Watcher):
         self.had += 1
 
     def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
-        """Its agent died with it."""
+        """Drop the tasks of the host's agent."""
         self.holders = {t: number for t, number in self.holders.items() if number != host.number}
         self._asked = {key: one for key, one in self._asked.items() if key[0] != host.number}

@@ -1,8 +1,8 @@
 """
-A host's disk: a log in memory that keeps a database's promise, and the faults that test it.
+A host's disk: an in-memory log with a database's guarantees, and its faults.
 
-A commit takes time and is atomic: the machine that dies while one is under way finds all of it or
-nothing. What it has acknowledged is kept, unless an old copy is put in its place.
+A commit takes time and is atomic: after a crash during one, all or none of it is present.
+Acknowledged commits are kept unless the disk is replaced with an older copy.
 """
 
 from __future__ import annotations
@@ -21,29 +21,30 @@ from mesh.storage.memory import MemoryStore
 #: One transaction with its fsync, in µs. Source: SQLite in WAL mode with `synchronous=FULL` took
 #: 0.18 ms inline and 0.36 ms by a thread on the machine of docs/internals/benchmarks.md.
 COMMIT_US: Final = 360
-#: Each entry more in one transaction, in µs. Source: the same measurement, 70 k entries a second.
+#: The extra time per entry in a transaction, in µs. Source: the same measurement, 70,000 entries
+#: per second.
 ENTRY_US: Final = 14
 
 
 class Store(LogReader, Protocol):
-    """A log that can be written to: `MemoryStore`, or a real database where it may be slow."""
+    """A writable log: `MemoryStore`, or a real database if speed does not matter."""
 
     def commit(self, records: Sequence[Record]) -> None:
-        """All of *records* or nothing. Raises StorageError."""
+        """Commit all of *records* or none. Raises StorageError."""
 
 
 @define(eq=False)
 class Disk:
-    """What survives its host. `slow_us` is added to each commit; a full one refuses them."""
+    """Storage that survives its host. `slow_us` delays each commit; a full disk fails them."""
 
     store: Store = field(factory=MemoryStore)
     slow_us: int = 0
-    #: How many faults fill it.
+    #: The number of active disk-full faults.
     fillings: int = 0
-    #: Numbers of entries that cannot be read; the home is not started before it is repaired.
+    #: The numbers of unreadable entries. The host does not start until it is repaired.
     unreadable: frozenset[int] = frozenset()
     commits: int = 0
-    #: Records of the commit under way, of which a crash keeps all or nothing.
+    #: The records of the commit in progress, of which a crash keeps all or none.
     _under_way: Sequence[Record] = ()
 
     @property
@@ -51,21 +52,21 @@ class Disk:
         return self.fillings > 0
 
     def mend(self) -> None:
-        """Room, and no waiting."""
+        """Remove all disk-full and slow-disk faults."""
         self.fillings = self.slow_us = 0
 
     def begin(self, records: Sequence[Record]) -> int:
-        """A commit begins; how long it will take, in µs."""
+        """Start a commit and return its duration in µs."""
         self._under_way = records
         entries = sum(type(record) is PutEntry for record in records)
         return COMMIT_US + ENTRY_US * entries + self.slow_us
 
     def finish(self) -> Sequence[Record]:
         """
-        The commit under way is on disk; its records.
+        Complete the commit in progress and return its records.
 
         Raises:
-            StorageError: The disk is full; nothing of the commit is kept.
+            StorageError: The disk is full; nothing was committed.
         """
         records, self._under_way = self._under_way, ()
         if self.is_full:
@@ -76,11 +77,11 @@ class Disk:
 
     def crash(self, random: Random, *, keeps: bool | None = None) -> Sequence[Record]:
         """
-        The host dies: the commit under way is there whole, or not at all; its records if it is.
+        Keep or lose the commit in progress as the host dies; return its records if kept.
 
         Args:
-            random: Decides if nobody else does.
-            keeps: Whether it is there.
+            random: Decides if *keeps* is None.
+            keeps: Whether the commit survives.
         """
         records, self._under_way = self._under_way, ()
         if not records or self.is_full:
@@ -91,15 +92,15 @@ class Disk:
         return records
 
     def replace(self, store: Store) -> None:
-        """Another log is on it from now on; its host is not running."""
+        """Replace the stored log. The host must be stopped."""
         self.store, self._under_way = store, ()
         self.unreadable = frozenset()
 
     def copied(self) -> Disk:
         """
-        A copy of all that is on it now: a back-up, or a cloned home. Cost: O(entries).
+        Return a copy, for a backup or a cloned home. Cost: O(entries).
 
-        Only of a store in memory; a world over files has no back-ups.
+        Only an in-memory store can be copied.
         """
         assert isinstance(self.store, MemoryStore)
         return Disk(self.store.copy())

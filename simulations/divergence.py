@@ -1,4 +1,4 @@
-"""How long hosts are not equal while they are under load and faults: what users would notice."""
+"""Divergence time: how long hosts differ under load and faults, as users would notice."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from simulations.strike import SECOND_US
 if TYPE_CHECKING:
     from simulations.world import World
 
-#: How often hosts are compared: less than a person notices. What is under way just then counts.
+#: The interval between comparisons. Entries in flight at that moment count as divergence.
 EVERY_S: Final = 1
 
 
 @define(eq=False)
 class Apart:
-    """Compares what all honest hosts hold that are up; it changes nothing."""
+    """Periodically compares the entries of all running honest hosts."""
 
     world: World
-    #: In virtual seconds: all together, and the longest without a moment at which all were equal.
+    #: The total and the longest continuous divergence, in virtual seconds.
     total_s: int = 0
     longest_s: int = 0
     began_s: float | None = None
@@ -28,12 +28,12 @@ class Apart:
     _now_s: int = 0
 
     def begin(self) -> None:
-        """Look from now on, until `end`."""
+        """Start sampling, until `end`."""
         self.began_s = self.world.now_s
         self._wait()
 
     def end(self) -> None:
-        """The faults are over."""
+        """Stop sampling."""
         self.ended_s = self.world.now_s
 
     def _wait(self) -> None:
@@ -42,7 +42,7 @@ class Apart:
     def _look(self) -> None:
         if self.ended_s is not None:
             return
-        # Whoever holds the same shows the same, as `agreement` sees to, and hashing costs more.
+        # Frontiers are cheaper than state hashes, and `agreement` checks that they correspond.
         up = (host.running.replica.port for host in self.world.honest if host.is_up)
         if len({port.roots() for port in up}) > 1:
             self._now_s += EVERY_S

@@ -1,12 +1,15 @@
 """
-Whoever runs `mesh doctor --repair`: finds hosts that need it, some time later, and mends them.
+A simulated operator who runs `mesh doctor --repair` on hosts that need it, after a delay.
 
-A home of which something cannot be read is rebuilt from the rest, and one that peers have found to
-be behind is led back, by the same code as in life (`mesh.replica.repair.rebuild`); files and their
-checksums are what a simulation has not. A home waits until every member has said what it holds of
-the home's log; members that are no hosts never do, nor hosts that are never linked to it. When only
-these are left, and its log is back, it is told not to wait for them (`--accept-absent`).
-Rounds are made only once something has happened that may need them.
+A home with unreadable entries is rebuilt from the rest, and one that peers found to be behind is
+recovered. Both use the production code (`mesh.replica.repair.rebuild`), without files and
+checksums.
+
+A repaired home waits until every member has reported what it stores of the home's log. Members that
+are not hosts, or are never linked to it, never do. When only those remain and the log is recovered,
+the operator tells it to stop waiting (`--accept-absent`).
+
+The operator starts checking only after a fault that may need a repair.
 """
 
 from __future__ import annotations
@@ -39,9 +42,9 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: How often somebody looks, in µs. A guess at an attentive operator; a run has only minutes.
+#: How often the operator checks, in µs. It is short because a run lasts only minutes.
 ROUND_US: Final = 10_000_000
-#: What stands under names in a home. Source: `mesh.storage.salvage`.
+#: The metadata keys of a home. Source: `mesh.storage.salvage`.
 _METAS: Final = (
     META_MESH,
     META_NAME,
@@ -61,15 +64,15 @@ _PROOF_BYTES_MAX: Final = 2048
 
 @define(eq=False)
 class Doctor:
-    """Makes rounds from the first call on."""
+    """Checks the hosts periodically, starting with the first `call`."""
 
     world: World
-    #: Homes that were mended.
+    #: The number of homes repaired.
     repairs: int = 0
     _is_awake: bool = False
 
     def call(self) -> None:
-        """From now on there may be patients."""
+        """Start the periodic checks."""
         if not self._is_awake:
             self._is_awake = True
             self.world.after(ROUND_US, self._round)
@@ -85,7 +88,7 @@ class Doctor:
                 self._mend(host)
             elif host.is_up and _waits_in_vain(host):
                 host.die()
-                # Whatever hosts hold of its log it holds too: one word is enough from now on.
+                # It has all of its log that any host has, so one peer's report is now enough.
                 host.disk.store.commit((PutMeta(META_RECOVER, WAIT_FOR_ONE),))
                 host.start()
         self.world.after(ROUND_US, self._round)
@@ -97,12 +100,12 @@ class Doctor:
 
 
 def _is_stopped(store: Store) -> bool:
-    """Its pen was stopped, and nobody has repaired it since."""
+    """Whether the home's writer was stopped and has not been repaired since."""
     return store.meta(META_BLOCKED) is not None and store.meta(META_RECOVER) is None
 
 
 def _waits_in_vain(host: Host) -> bool:
-    """Whoever is still to speak is no host, or is never linked to it and holds no more than it."""
+    """Whether all awaited members are non-hosts, or unreachable and store nothing more."""
     recovery = host.running.replica.recovery
     if not recovery.is_active or recovery.mode == WAIT_FOR_ONE or host.is_committing:
         return False
@@ -119,7 +122,7 @@ def _will_meet(host: Host, other: Host) -> bool:
 
 
 def _holds_all_of_its_log(host: Host, others: Sequence[Host]) -> bool:
-    """As somebody sees who asks on each machine."""
+    """Compare the logs directly, like an operator who inspects each machine."""
     author = host.signer.public
     theirs = {
         stored.entry.id
@@ -131,11 +134,11 @@ def _holds_all_of_its_log(host: Host, others: Sequence[Host]) -> bool:
 
 
 def repair(host: Host) -> Rebuilt:
-    """Put a new disk in the place of a dead host's, with everything that could be read."""
+    """Replace a stopped host's disk with one rebuilt from the readable data."""
     assert not host.is_up, f"{host.name} runs"
     store, lost = host.disk.store, host.disk.unreadable
     mesh_id = store.meta(META_MESH)
-    assert mesh_id is not None, "no fault takes the name of the mesh"
+    assert mesh_id is not None, "no fault removes the mesh id"
     notary = host.world.reading.notary
 
     def is_signed(entry: Entry) -> bool:
@@ -162,7 +165,7 @@ def repair(host: Host) -> Rebuilt:
     new.commit((PutEvents(tuple(store.events(0, store.last_cursor()))),))
     host.disk.replace(new)
     host.world.watch.set_back(host, is_less=bool(lost))
-    # From now on it waits for everybody.
+    # From now on it waits for all members.
     host.was_put_back = False
     return rebuilt
 

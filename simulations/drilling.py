@@ -1,4 +1,4 @@
-"""`python -m simulations drill`: how many seeds and seconds until a planted mistake is found."""
+"""`python -m simulations drill`: measure the seeds and time needed to find each seeded bug."""
 
 from __future__ import annotations
 
@@ -14,10 +14,12 @@ SEEDS_MAX = 10_000
 
 @click.command("drill")
 @click.argument("names", nargs=-1, type=click.Choice(sorted(DRILLS)), metavar="[NAME]...")
-@click.option("--seed", type=click.IntRange(0, 2**63 - 1), default=0, help="The first to try.")
-@click.option("--seeds", type=click.IntRange(1, SEEDS_MAX), default=200, help="Tried at most.")
+@click.option("--seed", type=click.IntRange(0, 2**63 - 1), default=0, help="First seed to try.")
+@click.option(
+    "--seeds", type=click.IntRange(1, SEEDS_MAX), default=200, help="Maximum number of seeds."
+)
 def main(names: tuple[str, ...], seed: int, seeds: int) -> None:
-    """Plant mistakes, one after the other (all of them by default), and see who finds them."""
+    """Seed known bugs one at a time (all by default) and report which checker finds each."""
     missed = False
     for name in names or DRILLS:
         drill, begin_s = DRILLS[name], time.perf_counter()

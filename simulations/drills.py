@@ -1,9 +1,9 @@
 """
-Drills: mistakes planted on purpose, each of which the simulator must find.
+Drills: deliberately seeded bugs, each of which the simulator must find.
 
-A drill patches one place of the product, or of the driver's stand-in, while a `with` block lasts;
-nothing of it is in what is shipped. It names the plan under which it is hunted and the checkers
-that may be the first to object. A checker that lets a drill pass is as good as absent.
+A drill patches one place in the product or the simulated driver for the duration of a `with` block;
+the production code contains no hooks for it. It names the plan to run and the checkers that may
+find the bug first. A checker that misses its drill is ineffective.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from simulations.run import Plan, simulate
 from simulations.strike import SECOND_US, Strike
 from simulations.workload import Load
 
-#: An assertion of the product that fires is a finding, too.
+#: A failed assertion in the product also counts as finding the bug.
 ASSERTION: Final = "assertion"
 
 _CALM: Final = Plan(scenario="drill", nodes=4, minutes=1.0, strikes=())
 _KILLS: Final = Plan(scenario="drill", nodes=4, minutes=2.0, faults=("kill",), all_kinds=True)
-#: Two halves, while an intruder forks its log.
+#: A partition into halves, while an intruder forks its log.
 _SPLIT: Final = Strike(12 * SECOND_US, 40 * SECOND_US, "halves", (0, 1))
-#: Agents who take tasks, with a new one every ten seconds.
+#: Agents that claim tasks, with a new task every ten seconds.
 _AT_WORK: Final = evolve(
     _CALM, load=Load(0.03, 0.05, {"create": 1}, {"append": 1}, intruders=0, agents=3, work_s=10.0)
 )
@@ -43,7 +43,7 @@ _FETCHING: Final = evolve(
     load=Load(0, 0, intruders=0, files=3),
 )
 
-#: Four idle agents, and more to do for them in one region than they can do at once.
+#: Four idle agents, and more tasks in one region than they can run at once.
 _HELPING: Final = evolve(
     _CALM,
     minutes=3.0,
@@ -63,20 +63,20 @@ _LENDING: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_co
 
 
 def _lying(kind: str) -> Strike:
-    """One of five lies for most of a minute."""
+    """Make one of five hosts Byzantine for most of a minute."""
     return Strike(5 * SECOND_US, 50 * SECOND_US, kind, (2,))
 
 
 @frozen
 class Drill:
-    """One planted mistake."""
+    """One seeded bug."""
 
     about: str
     plant: Callable[[], AbstractContextManager[None]]
     plan: Plan
-    #: Who may be the first to object.
+    #: The checkers that may find it first.
     found_by: tuple[str, ...]
-    #: A seed by which it is found, for the quick tests.
+    #: A seed that finds it, for the quick tests.
     seed: int = 0
 
 
@@ -90,7 +90,7 @@ class Finding:
 
 
 def hunt(drill: Drill, seeds: Iterable[int]) -> Finding | None:
-    """Run the drill's plan with these seeds until a checker objects."""
+    """Run the drill's plan with these seeds until a checker reports a violation."""
     with drill.plant():
         for seed in seeds:
             try:
@@ -105,13 +105,13 @@ def hunt(drill: Drill, seeds: Iterable[int]) -> Finding | None:
 
 DRILLS: Final[dict[str, Drill]] = {
     "refold skipped": Drill(
-        "what was folded of a lane stays when its fork is proven (`mesh.replica.state.fold`)",
+        "applied entries are not reverted when their lane forks (`mesh.replica.state.fold`)",
         plant("mesh.replica.state.fold:Fold", "fold_again", never(None)),
         evolve(_CALM, load=Load(forks=True)),
         ("agreement", "authority", "exactly once"),
     ),
     "deferred forgotten": Drill(
-        "what waits behind a gap is never looked at again (`mesh.replica.admission`)",
+        "entries buffered behind a gap are never retried (`mesh.replica.admission`)",
         plant("mesh.replica.admission:Admission", "_next_in_lane", never([])),
         evolve(_KILLS, faults=("reorder", "drop", "isolated")),
         ("convergence",),
@@ -136,7 +136,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("agreement",),
     ),
     "all covered": Drill(
-        "operations are folded whatever the grant says (`mesh.replica.state.authorize`)",
+        "operations are applied without checking the grant (`mesh.replica.state.authorize`)",
         plant("mesh.replica.state.fold", "judge", never(COUNTS)),
         _CALM,
         ("authority",),
@@ -148,63 +148,63 @@ DRILLS: Final[dict[str, Drill]] = {
         ("convergence",),
     ),
     "rows sealed twice": Drill(
-        "LOCAL rows wait on after they were sealed (`mesh.replica.write.pending`)",
+        "LOCAL rows stay pending after they are sealed (`mesh.replica.write.pending`)",
         plant("mesh.replica.write.pending:PendingRows", "drain", mistakes.keeps_rows),
         _CALM,
         ("exactly once", "acknowledged"),
     ),
     "always in sync": Drill(
-        "every link is said to be in sync (`mesh.gossip.session`)",
+        "every link is reported as in sync (`mesh.gossip.session`)",
         plant("mesh.gossip.session:Session", "status", mistakes.always_equal),
         _CALM,
         ("in sync",),
         seed=1,
     ),
     "stamps come again": Drill(
-        "a start does not read the own stamps of the log (`mesh.replica.state.entry_store`)",
+        "start-up ignores the node's own timestamps (`mesh.replica.state.entry_store`)",
         plant("mesh.replica.state.entry_store:Held", "observe", mistakes.forgets_own_stamps),
         evolve(_KILLS, faults=("kill", "step"), load=Load(eventual_per_s=1.0)),
-        # The lane itself refuses to be continued by a stamp that is not later.
+        # The lane itself rejects an entry whose timestamp is not later.
         (ASSERTION, "stamps"),
     ),
     "cycles": Drill(
-        "a move is not asked whether it closes a cycle (`crdt.tree`)",
+        "moves are not checked for cycles (`crdt.tree`)",
         plant("crdt.tree:MovableTree", "_reaches", never(value=False)),
         evolve(_CALM, load=Load(eventual_per_s=1.0, eventual={"create": 1, "move": 4})),
         ("tree",),
     ),
     "what waited is not written": Drill(
-        "what a gap had held up is held, and its entries are not kept (`mesh.replica.admission`)",
+        "entries buffered behind a gap are applied but not stored (`mesh.replica.admission`)",
         plant("mesh.replica.admission:Admission", "_admit", mistakes.drops_what_waited),
         evolve(_KILLS, faults=("reorder", "drop", "isolated")),
         ("causal order",),
         seed=2,
     ),
     "repaired in haste": Drill(
-        "a home is repaired and writes when one peer has spoken (`mesh.replica.repair.recovery`)",
+        "a repaired home writes after one peer's report (`mesh.replica.repair.recovery`)",
         plant("mesh.replica.repair.recovery:Recovery", "absent", never([])),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
-        # On a disk that has both branches one entry does not follow the last; and rows that were
-        # sealed already are sealed again.
+        # On a disk with both branches, one entry does not follow its predecessor, and rows that
+        # were already sealed are sealed again.
         ("no fork", "causal order", "exactly once"),
         seed=2,
     ),
     "repaired and alone": Drill(
-        "a home is repaired and writes before it has met a peer (`mesh.replica.repair.recovery`)",
+        "a repaired home writes before any peer's report (`mesh.replica.repair.recovery`)",
         plant("mesh.replica.repair.recovery:Recovery", "is_over", never(value=True)),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
         ("no fork", "acknowledged", "exactly once", "convergence", ASSERTION),
         seed=1,
     ),
     "rows in haste": Drill(
-        "rows that a start finds are sealed before a peer has spoken"
+        "rows found at start-up are sealed before any peer's report"
         " (`mesh.replica.repair.startup_rows`)",
         plant("mesh.replica.repair.startup_rows:FoundRows", "load", mistakes.releases_rows),
         evolve(_KILLS, faults=("put_back",)),
         ("exactly once",),
     ),
     "rows said again": Drill(
-        "what found rows became is signed anew with what the log has"
+        "rows found at start-up are signed again although the log has them"
         " (`mesh.replica.repair.startup_rows`)",
         plant("mesh.replica.repair.startup_rows:FoundRows", "without_sealed", mistakes.keeps_body),
         evolve(
@@ -217,50 +217,50 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=4,
     ),
     "no mark": Drill(
-        "own entries leave and nothing on disk says so (`mesh.engine.engine`)",
+        "own entries are sent without being marked on disk (`mesh.engine.engine`)",
         plant("mesh.engine.engine:Engine", "_mark_sent", never([])),
         _CALM,
         ("durability",),
     ),
     "nothing parked": Drill(
-        "stamps of any time are taken for the present (`mesh.replica.state.entry_store`)",
+        "future timestamps are not parked (`mesh.replica.state.entry_store`)",
         plant("mesh.replica.state.entry_store:Held", "observe", mistakes.parks_nothing),
         evolve(_CALM, nodes=5, strikes=(_lying("future"),)),
         ("stamps",),
     ),
     "nothing forgotten": Drill(
-        "what the push knows of a link grows without end (`mesh.gossip.tree`)",
+        "the push state of a link grows without limit (`mesh.gossip.tree`)",
         plant("mesh.gossip.tree", "put", mistakes.forgets_nothing),
         evolve(_CALM, nodes=5, strikes=(_lying("floods"),)),
         ("bounds",),
     ),
     "link forgotten": Drill(
-        "a peer that is linked again is not pushed to any more (`mesh.gossip.broadcast`)",
+        "a reconnected peer receives no pushes (`mesh.gossip.broadcast`)",
         plant("mesh.gossip.broadcast:Broadcast", "ready", mistakes.ready_once),
         evolve(_KILLS, faults=("reset",)),
         ("push",),
     ),
     "told by one link": Drill(
-        "announcements leave on one link and wait on no other (`mesh.gossip.broadcast`)",
+        "announcements are sent on only one link (`mesh.gossip.broadcast`)",
         plant("mesh.gossip.broadcast", "haves", mistakes.tells_one),
         _CALM,
         ("push",),
     ),
     "deaf to grafts": Drill(
-        "who asks for what was announced is not answered (`mesh.gossip.broadcast`)",
+        "requests for announced entries are ignored (`mesh.gossip.broadcast`)",
         plant("mesh.gossip.broadcast:Broadcast", "_on_graft", never([])),
         evolve(_KILLS, faults=("reset", "pair", "drop")),
         ("push",),
         seed=1,
     ),
     "deaf to stamps": Drill(
-        "what is written over a value that was read may be older than it (`replica.bookkeeping`)",
+        "a write may be older than the value that it replaces (`replica.bookkeeping`)",
         plant("mesh.replica.state.entry_store:Held", "observe", mistakes.hears_no_stamps),
         evolve(_KILLS, faults=("step",)),
         ("stamps",),
     ),
     "removals remove nothing": Drill(
-        "what an operation kills lives on, on all hosts alike (`mesh.worknode.store`)",
+        "removals have no effect on any host (`mesh.worknode.store`)",
         plant("mesh.worknode.store:Store", "kill", never(None)),
         _CALM,
         ("read your writes",),
@@ -274,28 +274,28 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=4,
     ),
     "woken in silence": Drill(
-        "subscribers do not hear of what had waited for a birth (`mesh.replica.state.fold`)",
+        "operations that waited for a create emit no events (`mesh.replica.state.fold`)",
         plant("mesh.replica.state.fold:Fold", "_wake", mistakes.wakes_in_silence),
         evolve(_CALM, strikes=(_SPLIT,), load=Load(eventual_per_s=0.5)),
         ("events",),
         seed=29,
     ),
     "grants without end": Drill(
-        "what is written after the end of its grant counts (`capability.judging`)",
+        "writes under an expired grant are valid (`capability.judging`)",
         plant("capability.judging:Judging", "granted", mistakes.counts_for_ever),
         evolve(_CALM, load=Load(grant_s=20.0)),
         ("authority",),
     ),
     "taken back in silence": Drill(
-        "subscribers do not hear of what a fork has undone (`mesh.replica.state.fold`)",
+        "writes reverted by a fork emit no events (`mesh.replica.state.fold`)",
         plant("mesh.replica.state.fold:Fold", "fold_due", mistakes.takes_back_in_silence),
-        # So that hardly anybody writes over what was taken back.
+        # A low write rate, so that the reverted values are rarely overwritten.
         evolve(_CALM, load=Load(0.02, 0.02, forks=True)),
         ("events",),
         seed=17,
     ),
     "steps as they come": Drill(
-        "a claim that comes late is not put in its place (`mesh.worknode.task_state`)",
+        "a late claim is applied out of order (`mesh.worknode.task_state`)",
         plant("mesh.worknode.task_state:Course", "follows", never(value=True)),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("one course",),
@@ -308,14 +308,14 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=1,
     ),
     "old work counts": Drill(
-        "what was claimed before a reopening completes the task again (`mesh.worknode.task_state`)",
+        "work claimed before a reopening completes the task again (`mesh.worknode.task_state`)",
         plant("mesh.worknode.task_state:Course", "_is_new", never(value=True)),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("new work",),
         seed=29,
     ),
     "one result is enough": Drill(
-        "results that do not stand are forgotten (`mesh.worknode.task_state`)",
+        "losing results are discarded (`mesh.worknode.task_state`)",
         plant("mesh.worknode.task_state:Course", "_result", mistakes.drops_alternates),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("results kept",),
@@ -327,7 +327,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("claimable",),
     ),
     "equal tokens": Drill(
-        "two who claim at once get the same token (`mesh.worknode.task_state`)",
+        "concurrent claims get the same token (`mesh.worknode.task_state`)",
         plant(
             "mesh.worknode.task_state",
             "token_of",
@@ -338,20 +338,19 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=8,
     ),
     "kept in mind": Drill(
-        "who has lost a task does not give it back (`mesh.replica.replica`)",
+        "a lost claim is not released (`mesh.replica.replica`)",
         plant("mesh.replica.replica", "give_back", never([])),
         _AT_WORK,
         ("told to stop",),
     ),
     "words cite nothing": Drill(
-        "a status that is set by hand names nothing that it takes back"
-        " (`mesh.replica.write.task_ops`)",
+        "a manual status does not cite the steps that it overrides (`mesh.replica.write.task_ops`)",
         plant("mesh.replica.write.task_ops:CoursePlanner", "word", mistakes.cites_nothing),
         _AT_WORK,
         ("read your writes",),
     ),
     "nobody helps": Drill(
-        "who has nothing to do at home does nothing (`mesh.swarm.offers`)",
+        "idle agents never help another region (`mesh.swarm.offers`)",
         plant("mesh.swarm.offers:Offers", "best", mistakes.stays_at_home),
         evolve(_HELPING, minutes=4.0, regions=("us-east", "eu")),
         ("no idle hands",),
@@ -418,13 +417,13 @@ DRILLS: Final[dict[str, Drill]] = {
         ("files",),
     ),
     "taken from the living": Drill(
-        "whoever holds a task is taken for dead (`mesh.swarm.heartbeats`)",
+        "every claim's lease appears expired (`mesh.swarm.heartbeats`)",
         mistakes.takes_from_the_living,
         evolve(_HELPING, load=evolve(_HELPING.load, tasks=(("us-east", 6),))),
         ("begun once",),
     ),
     "left with the lost": Drill(
-        "who is not heard any more is waited for (`mesh.swarm.heartbeats`)",
+        "leases never expire (`mesh.swarm.heartbeats`)",
         plant("mesh.swarm.heartbeats:Beats", "silent", never(value=False)),
         evolve(
             _HELPING,

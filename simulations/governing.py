@@ -1,7 +1,7 @@
 """
-What happens by itself, on every host: the controllers of a node, asked each second.
+The automation controllers of every host, stepped once per second.
 
-A firing is missed if some host was there for it, and nobody has done it: see `promised`.
+A firing counts as missed if some host was available for it but none ran it; see `promised`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 #: Source: `mesh.features.automation.runner.LOOK_S` and `LIVE_S`.
 LOOK_US: Final = 1_000_000
 LIVE_S: Final = 60.0
-#: Who runs for so long with the right clock has had his turn.
+#: A host that runs this long with a correct clock has had its turn to fire.
 RUN_MS: Final = 60_000
 
 
@@ -37,9 +37,9 @@ class Governing(Watcher):
 
     world: World
     is_stopped: bool = False
-    #: By host: since when it has run with the right clock, in ms of the wall; None: it does not.
+    #: By host: the wall time in ms since which it has run with a correct clock, or None.
     steady: dict[int, int | None] = field(factory=dict)
-    #: All such times that are over: (from, to).
+    #: The completed periods of that kind, as (from, to).
     spans: list[tuple[int, int]] = field(factory=list)
     _controllers: dict[int, tuple[Store, tuple[Controller, ...]]] = field(factory=dict)
 
@@ -48,7 +48,7 @@ class Governing(Watcher):
             self.world.after(self.world.random.randrange(LOOK_US), self._look, host)
 
     def stop(self) -> None:
-        """Nothing happens by itself from now on."""
+        """Stop stepping the controllers."""
         self.is_stopped = True
         for host in self.world.hosts:
             self._note(host, is_steady=False)
@@ -93,7 +93,7 @@ class Governing(Watcher):
         return [key for key, ago_s in heard if ago_s is not None and ago_s < LIVE_S]
 
     def promised(self, at_ms: int) -> bool:
-        """Whether some host was there for it: it ran well for long enough, and soon enough."""
+        """Whether some host ran correctly for long enough, soon enough after *at_ms*."""
         return any(
             min(end, at_ms + CATCH_UP_MS) - max(begin, at_ms) >= RUN_MS for begin, end in self.spans
         )

@@ -1,9 +1,9 @@
 """
-Regions with agents and tasks, not each with as many: who helps whom, by the product's own rules.
+Work sharing between regions with unequal loads, using the product's own rules.
 
-The agents do what `mesh work` does: they take what `mesh.swarm.offers` has for them, look at a
-claim again before they begin, and ask again when something has happened, or after a while. All
-tasks are made at once, when everybody waits.
+The agents behave like `mesh work`: they claim what `mesh.swarm.offers` offers, recheck the claim
+before starting, and poll again after an event or a delay. All tasks are created at once, while
+every agent is idle.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Between two looks of somebody idle, in seconds, unless something happens; as in `mesh work`.
+#: An idle agent's polling interval in seconds, as in `mesh work`.
 LOOK_S: Final = 5.0
-#: What wakes all wakes each a little later, up to this, in seconds; as in `mesh work`.
+#: The maximum jitter in seconds before an event wakes an agent, as in `mesh work`.
 WAKE_S: Final = 0.1
-#: So long all wait before there is anything to do: two beats.
+#: The idle time before the tasks are created: two heartbeats.
 BEGIN_S: Final = 30.0
 
 
@@ -55,7 +55,7 @@ class Hand:
     host: Host
     session: str
     task: WorknodeId | None = None
-    #: Grows whenever it is told to look; a look that was planned before is void.
+    #: Incremented on each wake-up, which cancels any poll scheduled earlier.
     turn: int = 0
     #: Whether its claim is written, and it waits for the peers to confirm it.
     is_confirming: bool = False
@@ -63,20 +63,20 @@ class Hand:
 
 @define(eq=False)
 class Helping(Watcher):
-    """So many agents on each host, and tasks by region."""
+    """A fixed number of agents per host, and tasks per region."""
 
     world: World
     per_host: int
     tasks: Mapping[str, int]
     work_s: float
-    #: Whether everybody does the tasks of his region alone, for comparison.
+    #: Whether agents run only their own region's tasks, as a baseline.
     stays_home: bool = False
     lending: Lending | None = None
     #: If set, agents report their progress while they work.
     fresh: FreshProgress | None = None
     random: Random = field(init=False)
     is_stopped: bool = False
-    #: (where the agent is, where the task is) → tasks of which the first result came from there.
+    #: (agent's region, task's region) → the number of tasks first completed that way.
     done: Counter[tuple[str, str]] = field(factory=Counter)
     began_s: float = 0.0
     ended_s: float = 0.0
@@ -116,7 +116,7 @@ class Helping(Watcher):
 
     @property
     def makespan_s(self) -> float | None:
-        """From the first task to the last result; None if there are tasks left."""
+        """The time from the first task to the last result; None if tasks remain."""
         if len(self._finished) < sum(self.tasks.values()):
             return None
         return round(self.ended_s - self.began_s, 1)
@@ -142,7 +142,7 @@ class Helping(Watcher):
     # -- waiting --------------------------------------------------------------------------------
 
     def _rest(self, hand: Hand, seconds: float) -> None:
-        """Look again after so long, or when something happens."""
+        """Poll again after *seconds*, or at the next event."""
         self._idle[hand.host.number][hand.session] = hand
         self._plan(hand, seconds)
 
@@ -151,7 +151,7 @@ class Helping(Watcher):
         self.world.after(round(seconds * 1_000_000), self._look, hand, hand.turn)
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:  # noqa: ARG002 - any event
-        """Something has happened: there may be work."""
+        """Wake the host's idle agents, since there may be new work."""
         idle = self._idle.get(host.number)
         if idle and not self.is_stopped:
             self._idle[host.number] = {}
@@ -212,7 +212,7 @@ class Helping(Watcher):
             self._asked[host.number, request] = hand
 
     def _may_claim(self, host: Host, task: WorknodeId) -> bool:
-        """Whether nobody was faster, as far as the host has heard."""
+        """Whether the task is still unclaimed, as far as the host knows."""
         store = host.running.replica.store
         if store.course(task).holder is not None:
             return is_silent(host.running.machines.beats, store, task)
@@ -240,7 +240,7 @@ class Helping(Watcher):
     # -- working --------------------------------------------------------------------------------
 
     def _holds(self, hand: Hand) -> bool:
-        assert hand.task is not None, "it has asked for one"
+        assert hand.task is not None, "it has requested a task"
         if not hand.host.is_up:
             return False
         store = hand.host.running.replica.store
@@ -252,7 +252,7 @@ class Helping(Watcher):
         )
 
     def _begin(self, hand: Hand) -> None:
-        assert hand.task is not None, "it has asked for one"
+        assert hand.task is not None, "it has requested a task"
         if self._holds(hand):
             self.starts.begin(hand.host, hand.task)
             work_s = self.work_s * self.random.uniform(0.8, 1.2)
@@ -273,7 +273,7 @@ class Helping(Watcher):
 
     def _end(self, hand: Hand) -> None:
         if self._holds(hand):
-            assert hand.task is not None, "it holds one"
+            assert hand.task is not None, "it holds a task"
             self.world.submit(hand.host, FinishTask(hand.task, ok=True), session=hand.session)
             if hand.task not in self._finished:
                 self._finished.add(hand.task)

@@ -1,4 +1,4 @@
-"""Homes on a world's disks: the founder's, those of members it admitted, and ticket bearers'."""
+"""Creation of homes on simulated disks, for the founder, members and ticket bearers."""
 
 from __future__ import annotations
 
@@ -31,21 +31,21 @@ if TYPE_CHECKING:
     from simulations.host import Host
 
 MESH_NAME: Final = "simulated"
-#: Links below a member: as deep as a ticket's own default.
+#: The delegation depth of a member; the same as a ticket's default.
 DEPTH_MAX: Final = 6
-#: No run and no clock of one is so far off that a ticket would be refused for its age.
+#: Long enough that no run or clock fault makes a ticket expire.
 TICKET_MS: Final = 30 * 24 * 3_600_000
 
 
 def found(disk: Disk, signer: Signer, name: str, nonce: bytes) -> Entry:
-    """The home of the mesh's founder; the genesis."""
+    """Create the founder's home and return the genesis."""
     genesis = genesis_entry(signer, MESH_NAME, nonce=nonce, wall_ms=WALL_MS_START)
     disk.store.commit(founding(genesis, 1, mesh_name=MESH_NAME, name=name))
     return genesis
 
 
 def copy_of(host: Host, disk: Disk, name: str) -> None:
-    """The home of a member that holds what *host* has on disk, and has signed nothing yet."""
+    """Create a new member's home with a copy of the entries on the disk of *host*."""
     records: list[Record] = [
         PutEntry(stored.n, stored.entry, (), own=False) for stored in host.disk.store.entries()
     ]
@@ -60,7 +60,7 @@ def copy_of(host: Host, disk: Disk, name: str) -> None:
 
 
 def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label: str) -> IssueGrant:
-    """The request by which *host* grants what a member may."""
+    """Return the request with which *host* grants membership to *audience*."""
     return IssueGrant(
         request,
         audience,
@@ -74,18 +74,18 @@ def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label:
 
 
 def swarm_of(host: Host, region: str) -> WorknodeId:
-    """The swarm of a region in a world whose members are confined."""
+    """Return a region's swarm, in a world whose members are confined to one."""
     return worknode_id(host.running.replica.store.root, CLASS_SHARED, region.encode())
 
 
 def swarm_writes(host: Host, region: str) -> tuple[Write, ...]:
-    """The writes that create it."""
+    """Return the writes that create a region's swarm."""
     create = Create(host.running.replica.store.root, "swarm", shared_key=region.encode())
     return create, SetRegister(swarm_of(host, region), NS_PLAIN, "region", region)
 
 
 def invitation(host: Host, key: SeedSigner, request: int) -> IssueGrant:
-    """The request by which *host* grants a ticket to the key that it will carry."""
+    """Return the request with which *host* issues a join grant to a ticket's key."""
     until_ms = host.now.wall_ms + TICKET_MS
     return IssueGrant(
         request,
@@ -104,7 +104,7 @@ def invitation(host: Host, key: SeedSigner, request: int) -> IssueGrant:
 
 
 def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
-    """The ticket whose grant *host* has issued."""
+    """Return the ticket for a join grant that *host* has issued."""
     replica = host.running.replica
     until_ms = host.now.wall_ms + TICKET_MS
     chain = replica.port.chain_of(grant)
@@ -112,7 +112,7 @@ def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
 
 
 def enter(host: Host, ticket: Ticket) -> None:
-    """The home of *host*, who uses *ticket*: complete on disk before anything is dialled."""
+    """Create the home of *host* from *ticket*, entirely on disk before it dials."""
     facts = verify_ticket(ticket, by=host.world.reading.scheme.verify)
     name, disk = host.name, host.disk
     grant = member_grant(ticket, facts, host.signer.public, name, host.now.wall_ms)

@@ -1,9 +1,9 @@
 """
-One host: the engine with its disk and clocks, driven as a node's driver drives it.
+A simulated host: an engine with a disk and clocks, driven like a real node.
 
-The same order of things: all inputs that wait are one batch, its records one commit, which takes
-time; what stands after a `Persist` happens after that, or never, if the host dies or the disk
-refuses. While a commit is under way inputs gather for the next batch.
+The order is the same as in the real driver. All waiting inputs form one batch, and its records form
+one commit, which takes time. Effects after a `Persist` happen after the commit, or never if the
+host dies or the commit fails. Inputs that arrive during a commit form the next batch.
 """
 
 from __future__ import annotations
@@ -41,31 +41,31 @@ if TYPE_CHECKING:
     from simulations.byzantine import Liar
     from simulations.world import World
 
-#: Every host listens here; the host's name is its address.
+#: The port of every host. A host's name serves as its address.
 PORT: Final = 7420
-#: Until a process that has died is up again, in µs: a supervisor's pause and the start itself.
+#: The time until a dead process is up again, in µs: the supervisor's delay plus start-up.
 RESTART_US: Final = 1_500_000
 #: Log lines that a host keeps.
 LINES_MAX: Final = 256
-#: Wait before an engine is built again after a second failed commit in a row, in µs; doubles up to
-#: the other. Source: `mesh.node.driver.RECOVER_S_MIN` and `RECOVER_S_MAX`.
+#: The delay before rebuilding the engine after a second consecutive failed commit, in µs. It
+#: doubles up to the maximum. Source: `mesh.node.driver.RECOVER_S_MIN` and `RECOVER_S_MAX`.
 RECOVER_US_MIN: Final = 500_000
 RECOVER_US_MAX: Final = 15_000_000
 
 
 @frozen
 class CrashPoint:
-    """The host dies in the middle of its next commit of at least so many records."""
+    """Makes the host die during its next commit of at least a given number of records."""
 
     name: str
     records: int = 1
-    #: Whether the commit is on disk then; None for either.
+    #: Whether that commit survives; None for a random choice.
     keeps: bool | None = None
 
 
 @define(eq=False)
 class Host:
-    """A node of the world. `engine` is None while its process is down."""
+    """A simulated node. `engine` is None while its process is down."""
 
     world: World
     number: int
@@ -76,34 +76,34 @@ class Host:
     rng: Random
     clock: HostClock = field(factory=HostClock)
     blobs: Blobs = field(factory=Blobs, kw_only=True)
-    #: Tells its peers where it listens, so that they tell others. A silent host keeps the links
-    #: that it was given.
+    #: Whether it advertises its address for peer exchange. Otherwise it keeps only its configured
+    #: links.
     is_open: bool = True
-    #: A liar's log and state are nobody's measure.
+    #: False excludes its log and state from all checks.
     is_honest: bool = True
-    #: Who speaks in its place, or will before long. Its sessions are not served then.
+    #: The attacker that controls it or is about to. Its sessions are then not served.
     liar: Liar | None = None
-    #: An older copy was put on its disk, and it may not know yet how far its log had gone.
+    #: Its disk was restored from an older copy, and it may not know the length of its log yet.
     was_put_back: bool = False
-    #: Others may hold entries of its log that it lacks; nobody else may have them.
+    #: Others may store entries of its log that it lacks, possibly the only copies.
     has_to_learn: bool = False
     #: It will never be started again.
     is_gone: bool = False
     engine: Engine | None = None
-    #: Grows with each start; whatever was meant for an earlier one is void.
+    #: Incremented at each start, which cancels whatever was scheduled for an earlier one.
     incarnation: int = 0
     is_paused: bool = False
-    #: The machine has no power: whoever dials it hears nothing.
+    #: The machine has no power, so dials to it time out.
     is_silent: bool = False
     inbox: deque[Input] = field(factory=deque)
-    #: Addresses that it was told, as a configuration file would.
+    #: Peer addresses, as if from a configuration file.
     hints: dict[Address, Found] = field(factory=dict)
     lines: deque[Log] = field(factory=lambda: deque(maxlen=LINES_MAX))
     failed_commits: int = 0
     crash_point: CrashPoint | None = None
-    #: Failed commits since the last good one.
+    #: Consecutive failed commits.
     _failures: int = 0
-    #: A commit that ended while the process was stopped.
+    #: A commit that finished while the process was paused.
     _unseen: tuple[Sequence[Input], list[Effect]] | None = None
     _is_committing: bool = False
     _requests: int = 0
@@ -115,12 +115,12 @@ class Host:
 
     @property
     def is_up(self) -> bool:
-        """The process runs (it may be paused)."""
+        """Whether the process is running or paused."""
         return self.engine is not None
 
     @property
     def is_committing(self) -> bool:
-        """What its engine holds is not all on disk."""
+        """Whether the engine has state that is not on disk yet."""
         return self._is_committing
 
     @property
@@ -143,22 +143,22 @@ class Host:
         return self._requests
 
     def put(self, item: Input) -> None:
-        """Something for the engine; lost if the process is down."""
+        """Deliver an input to the engine; it is lost if the process is down."""
         if self.engine is None:
             return
         self.inbox.append(item)
         self._go_on()
 
     def find(self, address: Address) -> None:
-        """Tell it where another host listens; a restart remembers it."""
+        """Configure a peer's address, which survives restarts."""
         self.hints[address] = found = Found(address, "configuration")
         self.put(found)
 
     # -- life -----------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """The process starts and reads its disk."""
-        assert self.engine is None, f"{self.name} runs already"
+        """Start the process from its disk."""
+        assert self.engine is None, f"{self.name} is already running"
         assert not self.is_gone, f"{self.name} is gone"
         self.is_silent = False
         if self.disk.unreadable:
@@ -178,12 +178,12 @@ class Host:
         self._begin()
 
     def restart(self, incarnation: int) -> None:
-        """Start, unless somebody else has since."""
+        """Start the process, unless it has been started since *incarnation*."""
         if self.incarnation == incarnation and self.engine is None and not self.is_gone:
             self.start()
 
     def load(self, config: EngineConfig, now: Now) -> None:
-        """Build the engine from the disk; it has done nothing yet."""
+        """Build the engine from the disk without running it."""
         self.incarnation += 1
         self._is_committing = False
         self._wake_us, self._has_rung = None, False
@@ -206,11 +206,11 @@ class Host:
 
     def die(self, *, is_power_loss: bool = False, keeps: bool | None = None) -> None:
         """
-        The process is killed, or the machine loses its power: then no peer is told.
+        Kill the process, or cut the machine's power, in which case peers are not notified.
 
         Args:
-            is_power_loss: Of the machine.
-            keeps: Whether the commit under way is on disk; by default either.
+            is_power_loss: Whether the machine loses power.
+            keeps: Whether the commit in progress survives; random by default.
         """
         if self.engine is None:
             return
@@ -228,7 +228,7 @@ class Host:
         self.world.network.unplug(self, is_silent=is_power_loss)
 
     def pause(self) -> None:
-        """The process is stopped; what comes for it waits."""
+        """Pause the process. Its inputs queue up."""
         self.is_paused = True
         self.world.network.look_at_silence(self)
 
@@ -243,7 +243,7 @@ class Host:
     # -- the step -------------------------------------------------------------------------------
 
     def _go_on(self) -> None:
-        """Take what waits, batch by batch, until a commit has to be waited for."""
+        """Process batches of waiting inputs until one has to wait for a commit."""
         while self.engine is not None and not self._is_committing and not self.is_paused:
             inputs = self._collect()
             if not inputs:
@@ -256,7 +256,7 @@ class Host:
         inbox = self.inbox
         while inbox and len(inputs) < BATCH_INPUTS_MAX:
             inputs.append(inbox.popleft())
-        # A deadline passes when its alarm has rung, and not otherwise.
+        # A deadline is handled only after its alarm has fired.
         if self._has_rung:
             self._has_rung = False
             deadline, mono_ms = self.running.deadline, self.now.mono_ms
@@ -276,7 +276,7 @@ class Host:
         self._finish_batch(inputs, effects)
 
     def step(self, told: Sequence[tuple[Now, Input]], last: Now) -> list[Effect]:
-        """What the engine wants done after one batch; nothing of it has happened."""
+        """Run one batch through the engine and return its effects without executing them."""
         effects: list[Effect] = []
         engine = self.running
         for now, item in told:
@@ -333,12 +333,12 @@ class Host:
         self._go_on()
 
     def clock_changed(self) -> None:
-        """Somebody has set its clock: when the next deadline is due is to be found anew."""
+        """Reschedule the next deadline after the clock was adjusted."""
         self._wake_us = None
         self._set_alarm()
 
     def _fail(self, inputs: Sequence[Input], error: MeshError) -> None:
-        """None of the batch's effects happen; the engine is built anew, later each time."""
+        """Drop the batch's effects and rebuild the engine, with exponential backoff."""
         self.failed_commits += 1
         self._failures += 1
         for item in inputs:
@@ -397,7 +397,7 @@ class Host:
             return
         due_ms = max(deadline, self._ticked_ms + TICK_MS_MIN)
         due_us = max(self.clock.true_us(due_ms), self.world.now_us)
-        # An alarm that stands earlier looks again when it rings; so few are ever set.
+        # An earlier alarm rechecks the deadline when it fires, so few alarms are needed.
         if self._wake_us is None or due_us < self._wake_us:
             self._wake_us = due_us
             self.world.at(due_us, self._ring, self.incarnation, due_us)
@@ -411,7 +411,7 @@ class Host:
 
 
 def _handle(engine: Engine, item: Input, now: Now) -> list[Effect]:
-    """As a node's driver: bad bytes close their link; any other exception is a mistake of ours."""
+    """Handle one input like the real driver: bad bytes close the link, other errors are bugs."""
     try:
         return engine.handle(item, now)
     except RemoteError as error:

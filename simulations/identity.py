@@ -1,10 +1,10 @@
 """
-Keys and signatures of a world, and the notary that reads each entry once for all hosts.
+Keys and signature schemes, and the decoder that all hosts of a world share.
 
-Two schemes. `Ed25519` is the real one; each signature is checked once, and what was found is
-remembered for all hosts, as signatures do not change. `StandIn` signs with a keyed hash that it
-alone can make, because it knows all seeds: 20 and 55 µs less for each entry. Nobody in it can
-forge either; only outside the world would the difference matter.
+`Ed25519` is the real scheme; each signature is verified once and the result is shared by all hosts.
+`StandIn` uses a keyed hash, which it can verify because it knows all seeds. That saves 20 µs per
+signature and 55 µs per verification. Inside the simulation neither can be forged, so they are
+equivalent there.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from capability.notary import Notary, data_of
 from capability.ops import Op
 from mesh.engine.wire import Message, Unknown, decode_message
 
-#: Decoded messages that are kept for the other receivers of the same bytes. A push goes to at most
-#: as many links as a node has, at about the same time; a few of each host are enough.
+#: Decoded messages cached for other receivers of the same bytes. A push goes to a node's links at
+#: about the same time, so a few messages per host suffice.
 MESSAGES_KEPT_MAX: Final = 4_096
-#: Bytes above which a message is not kept: answers to one peer's question have one reader.
+#: Larger messages are not cached: they are responses, which have only one receiver.
 MESSAGE_KEPT_BYTES_MAX: Final = 16 * 1024
 
 
 def tag_of(data: bytes) -> int:
-    """The tag that a message begins with, for who need not read it; -1 if it has none."""
+    """Return a message's tag without decoding it, or -1 if it has none."""
     return data[1] if len(data) > 1 and 0x90 <= data[0] < 0xA0 and data[1] < 0x80 else -1
 
 
@@ -42,7 +42,7 @@ def seed_of(world_seed: int, name: str) -> bytes:
 
 
 class Scheme(Protocol):
-    """How hosts sign, and how everybody checks it."""
+    """A signature scheme."""
 
     def signer(self, seed: bytes) -> Signer:
         """The signer with this seed."""
@@ -83,12 +83,12 @@ def _mac(seed: bytes, data: bytes) -> bytes:
 
 @define(eq=False)
 class StandIn:
-    """A keyed hash in place of a signature. Keys that it did not make are checked as Ed25519's."""
+    """A keyed hash instead of a signature. Unknown keys are verified with Ed25519."""
 
     _seeds: dict[bytes, bytes] = field(factory=dict)
 
     def signer(self, seed: bytes) -> Signer:
-        # The public key is the real one, so that ids and orders are those of the real scheme.
+        # Use the real public key, so that ids and ordering match the real scheme.
         public = SeedSigner(seed).public
         self._seeds[public] = seed
         return _StandInSigner(public, seed)
@@ -105,7 +105,7 @@ SCHEMES: Final[dict[str, Callable[[], Scheme]]] = {"stand-in": StandIn, "ed25519
 
 @frozen
 class _Once(Notary):
-    """Checks the signature of an entry once for all hosts that were given the same object."""
+    """Verifies an entry's signature once for all hosts that share the object."""
 
     checked: dict[bytes, Entry] = field(factory=dict)
 
@@ -119,7 +119,7 @@ class _Once(Notary):
 
 @define(eq=False)
 class Reading:
-    """What hosts read is decoded once and shared: entries and messages are immutable."""
+    """A shared cache of decoded entries and messages, which are immutable."""
 
     scheme: Scheme
     _entries: dict[bytes, Entry] = field(factory=dict)
@@ -129,23 +129,23 @@ class Reading:
 
     @property
     def notary(self) -> Notary:
-        """For every host of the world."""
+        """Return the verifier for all hosts of the world."""
         return _Once(self.entry, self.scheme.verify, self.data, self._checked)
 
     def entry(self, data: bytes) -> Entry:
-        """Decode an entry, or find it decoded. Raises FormError; failures are not remembered."""
+        """Decode an entry, with caching. Raises FormError; failures are not cached."""
         found = self._entries.get(data)
         if found is None:
             found = self._entries[data] = decode_entry(data)
         return found
 
     def operations(self, entry: Entry) -> tuple[Op | None, ...]:
-        """What watchers read of a data entry's body: None where an operation is malformed."""
+        """Return a data entry's operations for watchers, with None for malformed ones."""
         data = self.data(entry)
         return () if data is None or data.parsed is None else data.parsed
 
     def data(self, entry: Entry) -> Data | None:
-        """Decode a body and its operations, or find them decoded: its hash is in the id."""
+        """Decode a body and its operations, cached by the entry id, which covers the body."""
         try:
             return self._bodies[entry.id]
         except KeyError:
@@ -154,7 +154,7 @@ class Reading:
             return found
 
     def message(self, data: bytes, *, size_max: int) -> Message | Unknown:
-        """Decode a message, or find it decoded. Raises ProtocolViolation."""
+        """Decode a message, with caching. Raises ProtocolViolation."""
         if len(data) > min(size_max, MESSAGE_KEPT_BYTES_MAX):
             return decode_message(data, size_max=size_max)
         found = self._messages.get(data)

@@ -1,10 +1,10 @@
 """
-A member with a narrow grant, whose machine runs other software: it signs what it may not do.
+The intruder: a member with a narrow grant that signs unauthorized operations.
 
-It holds a key and a grant over one Worknode, its yard, and is no host: what it signs reaches the
-mesh as pushes on the links of hosts. Each of its entries is well formed, chained and signed, and
-mixes operations that its grant covers with others that it does not. It knows by construction which
-is which; that knowledge is an oracle beside the judge of the replicas.
+It has a key and a grant on one Worknode, its *yard*. It is not a host: its entries are injected as
+pushes on the hosts' links. Each entry is well-formed, chained and signed, and mixes authorized with
+unauthorized operations. The intruder knows which are which by construction, which gives the
+checkers an oracle independent of the replicas' validator.
 """
 
 from __future__ import annotations
@@ -40,28 +40,28 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Pause between its entries, and before it tries again to be let in, in seconds.
+#: The delay between its entries, and between its attempts to be admitted, in seconds.
 PAUSE_S: Final = 4.0
 RETRY_S: Final = 5.0
-#: What it may in its yard: no ARCHIVE, no ADMIN, no DELEGATE.
+#: Its permissions in its yard: no ARCHIVE, ADMIN or DELEGATE.
 PERMS: Final = permissions.READ | permissions.WRITE | permissions.CREATE
-#: Its entries; then it has done its worst.
+#: The number of entries after which it stops.
 ENTRIES_MAX: Final = 400
-#: Entries of one push that brings a host up to date with it.
+#: Entries per push when it brings a host up to date.
 PUSHED_MAX: Final = 64
-#: Operations of one entry that its grant does not cover.
+#: Unauthorized operations per entry.
 DEEDS_AT_ONCE: Final = 3
-#: Worknodes and elements of others that it remembers.
+#: Other members' Worknodes and set elements that it remembers as targets.
 SEEN_MAX: Final = 64
-#: Its entry of which there are two, if it forks its log.
+#: The seq at which it forks its log, if it does.
 FORK_AT: Final = 4
-#: Added to others' counters: no sum of honest ones comes near.
+#: Added to other members' counters; far larger than any honest sum.
 LOOT: Final = 1 << 40
 
 
 @frozen
 class Deed:
-    """One operation of the intruder, where it stands, and whether its grant covers it."""
+    """One operation of the intruder, its position, and whether it is authorized."""
 
     entry: bytes
     index: int
@@ -71,14 +71,14 @@ class Deed:
 
 @define(eq=False)
 class Intruder(Watcher):
-    """Waits for a yard and a grant, then writes inside and outside of it until it is stopped."""
+    """Obtains a yard and a grant, then writes inside and outside the yard until stopped."""
 
     world: World
     random: Random
     name: str = "intruder"
-    #: It signs a second entry at one place of its log, shows it elsewhere, and is then silent.
+    #: Whether it signs two entries at one position, sends them to different hosts, and stops.
     forks: bool = False
-    #: How long its grant lasts; it writes on after that. None: for ever.
+    #: The lifetime of its grant, after which it keeps writing. None: no expiry.
     grant_s: float | None = None
     ends_ms: int = field(init=False, default=NEVER_MS)
     signer: Signer = field(init=False)
@@ -90,7 +90,7 @@ class Intruder(Watcher):
     is_stopped: bool = False
     _asked: tuple[int, int] | None = None
     _hlc: int = 0
-    #: Worknodes of others, and (entry, index, Worknode) of adds to their sets, seen on a disk.
+    #: Targets seen on a disk: other members' Worknodes, and (entry, index, Worknode) of set adds.
     _nodes: dict[WorknodeId, None] = field(factory=dict)
     _adds: list[tuple[bytes, int, WorknodeId]] = field(factory=list)
 
@@ -99,7 +99,7 @@ class Intruder(Watcher):
         self.signer = reading.scheme.signer(seed_of(self.world.seed, self.name))
 
     def start(self) -> None:
-        """Begin to ask for a yard."""
+        """Start requesting a yard."""
         self.world.watch.add(self)
         self._knock()
 
@@ -180,7 +180,7 @@ class Intruder(Watcher):
         del self._adds[:-SEEN_MAX]
 
     def _see(self, node: WorknodeId, parent: WorknodeId) -> None:
-        """Take note of a Worknode that was born outside of the yard."""
+        """Remember a Worknode that was created outside the yard."""
         root = root_worknode(self._mesh_id)
         if (parent == root or parent in self._nodes) and len(self._nodes) < SEEN_MAX:
             self._nodes[node] = None
@@ -205,7 +205,7 @@ class Intruder(Watcher):
         self._later()
 
     def _fork(self) -> None:
-        """At one instant two hosts are shown two logs that part at the last entry."""
+        """Send two hosts, at the same instant, logs that differ in their last entry."""
         first = list(self.log)
         self.log.pop()
         self._sign()
@@ -239,12 +239,12 @@ class Intruder(Watcher):
         ]
 
     def _hosts(self, most: int | None = None) -> list[Host]:
-        """Hosts that it can reach, in any order, or *most* of them."""
+        """Return up to *most* reachable hosts, in random order."""
         hosts = [host for host in self.world.honest if host.is_up and not host.is_paused]
         return self.random.sample(hosts, min(len(hosts), most or len(hosts)))
 
     def _show(self, host: Host, log: Sequence[Entry]) -> None:
-        """Push what the host lacks of *log*, as if a peer of it had."""
+        """Push the part of *log* that the host lacks, as if from one of its peers."""
         engine = host.running
         ready = sorted(link for link, state in engine.links.items() if state.hello is not None)
         if ready:
@@ -288,7 +288,7 @@ class Intruder(Watcher):
         return Op(ops.OP_CREATE, 0, worknode_id(parent, CLASS_OWN, key), (), payload)
 
     def _steal(self, _refs: list[bytes]) -> Op:
-        """Into the yard it may move, out of another's place it may not."""
+        """Move another member's Worknode into the yard; only the destination is authorized."""
         return Op(ops.OP_MOVE, 0, self._victim(), (), ops.Move(self.yard, b"m"))
 
     def _archive(self, _refs: list[bytes]) -> Op:

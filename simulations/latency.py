@@ -1,7 +1,7 @@
 """
-How long a message is under way: a local network, regions of the world, or a heavy tail.
+Latency models: a local network, world regions, and a heavy tail.
 
-Each model is a function of the two regions and of the world's one source of randomness.
+Each model is a function of the two regions and the world's random generator.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ from typing import Final
 
 from attrs import frozen
 
-#: One way between two machines of one local network, in µs. Source: 0.2–0.5 ms round trips of
-#: switched Ethernet, with a little for the sockets.
+#: One-way latency on a local network, in µs. Source: 0.2–0.5 ms round trips on switched Ethernet,
+#: plus socket overhead.
 LAN_US: Final = (100, 350)
-#: One message in this many meets a busy machine and takes up to a hundred times as long.
+#: One in this many messages hits a busy machine and takes up to a hundred times as long.
 LAN_SPIKE_ONE_IN: Final = 500
-#: Around a region's figure, in per cent, evenly.
+#: Uniform jitter around the latency between regions, in per cent.
 WAN_JITTER_PERCENT: Final = 10
-#: Shape of the heavy tail (Pareto): the mean exists, the variance does not. A guess.
+#: The assumed shape of the Pareto tail: finite mean, infinite variance.
 TAIL_SHAPE: Final = 1.5
-#: The longest that anything is under way, in µs; TCP has given up long before.
+#: The maximum latency, in µs; TCP would have given up long before.
 LATENCY_US_MAX: Final = 30_000_000
 
 #: One way between regions, in ms: half of typical round trips between public clouds' regions.
@@ -39,7 +39,7 @@ Latency = Callable[[str, str, Random], int]
 
 
 def lan(_source: str, _target: str, random: Random) -> int:
-    """A fraction of a millisecond, now and then a spike."""
+    """Return a fraction of a millisecond, with occasional spikes."""
     low, high = LAN_US
     base = low + int((high - low) * random.random())
     if random.random() * LAN_SPIKE_ONE_IN < 1:
@@ -48,7 +48,7 @@ def lan(_source: str, _target: str, random: Random) -> int:
 
 
 def wan(source: str, target: str, random: Random) -> int:
-    """The matrix of regions, with jitter; within a region it is a local network."""
+    """Return the latency between two regions with jitter, or `lan` within one."""
     one_way_ms = WAN_MS.get(frozenset((source, target)))
     if one_way_ms is None:
         return lan(source, target, random)
@@ -58,12 +58,12 @@ def wan(source: str, target: str, random: Random) -> int:
 
 @frozen
 class HeavyTail:
-    """Mostly *median_us*, and a tail that is long: a crowded radio network."""
+    """Latency around *median_us* with a long tail, like a crowded wireless network."""
 
     median_us: int = 5_000
 
     def __call__(self, _source: str, _target: str, random: Random) -> int:
-        # A Pareto variate has its median at 2 ** (1 / shape) times its least value.
+        # The median of a Pareto variate is 2 ** (1 / shape) times its minimum.
         least = self.median_us / 2 ** (1 / TAIL_SHAPE)
         return min(LATENCY_US_MAX, int(least * (1 - random.random()) ** (-1 / TAIL_SHAPE)))
 

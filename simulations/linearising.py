@@ -1,11 +1,11 @@
 """
-Whether the answers of a register could be those of one that does one thing after the other.
+A linearizability check for the history of a compare-and-set register.
 
-Each change took effect at one moment between its question and its answer, if such an order exists;
-the search tries each change that may be the next, and never the same state twice.
+It searches for an order in which each change takes effect at one instant between its request and
+its reply. The search tries every change that could be next, and never visits a state twice.
 
-Source: Wing, Gong, "Testing and verifying concurrent objects", 1993; with the memory of Lowe,
-"Testing for linearizability", 2017.
+Source: Wing, Gong, "Testing and verifying concurrent objects", 1993; with the memoization of Lowe,
+    "Testing for linearizability", 2017.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from typing import Final, Literal, TypeAlias
 
 from attrs import frozen
 
-#: Of a change that was never answered.
+#: The reply time of a change that was never answered.
 NEVER_US: Final = 2**62
 
-#: `made`, or `late`: another value stood there. `unknown` is either, or will be.
+#: `made`: succeeded. `late`: found another value. `unknown`: either, now or later.
 Answered: TypeAlias = Literal["made", "late", "unknown"]
 
 
 @frozen
 class Change:
     """
-    Somebody who has seen one value wanted another; each value is wanted once.
+    One compare-and-set from the value seen to a unique wanted value.
 
-    Of a change that was `late`, `found` is what stood there.
+    For a `late` change, `found` is the value that it found instead.
     """
 
     began_us: int
@@ -38,7 +38,7 @@ class Change:
     found: str = ""
 
     def after(self, value: str) -> str | None:
-        """What stands after it where *value* stood; None if it was not answered so."""
+        """Return the value after applying this to *value*; None if the reply contradicts it."""
         if self.answer == "late":
             return value if value == self.found != self.seen else None
         return self.wanted if value == self.seen else None
@@ -46,14 +46,14 @@ class Change:
 
 def order_of(changes: Sequence[Change], first: str) -> list[Change] | None:
     """
-    An order that explains all answers, of a register that held *first*; None if there is none.
+    Return an order that explains all replies, starting from *first*, or None.
 
-    Cost: O(changes) where most had the register for themselves, at worst exponential in how many
-    went on at once.
+    Cost: O(changes) with little concurrency; at worst exponential in the number of concurrent
+    changes.
     """
     due = sorted(changes, key=lambda change: change.began_us)
     known = sum(1 << at for at, change in enumerate(due) if change.answer != "unknown")
-    #: The changes done so far, what stands then, and which are still to be tried next.
+    #: A stack of (the changes done, the value after them, the candidates left to try next).
     way: list[tuple[int, str, list[int]]] = [(0, first, _next(due, 0))]
     tried = {(0, first)}
     taken: list[int] = []
@@ -78,10 +78,10 @@ def order_of(changes: Sequence[Change], first: str) -> list[Change] | None:
 
 
 def _next(due: Sequence[Change], done: int) -> list[int]:
-    """Those that began before any other that is not done was answered."""
+    """Return the changes that began before any other remaining change was answered."""
     found: list[int] = []
     first_us = NEVER_US
-    # Most of the earlier ones are done.
+    # Skip the prefix of changes that are done.
     for at in range((~done & (done + 1)).bit_length() - 1, len(due)):
         change = due[at]
         if change.began_us > first_us:

@@ -1,12 +1,12 @@
 """
-Small runs in which every kind of fault strikes, until each has met each checker often enough.
+Small runs with every kind of fault, repeated until each has met each checker often enough.
 
     python -m simulations.meetings --until 100
 
-What a meeting is, `simulations.coverage` says. A run is a few hosts for a few virtual minutes; all
-kinds strike in it, in an order that the seed draws, so that the rare ones are met as often as the
-common ones. The tally is a file, written whole after each run, by a digest of the code: the count
-can be stopped and taken up at any time.
+`simulations.coverage` defines a meeting. Each run has a few hosts and lasts a few virtual minutes.
+Every fault kind is injected, in random order, so rare kinds are covered as often as common ones.
+The tally is keyed by a digest of the source and saved after each run, so the process can be stopped
+and resumed at any time.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ SCHEMA_VERSION: Final = 1
 LEAST: Final = 100
 NODES: Final = 7
 MINUTES: Final = 3.0
-#: Liars of one run: as many as may lie of `NODES` hosts.
+#: Byzantine hosts per run: the most that `NODES` hosts allow.
 LIARS: Final = 2
-#: When lies begin, in seconds: a liar turns once all that it has promised has spread.
+#: When attacks begin, in seconds. A host turns only after its acknowledged writes have spread.
 LIES_AT_S: Final = 1.0
-#: Kinds that often find nothing to befall strike more than once.
+#: Kinds that often have no effect are injected more than once.
 TIMES: Final = {
     "drop": 2,
     "reorder": 2,
@@ -56,15 +56,15 @@ TIMES: Final = {
     "join": 3,
     "double": 3,
 }
-#: Faults of single messages, by a rate.
+#: Faults that affect single messages at some rate.
 _RATES: Final = frozenset({"loss", "drop", "duplicate", "reorder", "flip"})
-#: Of so many draws of a rate the highest: at most of the others few hosts lose no message at all.
+#: A rate is the highest of this many draws, since at low rates few hosts lose no message at all.
 RATES_DRAWN: Final = 3
 DEFAULT_FILE: Final = Path(".slow/meetings.json")
 
 
 def plan_of_seed(seed: int) -> Plan:
-    """Every kind of fault strikes, evenly spread, in a random order; two members lie."""
+    """Return a plan with every fault kind, evenly spaced in random order, and two attackers."""
     random = Random(seed)
     liars = random.sample(range(1, NODES), LIARS)
     lies = list(GROUPS["byzantine"])
@@ -96,7 +96,7 @@ def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
     for n, kind in enumerate(kinds, start=1):
         draws = [FAULTS[kind].draw(random, NODES) for _ in range(RATES_DRAWN)]
         drawn = max(draws, key=lambda one: one.amount) if kind in _RATES else draws[0]
-        # Long ones end soon enough that others find hosts that are up and paths that are whole.
+        # Shorten long faults, so that later ones find running hosts and intact paths.
         yield evolve(drawn, at_us=n * pause_us, for_us=min(drawn.for_us, 4 * pause_us), kind=kind)
 
 
@@ -104,7 +104,7 @@ def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
 
 
 def load(path: Path, source: str) -> dict[str, Any]:
-    """What *path* has counted of this source; nothing of another one is of use."""
+    """Load the tally for this source; that of any other source is discarded."""
     try:
         kept: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -128,17 +128,17 @@ def add(tally: dict[str, Any], result: Result, cpu_s: float) -> None:
     tally["cpu_s"] = round(tally["cpu_s"] + cpu_s, 2)
     tally["met"] = merged([tally["met"], result.checks])
     tally["faults"] = merged([tally["faults"], result.faults])
-    tally["found"] += [f"seed {result.seed}: {said}" for said in result.violations]
+    tally["found"] += [f"seed {result.seed}: {violation}" for violation in result.violations]
 
 
 def gather(path: Path, *, least: int = LEAST, most: int | None = None) -> dict[str, Any]:
     """
-    Run seed after seed until each kind has met each checker *least* times, or a promise breaks.
+    Run seeds until each kind has met each checker *least* times, or an invariant fails.
 
     Args:
-        path: Where the tally is, and is kept.
-        least: Meetings of each pair.
-        most: No more runs than so many now.
+        path: The tally file.
+        least: The required meetings per pair.
+        most: The maximum number of runs in this call.
     """
     tally = load(path, source_digest())
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -153,12 +153,12 @@ def gather(path: Path, *, least: int = LEAST, most: int | None = None) -> dict[s
 
 
 def lacks(tally: dict[str, Any], least: int) -> dict[str, int]:
-    """The pairs that have met less than *least* times."""
+    """Return the pairs that have met fewer than *least* times."""
     return lacking(tally["met"], faults=FAULTS, checkers=CHECKERS, least=least)
 
 
 def table(tally: dict[str, Any]) -> str:
-    """One line for each kind: how often it struck, and with which checker it met least often."""
+    """Format one line per kind: its count, and the checker that it met least often."""
     lines = [f"{'fault':<18} {'struck':>8} {'least':>6}  checker"]
     for fault in FAULTS:
         met = {name: tally["met"].get(key(fault, name), 0) for name in CHECKERS}
@@ -170,19 +170,20 @@ def table(tally: dict[str, Any]) -> str:
 
 @click.command()
 @click.option("--file", "path", type=click.Path(path_type=Path), default=DEFAULT_FILE)
-@click.option("--until", type=click.IntRange(1), default=LEAST, help="Meetings of each pair.")
-@click.option("--most", type=click.IntRange(1), help="No more runs than so many now.")
-@click.option("--seed", type=click.IntRange(0), help="Run this seed alone and count nothing.")
+@click.option("--until", type=click.IntRange(1), default=LEAST, help="Required meetings per pair.")
+@click.option("--most", type=click.IntRange(1), help="Stop after this many runs.")
+@click.option("--seed", type=click.IntRange(0), help="Run only this seed, without counting it.")
 def main(*, path: Path, until: int, most: int | None, seed: int | None) -> None:
-    """Run until each kind of fault has met each checker, and print how often they have."""
+    """Run until each kind of fault has met each checker, and print the counts."""
     if seed is not None:
         result = simulate(plan_of_seed(seed))
         print(*result.violations, sep="\n")
         sys.exit(bool(result.violations))
     tally = gather(path, least=until, most=most)
     print(table(tally))
-    for said in tally["found"]:
-        print(f"VIOLATION {said}\n  python -m simulations.meetings --seed {said.split(':')[0][5:]}")
+    for violation in tally["found"]:
+        failed_seed = violation.split(":")[0].removeprefix("seed ")
+        print(f"VIOLATION {violation}\n  python -m simulations.meetings --seed {failed_seed}")
     sys.exit(bool(tally["found"] or lacks(tally, until)))
 
 

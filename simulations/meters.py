@@ -1,8 +1,7 @@
 """
-Meters: what a report shows of one run, sampled as it goes. They watch and change nothing.
+Meters: read-only samples of one run, for its report.
 
-Samples are as many for a short run as for a long one, so that a picture never has more than it can
-show.
+Short and long runs get the same number of samples, which is as many as a chart can show.
 """
 
 from __future__ import annotations
@@ -26,9 +25,9 @@ if TYPE_CHECKING:
     from simulations.pipe import End
     from simulations.world import World
 
-#: Samples of one run: about one for each point of a picture's width.
+#: Samples per run: about one per point of a chart's width.
 SAMPLES_MAX: Final = 400
-#: States of a host in `reach` that are no group.
+#: Values in `reach` for hosts that belong to no component.
 DOWN: Final = -1
 PAUSED: Final = -2
 UP: Final = -3
@@ -39,8 +38,8 @@ class Sample:
     """The world at one instant; lists are by host."""
 
     at_s: float
-    #: Which hosts reach each other: the least number of those in one piece, or DOWN, PAUSED. It is
-    #: the worst since the last sample.
+    #: Each host's connected component, identified by its lowest host number, or DOWN or PAUSED.
+    #: This is the worst connectivity since the last sample.
     reach: list[int]
     #: Distinct state hashes, and distinct frontiers, among honest hosts that are up.
     states: int
@@ -51,7 +50,7 @@ class Sample:
 
 @define(eq=False)
 class Meters(Watcher):
-    """Samples a world from the moment it has hosts until it ends."""
+    """Samples a world from its first host until its end."""
 
     world: World
     every_us: int
@@ -59,18 +58,18 @@ class Meters(Watcher):
     #: Messages and bytes by kind of message.
     kinds: Counter[str] = field(factory=Counter)
     octets: Counter[str] = field(factory=Counter)
-    #: Entries in pushes and answers, counted each time one is carried over a link.
+    #: Entries in pushes and responses, counted once per transmission.
     carried: int = 0
-    #: Entries of others that came to a disk: each has to be carried once at least. (Members begin
-    #: with a copy of what the founder has by then.)
+    #: Other authors' entries that were stored, each of which needs at least one transmission.
+    #: (Members start with a copy of the founder's entries.)
     received: int = 0
     #: (time in s, kind) of each fault that took effect.
     faults: list[tuple[float, str]] = field(factory=list)
     high_water: dict[str, int] = field(factory=dict)
     _inbox: int = 0
-    #: What `reach` last rested on, and what it was.
+    #: The cached inputs and result of `reach`.
     _pieces: tuple[object, list[int]] = (None, [])
-    #: The worst since the last sample: a link that flaps faster than that is not to look whole.
+    #: The worst connectivity since the last sample, so that a fast-flapping link is visible.
     _worst: list[int] = field(factory=list)
     _is_looking: bool = False
     _is_sampling: bool = False
@@ -89,7 +88,7 @@ class Meters(Watcher):
         try:
             message = self.world.reading.message(data, size_max=len(data))
         except ProtocolViolation:
-            # Only a liar says what is no message.
+            # Only a Byzantine host sends malformed messages.
             self.kinds["garbage"] += 1
             self.octets["garbage"] += len(data)
             return
@@ -106,7 +105,7 @@ class Meters(Watcher):
     def befell(self, what: str) -> None:
         self.faults.append((self.world.now_s, what))
         if not self._is_looking:
-            # A fault says so before it changes anything.
+            # A fault is reported before it changes anything.
             self._is_looking = True
             self.world.after(0, self._struck)
 
@@ -123,7 +122,7 @@ class Meters(Watcher):
         self.world.after(self.every_us, self._sample)
 
     def _look(self) -> None:
-        # What a liar holds is nobody's measure.
+        # Byzantine hosts are excluded.
         engines = [host.running for host in self.world.honest if host.is_up]
         states = {engine.replica.state_hash() for engine in engines}
         frontiers = {engine.replica.port.roots() for engine in engines}
@@ -136,7 +135,7 @@ class Meters(Watcher):
         self._inbox = 0
 
     def _queues(self) -> dict[str, int]:
-        """The fullest of each kind over all hosts."""
+        """Return the greatest depth of each queue over all hosts."""
         found = {"inputs in a batch": self._inbox, "bytes in a send buffer": 0}
         for host in self.world.up:
             counts = host.running.replica.counts()
@@ -148,7 +147,7 @@ class Meters(Watcher):
         return found
 
     def _reach(self) -> list[int]:
-        """Pieces of the network: hosts that reach each other both ways, directly or not."""
+        """Return the components of hosts that reach each other both ways, even indirectly."""
         states = tuple(
             PAUSED if host.is_paused else UP if host.is_up else DOWN for host in self.world.hosts
         )
@@ -174,5 +173,5 @@ class Meters(Watcher):
 
 
 def _badness(reach: Sequence[int]) -> int:
-    """How many pieces there are, and hosts that do not run."""
+    """Count the components and the hosts that are not running."""
     return len({state for state in reach if state >= 0}) + sum(state < 0 for state in reach)

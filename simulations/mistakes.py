@@ -1,8 +1,8 @@
 """
-The mistakes of the drills: patches of one place each, that last as long as a `with` block.
+The seeded bugs of the drills: single patches that last for one `with` block.
 
-Nothing of them is in what is shipped. Most wrap the function that they break, so that a drill goes
-on to mean what it says when that function changes.
+The production code contains no hooks for them. Most wrap the function that they break, so a drill
+stays meaningful when that function changes.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mesh.core.effects import Reply, Send
 
 @contextmanager
 def patched(place: str, name: str, made: Callable[[Any], object]) -> Iterator[None]:
-    """Put what *made* makes of the former value in its place; *place* is a module, or its class."""
+    """Replace an attribute of the module or class *place* with `made(original)`."""
     module, _, owner_name = place.partition(":")
     owner = importlib.import_module(module)
     if owner_name:
@@ -43,7 +43,7 @@ def plant(
 
 
 def never(value: object) -> Callable[[Any], object]:
-    """In place of a function: one that does nothing and says *value*."""
+    """Replace a function with one that only returns *value*."""
     return lambda _former: lambda *_args, **_options: value
 
 
@@ -64,7 +64,7 @@ def lends_everything(former: Callable[..., Any]) -> object:
 
 @contextmanager
 def forgets_to_sync() -> Iterator[None]:
-    """A commit is acknowledged while it is in a cache; a crash takes the last one away."""
+    """Acknowledge commits from a cache, so that a crash loses the last one."""
     before: dict[int, Any] = {}
 
     def finishing(former: Callable[..., Any]) -> object:
@@ -204,7 +204,7 @@ def forgets_own_stamps(former: Callable[..., bool]) -> object:
 
 
 def hears_no_stamps(former: Callable[..., bool]) -> object:
-    """Stamps of others do not move the own clock."""
+    """Ignore other authors' timestamps when advancing the clock."""
 
     def observe(held: Any, n: int, header: Any, *, wall_ms: int) -> bool:
         last = held.clock.last
@@ -217,7 +217,7 @@ def hears_no_stamps(former: Callable[..., bool]) -> object:
 
 
 def counts_for_ever(former: Callable[..., Any]) -> object:
-    """A grant counts also after its end."""
+    """Treat expired grants as valid."""
 
     def granted(judging: Any, author: NodeKey, hlc: int, leaf: bytes) -> Any:
         found = former(judging, author, hlc, leaf)
@@ -228,7 +228,7 @@ def counts_for_ever(former: Callable[..., Any]) -> object:
 
 
 def takes_back_in_silence(former: Callable[..., None]) -> object:
-    """Subscribers do not hear of what counts no more."""
+    """Emit no events for entries that become invalid."""
 
     def fold_due(fold: Any, hlc: int) -> None:
         fold.corrected.clear()
@@ -238,7 +238,7 @@ def takes_back_in_silence(former: Callable[..., None]) -> object:
 
 
 def wakes_in_silence(former: Callable[..., None]) -> object:
-    """What waited for a birth is folded as if it had been told before."""
+    """Emit no events for operations that waited for their Worknode's creation."""
 
     def wake(fold: Any, node: WorknodeId) -> None:
         was_quiet, fold.is_quiet = fold.is_quiet, True
@@ -249,7 +249,7 @@ def wakes_in_silence(former: Callable[..., None]) -> object:
 
 
 def knows_all(_former: Callable[..., bool]) -> object:
-    """Whoever says something of a task is taken to have known all that there was."""
+    """Treat every task operation as if its author had seen all earlier ones."""
     return lambda _course, _step, targets: bool(targets)
 
 
@@ -262,7 +262,7 @@ def drops_alternates(former: Callable[..., None]) -> object:
 
 
 def never_takes_over(former: Callable[..., str]) -> object:
-    """Who holds a task keeps it, whoever claims it next."""
+    """Let a holder keep its task despite any later claim."""
     return lambda course, step: "lost" if course.holder is not None else former(course, step)
 
 
@@ -283,7 +283,7 @@ def stays_at_home(_former: Callable[..., Any]) -> object:
 
 @contextmanager
 def takes_from_the_living() -> Iterator[None]:
-    """Whoever holds a task is taken for dead."""
+    """Treat every holder as unresponsive."""
     with (
         patched("mesh.swarm.offers", "missing", lambda _: lambda beats, *_: set(beats.heard)),
         patched("mesh.swarm.heartbeats:Beats", "silent", never(value=True)),

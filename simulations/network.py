@@ -1,9 +1,9 @@
 """
-Connections between hosts: dials, delivery in order, silence, resets.
+The simulated network: dials, ordered delivery, timeouts and resets.
 
-What a node's links do around its engine is done here: a dial that nobody answers fails after a
-time-out; a silent peer is given up after `SILENCE_MS_MAX`; a full send buffer refuses; a process
-that dies resets its connections, a machine that dies just falls silent.
+It reproduces the behaviour of a real node's connections. An unanswered dial times out, an
+unresponsive peer is dropped after `SILENCE_MS_MAX`, and a full send buffer rejects messages. A
+dying process resets its connections, whereas a machine that loses power just stops responding.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: How long a dial waits for an answer, in µs. Source: `mesh.transport.tcp.DIAL_S_MAX`.
+#: The dial timeout, in µs. Source: `mesh.transport.tcp.DIAL_S_MAX`.
 DIAL_US_MAX: Final = 3_000_000
-#: One-way trips before both sides have a channel: TCP's hand-shake and Noise XX.
+#: One-way trips before both sides have a channel: the TCP and Noise XX handshakes.
 DIAL_TRIPS: Final = 5
-#: A link on which no message came for this long is closed, in µs. Source:
+#: A link is closed if no first message arrives within this time, in µs. Source:
 #: `mesh.node.link.FIRST_MESSAGE_S_MAX`.
 FIRST_MESSAGE_US_MAX: Final = 15_000_000
 RESET: Final = "connection reset"
@@ -44,20 +44,20 @@ RESET: Final = "connection reset"
 
 @define(eq=False)
 class Network:
-    """All links of the world. Counts what it carries, per kind and per host."""
+    """All links of the world, with traffic counts per kind and per host."""
 
     world: World
     weather: Weather = field(factory=Weather)
     messages: int = 0
     octets: int = 0
-    #: What was sent by each host: messages, bytes.
+    #: The messages and bytes sent by each host.
     sent: list[list[int]] = field(factory=list)
     #: Per host: its open ends by link number.
     _ends: list[dict[int, End]] = field(factory=list)
     _opened: int = 0
 
     def add_host(self) -> None:
-        """Make room for one more."""
+        """Add the state for one more host."""
         self._ends.append({})
         self.sent.append([0, 0])
 
@@ -69,7 +69,7 @@ class Network:
     # -- dials ----------------------------------------------------------------------------------
 
     def dial(self, host: Host, address: Address, node: NodeKey | None) -> None:
-        """`Connect`: a link opens at both ends, or the dial fails."""
+        """Handle `Connect`: open a link at both ends, or fail the dial."""
         target = self.world.by_name.get(address[0])
         args = (host, host.incarnation, address)
         if target is None:
@@ -113,7 +113,7 @@ class Network:
         rtt_ms = (self._delay(host, target) + self._delay(target, host)) / 1000
         for end in (out, into):
             self.world.after(FIRST_MESSAGE_US_MAX, self._expect_words, end)
-        # Both are told before either says anything, as both have the channel.
+        # Notify both sides before either sends, since both now have the channel.
         target.inbox.append(accepted)
         host.inbox.append(opened)
         target.put(Measured(into.link, rtt_ms))
@@ -127,7 +127,7 @@ class Network:
     # -- messages -------------------------------------------------------------------------------
 
     def send(self, host: Host, link: int, data: bytes) -> None:
-        """`Send`: the message goes on its way, or the sender hears that its buffer is full."""
+        """Handle `Send`: queue the message, or notify the sender that its buffer is full."""
         end = self._ends[host.number].get(link)
         if end is None or end.is_closed:
             return
@@ -155,7 +155,7 @@ class Network:
         return self.weather.reaches(end.host, end.peer.host)
 
     def _pump(self, end: End) -> None:
-        """Give to the wire what waits, as fast as it takes it, while there is a path."""
+        """Transmit queued messages at the link's bandwidth, while the path is up."""
         while end.waiting and self._has_path(end):
             bandwidth = self.weather.bandwidth
             if bandwidth is not None:
@@ -177,7 +177,7 @@ class Network:
         self._pump(end)
 
     def _carry(self, end: End, data: bytes) -> None:
-        """One whole message is on the wire, and arrives, or whatever the weather does with it."""
+        """Deliver one transmitted message, subject to the network conditions."""
         world, weather = self.world, self.weather
         source, target = world.hosts[end.host], world.hosts[end.peer.host]
         random = world.random
@@ -194,7 +194,7 @@ class Network:
             world.at(broken, self._break, end.peer, "the channel's seal is broken")
             return
         if weather.reorder and random.random() < weather.reorder:
-            # It is overtaken by what comes after it.
+            # Later messages overtake it.
             weather.befell("reorder")
             world.at(arrives + self._delay(source, target), self._deliver, end, data)
             return
@@ -205,7 +205,7 @@ class Network:
             world.at(arrives, self._deliver, end, data)
 
     def _survives(self, end: End) -> bool:
-        """One message less before the connection is reset; the one that it hits is cut short."""
+        """Count down to a truncation; return False for the message that it hits."""
         assert end.doom is not None
         end.doom -= 1
         if end.doom == -1:
@@ -221,24 +221,24 @@ class Network:
             self.world.hosts[far.host].put(Received(far.link, data))
 
     def _break(self, end: End, reason: str) -> None:
-        """The receiver finds that what came is not what was sent, or not all of it."""
+        """Close the link because the receiver detected a corrupted or truncated message."""
         if not end.is_closed:
             self._close(end, reason)
             self._close_later(end.peer, RESET)
 
     def reset(self, end: End) -> None:
-        """Somebody between the two ends the connection, and tells both."""
+        """Reset the connection at both ends, as a middlebox would."""
         self._break(end, RESET)
 
     def spare(self) -> None:
-        """No connection is cut short any more, but those of which the last piece is under way."""
+        """Cancel pending truncations, except those already in flight."""
         for ends in self._ends:
             for end in ends.values():
                 if end.doom is not None and end.doom >= 0:
                     end.doom = None
 
     def half_open(self, end: End) -> None:
-        """Only *end* hears that the connection is gone; the other side believes that it is up."""
+        """Close only *end*; the other side still believes that the link is up."""
         peer = end.peer
         self._close(end, RESET)
         self._watch_silence(peer)
@@ -250,7 +250,7 @@ class Network:
     # -- endings --------------------------------------------------------------------------------
 
     def disconnect(self, host: Host, link: int, reason: str) -> None:
-        """`Disconnect`: closed here at once, there when the last message has arrived."""
+        """Handle `Disconnect`: close this end now, and the other after the last message."""
         end = self._ends[host.number].get(link)
         if end is None or end.is_closed:
             return
@@ -258,7 +258,7 @@ class Network:
         self._close_later(end.peer, reason, after_us=end.arrives_us)
 
     def unplug(self, host: Host, *, is_silent: bool) -> None:
-        """The process is gone: peers hear a reset, or nothing at all."""
+        """Drop a dead host's links, with a reset or silently."""
         for end in self.links(host):
             self._forget(end)
             if is_silent:
@@ -291,7 +291,7 @@ class Network:
     # -- silence --------------------------------------------------------------------------------
 
     def paths_changed(self) -> None:
-        """Directions were cut or mended: what stalls, what flows again, who falls silent."""
+        """Stall or resume links, and start timeouts, after paths were cut or restored."""
         for host in self.world.hosts:
             for end in self.links(host):
                 if self._is_heard(end):
@@ -301,7 +301,7 @@ class Network:
                     self._watch_silence(end)
 
     def rates_changed(self) -> None:
-        """The wire is faster or slower: what waits for it leaves at the new rate."""
+        """Reschedule queued messages after the bandwidth changed."""
         for host in self.world.hosts:
             for end in self.links(host):
                 if end.waiting:
@@ -310,12 +310,12 @@ class Network:
                     self._pump(end)
 
     def look_at_silence(self, host: Host) -> None:
-        """A host stopped answering: its peers will give it up."""
+        """Start the peers' timeouts for a host that stopped responding."""
         for end in self.links(host):
             self._watch_silence(end.peer)
 
     def flow_again(self, host: Host) -> None:
-        """It answers again, and notices who has fallen silent meanwhile."""
+        """Resume a host's links, and detect the peers that stopped responding meanwhile."""
         for end in self.links(host):
             if self._is_heard(end.peer):
                 end.peer.heard += 1
@@ -323,14 +323,14 @@ class Network:
                 self._watch_silence(end)
 
     def _is_heard(self, end: End) -> bool:
-        """Whether *end* hears its peer now."""
+        """Whether *end* currently receives from its peer."""
         if end.peer.is_closed:
             return False
         peer = self.world.hosts[end.peer.host]
         return not peer.is_paused and self.weather.reaches(peer.number, end.host)
 
     def _watch_silence(self, end: End) -> None:
-        """Give the peer up if it is still silent when the heart-beat's patience is over."""
+        """Drop the peer if it is still unresponsive when the keepalive times out."""
         if end.is_closed:
             return
         patience_ms = SILENCE_MS_MAX + self.world.random.random() * HEARTBEAT_MS
@@ -344,7 +344,7 @@ class Network:
         self._close_later(end.peer, RESET)
 
     def _flow(self, end: End) -> None:
-        """What stalled in *end*'s buffer goes out; TCP notices when it next tries."""
+        """Resume sending from the buffer of *end* at TCP's next retransmission."""
         end.turn += 1
         end.is_leaving = False
         if end.waiting:

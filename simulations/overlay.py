@@ -1,9 +1,9 @@
 """
-Overlays: who is told of whom, and so which links there are.
+Overlays: the topologies, defined by which addresses each host is given.
 
-On `full` every pair is linked, as nodes do up to sixteen; hosts tell each other where they listen.
-On `chosen` they do so, too, and link with those whom they need, as nodes of a larger mesh do.
-On all others they keep the links that they are given.
+With `full`, hosts exchange addresses and every pair is linked, as in a real mesh of up to sixteen
+nodes. With `chosen`, they also exchange addresses but select their links, as in a larger mesh. With
+the other overlays they keep the links that they are given.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ Edges = list[tuple[int, int]]
 #: Links of a host on a sparse overlay, on average. Source: HyParView's active view for 10,000 nodes
 #: is 5, the mesh of Enes et al. (ICDE 2019) has 4.
 DEGREE: Final = 4
-#: Groups of the overlay of clusters, and links between two neighbouring ones.
+#: The number of clusters, and of links between neighbouring clusters.
 CLUSTERS: Final = 3
 BRIDGES: Final = 2
 
 
 def full(count: int, _random: Random) -> Edges:
-    """Every pair."""
+    """Link every pair."""
     return [(one, two) for one in range(count) for two in range(one)]
 
 
 def sparse(count: int, random: Random, *, degree: int = DEGREE) -> Edges:
-    """A ring, which keeps it in one piece, and random chords."""
+    """Build a ring, which keeps the graph connected, plus random chords."""
     edges = {(number, (number + 1) % count): None for number in range(count)} if count > 2 else {}
     edges = edges or dict.fromkeys(full(count, random))
     wanted = min(count * degree // 2, count * (count - 1) // 2)
@@ -43,12 +43,12 @@ def sparse(count: int, random: Random, *, degree: int = DEGREE) -> Edges:
 
 
 def tree(count: int, random: Random) -> Edges:
-    """Each is linked to one that came before it: any one link less, and it falls apart."""
+    """Link each host to one earlier host, so that losing any link splits the graph."""
     return [(number, random.randrange(number)) for number in range(1, count)]
 
 
 def clusters(count: int, random: Random) -> Edges:
-    """Groups in which every pair is linked, in a ring with a few bridges between two of them."""
+    """Build a ring of fully linked clusters, with a few bridges between neighbours."""
     groups = [list(range(at, count, CLUSTERS)) for at in range(min(CLUSTERS, count))]
     edges = {(one, two): None for group in groups for one in group for two in group if two < one}
     for at in range(len(groups) - 1):
@@ -58,7 +58,7 @@ def clusters(count: int, random: Random) -> Edges:
 
 
 def chosen(count: int, random: Random) -> Edges:
-    """Each knows two that came before it, as by tickets; hosts find and choose the rest."""
+    """Give each host two earlier hosts, as tickets would; they discover the rest."""
     drawn = [(one, random.randrange(one)) for one in range(1, count) for _ in range(2)]
     return list(dict.fromkeys(drawn))
 
@@ -70,16 +70,16 @@ OVERLAYS: Final[dict[str, Callable[[int, Random], Edges]]] = {
     "clusters": clusters,
     "chosen": chosen,
 }
-#: On this one hosts choose their links, as nodes do.
+#: The overlay in which hosts select their own links, like real nodes.
 CHOSEN: Final = "chosen"
-#: One of them by the seed; a full one costs as much as several others, and of few hosts those who
-#: choose have a full one.
+#: An overlay chosen by the seed. A full one costs as much as several others, and with few hosts
+#: `chosen` becomes full too.
 DRAWN: Final = "drawn"
 _WEIGHTS: Final = (1, 4, 2, 3, 0)
 
 
 def edges_of(name: str, count: int, seed: int) -> Edges | None:
-    """The links of the overlay *name*; None for `full`, on which hosts find each other."""
+    """Return the links of overlay *name*; None for `full`, where hosts find each other."""
     random = Random(seed ^ 0x0E4A)
     if name == DRAWN:
         name = random.choices(list(OVERLAYS), _WEIGHTS)[0]
@@ -87,7 +87,7 @@ def edges_of(name: str, count: int, seed: int) -> Edges | None:
 
 
 def are_connected(hosts: Sequence[Host]) -> bool:
-    """Whether *hosts* reach each other by the addresses they were told, without anybody else."""
+    """Whether *hosts* are connected by their configured addresses, without other hosts."""
     by_address = {host.address: host for host in hosts}
     near: dict[int, list[Host]] = {host.number: [] for host in hosts}
     for host in hosts:

@@ -1,8 +1,8 @@
 """
-One direction of one connection: a sender's buffer, a wire with a bandwidth, order kept.
+One direction of one connection: a send buffer and an ordered wire with a bandwidth.
 
-TCP hides loss as delay and never reorders, so that is what a pipe does, too. What breaks these
-promises on purpose is the network's (`simulations.weather`).
+Like TCP, a pipe turns loss into delay and never reorders. Deliberate violations of these guarantees
+are in `simulations.weather`.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from attrs import define, field
 
 from mesh.core.limits import OUTBOX_BYTES_MAX
 
-#: First wait of TCP before it sends again, and how often it doubles, in µs. Source: RFC 6298, with
-#: the 200 ms minimum of Linux.
+#: TCP's initial retransmission timeout in µs, and how often it doubles. Source: RFC 6298, with the
+#: 200 ms minimum of Linux.
 RTO_US: Final = 200_000
 
 
@@ -26,24 +26,23 @@ class End:
     host: int
     incarnation: int
     link: int
-    #: Who answers: set once, when both ends exist.
+    #: The other end; set once, when both exist.
     far: End | None = None
     is_closed: bool = False
-    #: When the last byte that was given to the wire arrives, in µs.
+    #: The arrival time of the last byte transmitted, in µs.
     arrives_us: int = 0
-    #: What waits for the wire, or for the path to come back, in order; its bytes, and whether the
-    #: first of it is leaving.
+    #: The queued messages in order, their total size, and whether the first is being transmitted.
     waiting: deque[bytes] = field(factory=deque)
     backlog: int = 0
     is_leaving: bool = False
-    #: Grows when the wire's state changes; what was to leave under an earlier one starts anew.
+    #: Incremented when the wire's state changes, which restarts any scheduled transmission.
     turn: int = 0
     was_refused: bool = False
-    #: Grows whenever the peer is heard again; a look at the silence knows by it whether it is over.
+    #: Incremented when the peer becomes responsive again, which cancels a pending timeout.
     heard: int = 0
-    #: Whether a message has come.
+    #: Whether any message has arrived.
     has_heard_words: bool = False
-    #: Messages that still get through before the connection is reset in the middle of one.
+    #: Messages still delivered before the connection is reset in the middle of one.
     doom: int | None = None
 
     @property
@@ -53,21 +52,21 @@ class End:
         return self.far
 
     def takes(self, size: int) -> bool:
-        """Whether the buffer has room; else the message is dropped and the engine told so."""
+        """Whether the buffer has room. If not, the message is dropped and the engine notified."""
         return self.backlog + size <= OUTBOX_BYTES_MAX
 
     def put(self, data: bytes) -> None:
-        """It waits behind all that waits."""
+        """Append a message to the buffer."""
         self.waiting.append(data)
         self.backlog += len(data)
 
     def take(self) -> bytes:
-        """The first that waits goes."""
+        """Remove and return the oldest message."""
         data = self.waiting.popleft()
         self.backlog -= len(data)
         return data
 
     @property
     def has_drained(self) -> bool:
-        """Whether repair may go on after a refusal."""
+        """Whether repair may resume after the buffer was full."""
         return self.was_refused and self.backlog < OUTBOX_BYTES_MAX // 2

@@ -1,12 +1,12 @@
 """
-A real node's recording, played to a host of the simulator.
+Playback of a real node's recording on a simulated host.
 
-What the node's engine was told is told to the host's, with the node's clocks; the effects of every
-batch must have the digest that was recorded, and the state at the end the recorded hash. So the
-simulator is held to the real thing: its hosts do with the same inputs what a node did.
+The host's engine receives the recorded inputs with the recorded clocks. Each batch's effects must
+match the recorded digest, and the final state the recorded hash. This checks that simulated hosts
+behave like real nodes.
 
-The frames are those of `mesh.node.recorder`, a floor that simulations do not import; whoever
-plays hands them in, with the digest that they were made with.
+The frames come from `mesh.node.recorder`, a layer that simulations may not import, so the caller
+passes them in, together with their digest function.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from simulations.host import Host
 
 @define(eq=False)
 class Playback:
-    """One recording on one host, whose disk holds what the node's held when it began."""
+    """Plays one recording on a host whose disk matches the node's when recording began."""
 
     host: Host
     digest: Callable[[list[Effect]], bytes]
     batches: int = 0
     inputs: int = 0
-    #: The first difference in words; None if there is none.
+    #: A description of the first difference, or None.
     mismatch: str | None = None
     _config: EngineConfig = field(factory=lambda: EngineConfig(""))
     _told: list[tuple[Now, Input]] = field(factory=list)
-    #: Effects of `start`, which come before those of its batch's end.
+    #: The effects of `start`, which precede the other effects of its batch.
     _effects: list[Effect] = field(factory=list)
 
     def run(self, frames: Iterable[tuple[Any, ...]]) -> None:
-        """Play all frames, or up to the first difference."""
+        """Play the frames, stopping at the first difference."""
         for frame in frames:
             self._frame(frame)
             if self.mismatch is not None:
@@ -64,19 +64,21 @@ class Playback:
                 self._commit(is_durable=is_durable)
             case ("end", bytes(expected)):
                 if expected not in (b"", self.host.running.replica.state_hash()):
-                    self.mismatch = "the state at the end has another hash"
+                    self.mismatch = "the final state has a different hash"
 
     def _flush(self, last: Now, expected: bytes) -> None:
         self.batches += 1
         told, self._told = self._told, []
         self._effects += self.host.step(told, last)
         if self.digest(self._effects) != expected:
-            self.mismatch = f"batch {self.batches} (after input {self.inputs}) has other effects"
+            self.mismatch = (
+                f"batch {self.batches} (after input {self.inputs}) has different effects"
+            )
 
     def _commit(self, *, is_durable: bool) -> None:
         effects, self._effects = self._effects, []
         if not is_durable:
-            # The node built its engine anew, and the next frame says so.
+            # The node rebuilt its engine, which the next frame records.
             return
         records: list[Record] = []
         for effect in effects:

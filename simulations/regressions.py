@@ -1,8 +1,8 @@
 """
-Plans that found something once. They run with the tests, under two orders of hashes.
+Plans that once found a bug. The tests run them under two hash seeds.
 
-Each has the line that says what it found; a plan that a change of the simulator has made pointless
-(its draws differ then) is replaced by a test of what it had found.
+Each has a line that describes its finding. If a change to the simulator alters a plan's random
+draws so that it no longer applies, replace it with a direct test of the bug.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class Regression:
     plan: Plan
 
 
-#: What befalls disks and clocks, in a mesh that is small enough to be run by the hundred.
+#: Disk and clock faults, in a mesh small enough for hundreds of runs.
 _DISKS: Final = Plan(
     scenario="everything",
     nodes=4,
@@ -48,31 +48,31 @@ REGRESSIONS: Final = (
         plan_of("split_brain", seed=7, nodes=5, minutes=1.0),
     ),
     Regression(
-        "exactly once, wrongly: entries of one whose log had forked, put back before it had spread",
+        "exactly once, false alarm: a log forked by a restore before its entries had spread",
         evolve(_DISKS, seed=6, only=(6, 7, 11)),
     ),
     Regression(
-        "exactly once, wrongly: entries of such a one whose clock was hours ahead",
+        "exactly once, false alarm: the same, on a host whose clock was hours ahead",
         evolve(_DISKS, seed=8, only=(2, 14, 16)),
     ),
     Regression(
-        "exactly once: rows that grew in a home that waited, of which a copy came back",
+        "exactly once: rows written in a waiting home that was then restored from a copy",
         evolve(_COMMITS, seed=3131),
     ),
     Regression(
-        "stamps, wrongly: what a repair signs anew has had its stamps, and comes lane by lane",
+        "stamps, false alarm: a repair re-signs entries with old timestamps, lane by lane",
         evolve(_COMMITS, seed=2111, only=(0, 3)),
     ),
     Regression(
-        "agreement, wrongly: who saw a stamp when its own clock was ahead has not parked it",
+        "agreement, false alarm: a host whose clock was ahead did not park a future entry",
         evolve(_COMMITS, seed=2229),
     ),
     Regression(
-        "causal order, wrongly: the first entry of one whose clock is far behind the founder's",
+        "causal order, false alarm: a first entry from a clock far behind the founder's",
         evolve(_COMMITS, seed=2138, only=(0, 1, 2)),
     ),
     Regression(
-        "exactly once, wrongly: a Worknode beneath one whose creation went with a forked log",
+        "exactly once, false alarm: a Worknode whose parent was lost with a forked log",
         evolve(
             _FOUNDER_TWICE,
             minutes=2.0,

@@ -1,8 +1,9 @@
 """
-Revocations among liars: the founder puts each out once it lies, and each tries to put out others.
+Revocations with Byzantine hosts: the founder revokes each, and each tries to revoke others.
 
-What a liar signs binds nobody, since it stands above none of them; what the founder signs ends what
-the liar may do, and takes back nothing that it had promised before it lied.
+An attacker's revocation has no effect, because it ranks above no honest member. The founder's
+revocation ends the attacker's permissions but keeps the writes that it acknowledged before it
+turned.
 """
 
 from __future__ import annotations
@@ -24,22 +25,22 @@ if TYPE_CHECKING:
     from simulations.byzantine import Liar
     from simulations.world import World
 
-#: How often it is looked who lies, in µs.
+#: The interval between checks for attackers, in µs.
 LOOK_US: Final = 2 * SECOND_US
-#: How long a liar is borne, so that its lies have met somebody, in µs.
+#: How long an attacker is tolerated, so that its attacks reach other hosts, in µs.
 BORNE_US: Final = 8 * SECOND_US
-#: Revocations that one liar signs.
+#: Revocations that one attacker signs.
 SIGNED_MAX: Final = 32
 
 
 @define(eq=False)
 class Revocations(Watcher):
     """
-    Added to a run, it makes both kinds.
+    A watcher that adds both kinds of revocation to a run.
 
     Attributes:
-        out: Who was put out, by the number of the host.
-        signed: What liars have signed against others.
+        out: The revoked hosts, by number.
+        signed: The revocations that attackers signed.
     """
 
     world: World
@@ -67,12 +68,12 @@ class Revocations(Watcher):
         grants = membership_of(held, liar.host.signer.public)
         honest = {host.signer.public for host in self.world.honest}
         if any(honest & set(plan_of(held, grant, None).authors) for grant in grants):
-            return  # Whoever it had let in would be out with it, and has done nothing.
+            return  # Revoking it would also revoke the honest members that it admitted.
         founder.put(Revoke(founder.next_request(), tuple(grants), None, "it lies"))
         self.out[liar.host.number] = self.world.now_us
 
     def _strike_back(self, liar: Liar) -> None:
-        """Sign that an honest member may do nothing more, and nothing it did counts."""
+        """Sign a revocation of an honest member and of everything that it wrote."""
         signed = self.signed.setdefault(liar.host.number, [])
         if not liar.ends:
             return

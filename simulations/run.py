@@ -1,9 +1,9 @@
 """
-One run: a world, its load, the faults that strike it, and two phases.
+One run: a world, its workload and its faults, in two phases.
 
-First safety under faults, with checkers watching every step. Then everything is healed, and the
-mesh must converge within a stated time; at rest the checkers compare all hosts. The result is a
-plain value, the same for the same code and seed.
+The first phase tests safety under faults, with checkers watching every step. In the second, all
+faults are healed, the mesh must converge within a time limit, and the checkers compare all hosts at
+rest. The result is a plain value that depends only on the code and the plan.
 """
 
 from __future__ import annotations
@@ -36,51 +36,51 @@ from simulations.world import ALL_PAIRS_MAX, SECOND_US, Livelock, World
 if TYPE_CHECKING:
     from simulations.watch import Watcher
 
-#: Before the first strike all members are linked and equal.
+#: The time before the first fault, in which all members connect and converge.
 SETTLE_S: Final = 10.0
-#: After the heal all must be equal and know it. Redial (5 s and a quarter), one comparison
-#: (6.25 s), a repair or two that has to wait out `REPAIR_BACKOFF_MS_MAX`.
+#: The time after healing in which all hosts must converge and know it. It allows a redial (5 s plus
+#: a quarter), one comparison (6.25 s), and a repair or two after `REPAIR_BACKOFF_MS_MAX`.
 CONVERGE_S: Final = 120.0
 #: LOCAL writes are sealed within this time after the last one; see `FLUSH_INTERVAL_MS`.
 SEAL_S: Final = 12.0
-#: How far in the future a stamp may be after the heal; then it is waited for. Two clocks' steps of
-#: `simulations.faults.clocks.STEP_MS` one upon the other, and as much again.
+#: How far in the future a timestamp may be after healing; the run waits for it. This is twice the
+#: sum of two clock steps of `simulations.faults.clocks.STEP_MS`.
 AHEAD_S_MAX: Final = 12 * 3600.0
-#: Of that time so much is lived through, message by message; the rest is slept.
+#: How much of that wait is simulated message by message; the rest is skipped.
 AWAKE_S_MAX: Final = 120.0
 
 
 @frozen
 class Plan:
-    """What is to be simulated; everything that a run depends on beside the code."""
+    """The parameters of a run: everything that it depends on, apart from the code."""
 
     scenario: str = "default"
     seed: int = 0
     nodes: int = 15
     minutes: float = 10.0
-    #: Kinds or groups that may strike; a run turns a random subset of the kinds on, unless
-    #: `all_kinds`.
+    #: The fault kinds or groups to draw from. A run enables a random subset, unless `all_kinds` is
+    #: set.
     faults: tuple[str, ...] = tuple(GROUPS)
     all_kinds: bool = False
-    #: Fixed strikes in place of drawn ones.
+    #: Fixed strikes instead of random ones.
     strikes: tuple[Strike, ...] | None = None
-    #: Strikes in words, in place of all others; see `simulations.strike_syntax`.
+    #: Strikes as text, which replace all others; see `simulations.strike_syntax`.
     asked: tuple[str, ...] = ()
-    #: Of the drawn or fixed strikes only these, by place; how a failure is made small.
+    #: The indexes of the strikes to keep; used to shrink a failure.
     only: tuple[int, ...] | None = None
     latency: str = "lan"
     regions: tuple[str, ...] = ("",)
     load: Load = field(factory=Load)
-    #: The load is multiplied by it.
+    #: A multiplier for the load.
     pace: float = 1.0
     signatures: str = "stand-in"
-    #: Which hosts are linked, by name.
+    #: The name of the topology.
     overlay: str = "full"
 
 
 @frozen
 class Result:
-    """What came of a run. Times in virtual seconds."""
+    """The outcome of a run. Times are in virtual seconds."""
 
     scenario: str
     seed: int
@@ -94,41 +94,42 @@ class Result:
     entries: int
     virtual_s: float
     strikes: int
-    #: Load and faults began, and were healed; strikes count from the first of both.
+    #: When the load and faults began, and when they were healed. Strike times are relative to the
+    #: first.
     began_s: float | None = None
     healed_s: float | None = None
-    #: While there were load and faults: seconds in which hosts were not equal, and most in a row.
+    #: The total and the longest continuous time for which hosts differed under faults.
     apart_s: int = 0
     apart_longest_s: int = 0
     #: How often each kind of fault has met each checker; see `simulations.coverage`.
     checks: dict[str, int] = field(factory=dict)
-    #: The greatest values seen of what has a bound; see `simulations.checkers.bounds`.
+    #: The highest value seen for each limit; see `simulations.checkers.bounds`.
     marks: dict[str, int] = field(factory=dict)
-    #: Where agents have done tasks of which region: `eu for us-east`; and in how many seconds.
+    #: Tasks done by agent and task region, such as `eu for us-east`, and the total time.
     worked: dict[str, int] = field(factory=dict)
     makespan_s: float | None = None
-    #: The same, if everybody stays at home.
+    #: The total time without help between regions.
     at_home_s: float | None = None
-    #: Tasks that somebody began although another had; claims that were lost to somebody faster.
+    #: Tasks that were started more than once, and claims lost to a race.
     begun_again: int = 0
-    #: How often one task was begun, at most.
+    #: The greatest number of starts of any one task.
     begun_most: int = 0
     lost_claims: int = 0
 
 
 def strikes_of(plan: Plan) -> tuple[Strike, ...]:
     """
-    The schedule of a plan, before `only`.
+    Return the plan's schedule of strikes, ignoring `only`.
 
     Raises:
-        ValueError: One that was asked for in words cannot be had.
+        ValueError: A strike in `asked` is invalid.
     """
     if plan.asked:
         scene = Scene(plan.seed, plan.nodes, plan.regions, plan.minutes)
         return strikes_asked(plan.asked, scene)
     if plan.strikes is not None:
         return plan.strikes
-    # A source of its own: what the run draws does not depend on how many strikes were drawn.
+    # A separate generator, so that the run's draws do not depend on the number of strikes.
     random = Random(plan.seed ^ 0x57121CE)
     named = kinds(plan.faults)
     chosen = [name for name in named if plan.all_kinds or random.random() < 0.5]
@@ -138,10 +139,10 @@ def strikes_of(plan: Plan) -> tuple[Strike, ...]:
 
 def attempt(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) -> Result:
     """
-    As `simulate`, but a mistake of the program that ends the run is one more broken promise.
+    Like `simulate`, but report an unexpected exception as a violation.
 
-    So it is said with the line that runs it again, is made small, and ends no other run. Where
-    regions help each other, it is run once more without that, and both times stand side by side.
+    A crash is then printed with its reproduction command and shrunk, and does not stop other runs.
+    A plan in which regions help each other is run again without help, for comparison.
     """
     result = simulate(plan, watchers=watchers, raises=False)
     if not plan.load.hands or plan.load.stays_home or result.violations:
@@ -157,9 +158,9 @@ def simulate(
     Run a plan.
 
     Args:
-        plan: What to run.
-        watchers: More of them, each made with the world: meters of a report.
-        raises: Whether a mistake of the program is raised, with its traceback, or told.
+        plan: The plan.
+        watchers: Factories for additional watchers, such as a report's meters.
+        raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
     if plan.load.agents or plan.load.hands:
@@ -230,7 +231,7 @@ def _crash(error: Exception) -> str:
 
 
 def _settle(world: World, plan: Plan) -> None:
-    """Before the first phase: all members are there, and linked."""
+    """Wait until all members have joined and connected, before the first phase."""
     edges = edges_of(plan.overlay, plan.nodes, plan.seed)
     is_open = plan.overlay == CHOSEN or None
     world.spawn(
@@ -244,7 +245,7 @@ def _settle(world: World, plan: Plan) -> None:
 
 
 def _suffer(world: World, plan: Plan, strikes: Sequence[Strike]) -> None:
-    """The first phase: load and faults."""
+    """Run the first phase: load and faults."""
     begin_us = world.now_us
     workload = Workload(world, plan.load.at(plan.pace))
     workload.start()
@@ -260,18 +261,18 @@ def _suffer(world: World, plan: Plan, strikes: Sequence[Strike]) -> None:
 
 def recover(world: World) -> float:
     """
-    The second phase: heal, and demand that all become equal, know it, and stay so.
+    Run the second phase: heal, and require that all hosts converge and stay converged.
 
     Returns:
-        How long it took to be equal, in virtual seconds.
+        The time to converge, in virtual seconds.
 
     Raises:
-        Violation: They did not, or a checker objects when they are at rest.
+        Violation: They did not converge, or a checker failed at rest.
     """
     world.heal()
     healed_s = world.now_s
     if not world.run_until(lambda: is_settled(world), within_s=CONVERGE_S):
-        raise Violation("convergence", "all", f"not equal {CONVERGE_S} s after the heal")
+        raise Violation("convergence", "all", f"not converged {CONVERGE_S} s after healing")
     took_s = world.now_s - healed_s
     world.run(until_s=world.now_s + SEAL_S)
     ahead_s = _ahead_s(world)
@@ -280,19 +281,19 @@ def recover(world: World) -> float:
     world.run(until_s=world.now_s + min(ahead_s, AWAKE_S_MAX))
     world.sleep(max(0.0, ahead_s - AWAKE_S_MAX))
     if not world.run_until(lambda: is_settled(world) and not _parks(world), within_s=CONVERGE_S):
-        raise Violation("convergence", "all", "not equal after the last seal")
+        raise Violation("convergence", "all", "not converged after the last seal")
     world.watch.quiesced()
     return took_s
 
 
 def _has_suffered(world: World, strikes: int) -> None:
-    """Faults that were asked for must have taken effect: else a run of calm would pass for more."""
+    """Require that some fault took effect, so that a calm run cannot pass as a test."""
     if strikes and not world.watch.faults:
         raise Violation("coverage", "all", f"{strikes} strikes, and none took effect")
 
 
 def is_settled(world: World) -> bool:
-    """All honest hosts hold the same, and each knows it of every honest one it is linked to."""
+    """Whether all honest hosts are equal, and report their honest peers as in sync."""
     honest = world.honest
     if not all(host.is_up for host in honest):
         return False
@@ -310,10 +311,10 @@ def is_settled(world: World) -> bool:
 
 def _is_stopped(world: World) -> bool:
     """
-    Whether some host may not write, though everything is there that could tell it that it may.
+    Whether some host's writer is blocked although it has all it needs to resume.
 
-    A home that was repaired waits for the word of every host that it meets, so all of them must be
-    honest; `Doctor` tells it not to wait for others.
+    A repaired home waits for a report from every host that it meets, so all of those must be
+    honest. `Doctor` tells it not to wait for the others.
     """
     hosts = world.hosts
     if len(hosts) > ALL_PAIRS_MAX or len(world.honest) < len(hosts):
@@ -322,14 +323,14 @@ def _is_stopped(world: World) -> bool:
 
 
 def _ahead_s(world: World) -> float:
-    """How long until no stamp of an honest host is so far in the future that peers park it."""
+    """Return the time until peers stop parking any honest host's future timestamps."""
     wall_ms = WALL_MS_START + world.now_us // 1000
     last = max(milliseconds(host.running.replica.held.clock.last) for host in world.honest)
     return max(0, last - SKEW_MS_MAX - wall_ms) / 1000
 
 
 def _parks(world: World) -> bool:
-    """Whether something that an honest host wrote is not folded somewhere."""
+    """Whether some host has parked an honest host's entry."""
     keys = {host.signer.public for host in world.honest}
     tables = [host.running.replica.table for host in world.honest]
     return any(table.authors[n] in keys for table in tables for n in table.parked)

@@ -1,9 +1,8 @@
 """
-Scenarios by name: questions that people ask of a mesh, each a plan with defaults.
+Named scenarios: plans with defaults that answer common questions about a mesh.
 
-Most are a few strikes at fixed places of the run, so that the picture of it can be read;
-`everything` draws all kinds of faults from the seed, and `hunt`, which looks for mistakes, the load
-as well.
+Most have a few faults at fixed times, which keeps their charts readable. `everything` draws all
+kinds of faults from the seed, and `hunt`, which searches for bugs, also draws the load.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ class Scenario:
     A named plan.
 
     Attributes:
-        about: One line for people.
-        strikes: Makes its fixed strikes for so many hosts and minutes; None: they are drawn.
-        faults: Kinds that are drawn, unless the strikes are fixed.
-        paces: The load is multiplied by one of these, which the seed draws, each as likely.
-        bursts: Likewise how many submits come at once.
-        grants_s: Likewise how long the grants of intruders last.
+        about: A one-line description for the help.
+        strikes: Builds the fixed strikes from the hosts and minutes; None for random ones.
+        faults: The kinds to draw from, unless the strikes are fixed.
+        paces: Load multipliers, of which the seed draws one uniformly.
+        bursts: Likewise, the number of simultaneous submits.
+        grants_s: Likewise, the lifetime of intruders' grants.
     """
 
     about: str
@@ -53,7 +52,7 @@ class Scenario:
 
 
 def _span(minutes: float, begin: float, end: float) -> tuple[int, int]:
-    """From one share of the run to another: (at_us, for_us)."""
+    """Convert two fractions of the run to (at_us, for_us)."""
     whole = minutes * 60 * SECOND_US
     return round(whole * begin), round(whole * (end - begin))
 
@@ -63,7 +62,7 @@ def _first(hosts: int, share: float) -> tuple[int, ...]:
 
 
 def _over(kind: str, share: float, *, amount: int = 0) -> Callable[[int, float], Strikes]:
-    """One long strike of *kind* on the first *share* of the hosts, in the middle of the run."""
+    """Schedule one long, mid-run strike of *kind* on the first *share* of the hosts."""
 
     def strikes(hosts: int, minutes: float) -> Strikes:
         at_us, for_us = _span(minutes, 0.2, 0.7)
@@ -73,30 +72,30 @@ def _over(kind: str, share: float, *, amount: int = 0) -> Callable[[int, float],
 
 
 def _storm(hosts: int, minutes: float) -> Strikes:
-    """Again and again another third of the hosts is killed, and comes back."""
-    found: list[Strike] = []
+    """Repeatedly kill and restart a different third of the hosts."""
+    strikes: list[Strike] = []
     for wave in range(6):
         at_us, for_us = _span(minutes, 0.1 + 0.1 * wave, 0.15 + 0.1 * wave)
-        found += [Strike(at_us, for_us, "kill", (n,)) for n in range(wave % 3, hosts, 3)]
-    return tuple(found)
+        strikes += [Strike(at_us, for_us, "kill", (n,)) for n in range(wave % 3, hosts, 3)]
+    return tuple(strikes)
 
 
 def _flapping(hosts: int, minutes: float) -> Strikes:
-    """The link of two regions comes and goes; four clocks run wrong, and two machines crash."""
+    """Flap the link between two regions, drift four clocks, and crash two machines."""
     at_us, for_us = _span(minutes, 0.1, 0.8)
-    # All hosts: of one pair alone nobody would notice, since each has others on both sides.
-    found = [Strike(at_us, for_us, "flapping", tuple(range(hosts)), 5_000)]
+    # Use all hosts: cutting one pair would go unnoticed, since both have other peers.
+    strikes = [Strike(at_us, for_us, "flapping", tuple(range(hosts)), 5_000)]
     drifts = (50_000, -50_000, 1_000, -1_000)
     for number, ppm in zip(range(2, hosts), drifts, strict=False):
-        found.append(Strike(at_us, for_us, "drift", (number,), ppm))
+        strikes.append(Strike(at_us, for_us, "drift", (number,), ppm))
     for number, share in ((hosts - 1, 0.3), (hosts - 2, 0.5)):
         crash_us, down_us = _span(minutes, share, share + 0.1)
-        found.append(Strike(crash_us, down_us, "power_loss", (number,)))
-    return tuple(found)
+        strikes.append(Strike(crash_us, down_us, "power_loss", (number,)))
+    return tuple(strikes)
 
 
 def _slow(_hosts: int, minutes: float) -> Strikes:
-    """One link takes a second each way, and the whole network loses one packet in twenty."""
+    """Delay one link by a second each way, and lose one packet in twenty everywhere."""
     at_us, for_us = _span(minutes, 0.2, 0.7)
     return (
         Strike(at_us, for_us, "slow_link", (0, 1), SECOND_US),
@@ -105,7 +104,7 @@ def _slow(_hosts: int, minutes: float) -> Strikes:
 
 
 def _clocks(_hosts: int, minutes: float) -> Strikes:
-    """One clock jumps an hour ahead, another an hour back, and later they are set right."""
+    """Step one clock an hour ahead and another an hour back, and later correct them."""
     at_us, for_us = _span(minutes, 0.2, 0.6)
     hour_ms = 3_600_000
     return (
@@ -115,17 +114,17 @@ def _clocks(_hosts: int, minutes: float) -> Strikes:
 
 
 def _coming_and_going(hosts: int, minutes: float) -> Strikes:
-    """Two thirds of the hosts leave and come back, three times, each time others."""
-    found = []
+    """Make a different two thirds of the hosts leave and return, three times."""
+    strikes = []
     for wave in range(3):
         at_us, for_us = _span(minutes, 0.1 + 0.25 * wave, 0.25 + 0.25 * wave)
         whom = tuple(n for n in range(hosts) if n % 3 != wave)
-        found.append(Strike(at_us, for_us, "churn", whom))
-    return tuple(found)
+        strikes.append(Strike(at_us, for_us, "churn", whom))
+    return tuple(strikes)
 
 
-#: What four liars do. Who takes all and says nothing is one of them alone, since the others' lies
-#: would be said on links that nobody keeps for long.
+#: The attacks of four Byzantine hosts. Withholding gets a host of its own, because peers soon drop
+#: its links and would never see its other attacks.
 _WAYS: Final = (
     ("withholds",),
     ("lies", "replays", "forges", "garbage"),
@@ -135,7 +134,7 @@ _WAYS: Final = (
 
 
 def _liars(hosts: int, minutes: float) -> Strikes:
-    """Members lie, up to four, but not more than a third; all ways are shared out among them."""
+    """Distribute all attacks over up to four hosts, and at most a third of them."""
     at_us, for_us = _span(minutes, 0.15, 0.75)
     count = max(1, min(len(_WAYS), hosts // HOSTS_PER_LIAR))
     return tuple(
@@ -157,37 +156,37 @@ def _long_absence(hosts: int, minutes: float) -> Strikes:
 
 
 def _deaths(hosts: int, minutes: float) -> Strikes:
-    """One machine after the other is gone for a long time, with whatever its agents held."""
-    found = []
+    """Take machines down one after another for a long time, with their agents' claims."""
+    strikes = []
     for number in range(max(1, hosts // 3)):
         at_us, for_us = _span(minutes, 0.15 + 0.1 * number, 0.9)
-        found.append(Strike(at_us, for_us, "power_loss", (number,)))
-    return tuple(found)
+        strikes.append(Strike(at_us, for_us, "power_loss", (number,)))
+    return tuple(strikes)
 
 
 def _zombies(hosts: int, minutes: float) -> Strikes:
-    """Processes are stopped for so long that others take over, and go on as if nothing was."""
-    found = []
+    """Pause processes until others take over their tasks, then resume them."""
+    strikes = []
     for number in range(max(1, hosts // 3)):
         begin = 0.1 + 0.2 * (number % 3)
         at_us, for_us = _span(minutes, begin, begin + 0.3)
-        found.append(Strike(at_us, for_us, "pause", (number,)))
-    return tuple(found)
+        strikes.append(Strike(at_us, for_us, "pause", (number,)))
+    return tuple(strikes)
 
 
 def _again_apart(hosts: int, minutes: float) -> Strikes:
-    """Two halves that lose each other again and again, for longer each time."""
+    """Partition the hosts into halves repeatedly, for longer each time."""
     side = _first(hosts, 0.5)
     spans = ((0.1, 0.15), (0.25, 0.35), (0.45, 0.9))
     return tuple(Strike(*_span(minutes, *span), "halves", side) for span in spans)
 
 
-#: Two agents on each host, which has a task at first and another one every three minutes.
+#: Two agents per host. Each host starts with one task and creates another every three minutes.
 _AGENTS: Final = Load(
     1 / 180, 0.05, {"create": 1}, {"append": 1}, intruders=0, agents=2, work_s=60.0
 )
 
-#: A hundred agents in each of three regions on two machines each, and tasks for two of them.
+#: Three regions with two machines and a hundred agents each, and tasks in two of them.
 _HELPING: Final = Load(
     0.0,
     0.0,
@@ -199,24 +198,24 @@ _HELPING: Final = Load(
 
 SCENARIOS: Final[dict[str, Scenario]] = {
     "everything": Scenario(
-        "a random half of all kinds of faults, by the seed",
+        "a random half of all fault kinds",
         faults=tuple(FAULTS),
         overlay=DRAWN,
     ),
-    # What befalls a busy mesh hides what befalls an idle one, whose rows wait and whose logs are
-    # short. A busy one takes five times the CPU and has not shown more mistakes a run, so each pace
-    # has about the same CPU, not as many runs.
+    # A busy mesh hides the bugs of an idle one, which has pending rows and short logs. A busy run
+    # takes five times the CPU and has found no more bugs, so each pace gets about the same CPU time
+    # instead of the same number of runs.
     "hunt": Scenario(
-        "as everything, and the seed draws how busy the mesh is, too",
+        "like everything, but with a random load",
         faults=tuple(FAULTS),
         overlay=DRAWN,
         paces=(1.0, *[0.3] * 4, *[0.1] * 5),
         bursts=(1, 1, 8),
         grants_s=(None, 60.0),
     ),
-    "calm": Scenario("no faults: what the load itself costs", strikes=lambda _hosts, _minutes: ()),
+    "calm": Scenario("no faults; measures the load alone", strikes=lambda _hosts, _minutes: ()),
     "split_brain": Scenario(
-        "two halves that do not reach each other", strikes=_over("halves", 0.5)
+        "the mesh is partitioned into two halves", strikes=_over("halves", 0.5)
     ),
     "flapping_link": Scenario(
         "two regions' link flaps, 4 clocks drift, 2 machines crash",
@@ -227,10 +226,10 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "slow_link": Scenario("one link takes a second, and packets are lost", strikes=_slow),
     "clock_jump": Scenario("one clock jumps an hour ahead, another back", strikes=_clocks),
     "coming_and_going": Scenario(
-        "two thirds leave and return, again and again", strikes=_coming_and_going
+        "two thirds of the hosts repeatedly leave and return", strikes=_coming_and_going
     ),
     "region_loss": Scenario(
-        "a region with all the work is cut off, inside, too",
+        "the region with all the work loses its network",
         nodes=6,
         strikes=_over("region_loss", 1 / 3),
         latency="wan",
@@ -238,7 +237,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=Load(0.0, 0.0, intruders=0, hands=10, tasks=(("us-east", 120),), work_s=60.0),
     ),
     "steal_race": Scenario(
-        "idle agents of 3 regions want the tasks of one, all at once",
+        "agents in 3 regions compete for one region's tasks",
         nodes=6,
         minutes=4.0,
         strikes=lambda _hosts, _minutes: (),
@@ -249,17 +248,17 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         ),
     ),
     "thousand": Scenario(
-        "a thousand full replicas, half of the time in two halves",
+        "a thousand replicas, partitioned for half of the run",
         nodes=1_000,
         minutes=2.0,
         strikes=_over("halves", 0.5),
-        # One task for each host in these minutes, on average.
+        # On average, one task per host during the run.
         load=Load(1 / 120, 0.0, {"create": 1}, {}),
     ),
-    "crash_storm": Scenario("a third of the hosts is killed, again and again", strikes=_storm),
-    "long_offline": Scenario("one host works off line for most of the run", strikes=_long_absence),
+    "crash_storm": Scenario("a third of the hosts is killed repeatedly", strikes=_storm),
+    "long_offline": Scenario("one host works offline for most of the run", strikes=_long_absence),
     "byzantine": Scenario(
-        "four members lie, most in several ways at once", nodes=12, minutes=3.0, strikes=_liars
+        "four members attack, most in several ways at once", nodes=12, minutes=3.0, strikes=_liars
     ),
     "double_identity": Scenario("one home is copied and runs on two machines", strikes=_double),
     "claim_race": Scenario(
@@ -272,7 +271,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=_AGENTS,
     ),
     "eu_helps": Scenario(
-        "US-East: 100 agents, 50 more tasks; US-West, EU: 100 agents",
+        "an idle region (EU) helps a busy one (US-East)",
         nodes=6,
         minutes=6.0,
         strikes=lambda _hosts, _minutes: (),
@@ -281,7 +280,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=_HELPING,
     ),
     "eu_stays_home": Scenario(
-        "the same, and everybody does the tasks of his region alone",
+        "like eu_helps, but regions do not help each other",
         nodes=6,
         minutes=6.0,
         strikes=lambda _hosts, _minutes: (),
@@ -305,14 +304,14 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         ),
     ),
     "dead_agent": Scenario(
-        "machines die with the tasks that their agents hold",
+        "machines die while their agents hold tasks",
         nodes=6,
         minutes=8.0,
         strikes=_deaths,
         load=_AGENTS,
     ),
     "zombie_returns": Scenario(
-        "agents are stopped, lose their tasks, and go on",
+        "agents are paused, lose their claims, and resume",
         nodes=6,
         minutes=8.0,
         strikes=_zombies,
@@ -332,15 +331,15 @@ def plan_of(
     name: str, *, seed: int = 0, nodes: int | None = None, minutes: float | None = None
 ) -> Plan:
     """
-    The plan of a scenario, with the defaults that are not given.
+    Return a scenario's plan, using its defaults for omitted arguments.
 
     Raises:
-        KeyError: There is no scenario of that name.
+        KeyError: The scenario does not exist.
     """
     scenario = SCENARIOS[name]
     count = scenario.nodes if nodes is None else nodes
     long = scenario.minutes if minutes is None else minutes
-    # A source of its own, as for the strikes.
+    # Separate generators, as for the strikes.
     pace = Random(seed ^ 0x9ACE).choice(scenario.paces)
     burst = Random(seed ^ 0xB0057ED).choice(scenario.bursts)
     grant_s = Random(seed ^ 0x1EA5E).choice(scenario.grants_s)

@@ -1,15 +1,15 @@
 """
-All work in one of several regions: how long it takes when the others help, and what that costs.
+The work-sharing experiment: the time and cost when all regions help with one's backlog.
 
     python -m simulations.sharing --svg docs/images/sharing.svg
     python -m simulations.sharing --nodes 20 --agents 20 --tasks 2000 --log FILE
 
-Regions are `APART_MS` from each other, one way. W seconds of work by P agents take W/P at best. The
-bound beside it is that of work stealing with a latency λ: 1.1 · W/P + 20 · λ · log₂(W/λ), and the
+The one-way latency between regions is `APART_MS`. W seconds of work take P agents at least W/P. The
+upper bound shown is that of work stealing with latency λ: 1.1 · W/P + 20 · λ · log₂(W/λ), plus the
 longest task.
 
 Source: Gast, Khatiri, Trystram, Wagner, "A new analysis of work stealing with latency", 2018, for
-the form of the bound.
+    the form of the bound.
 """
 
 from __future__ import annotations
@@ -35,27 +35,27 @@ from simulations.world import ALL_PAIRS_MAX, World
 
 REGIONS: Final = 8
 APART_MS: Final = 50.0
-#: Around that, evenly, in parts of it.
+#: Uniform jitter, as a fraction of that latency.
 JITTER: Final = 0.1
-#: What agents need for a task differs by as much: `simulations.helping`.
+#: The longest task relative to the mean; see `simulations.helping`.
 LONGEST: Final = 1.2
-#: What the picture shows: agents of each node, one in each region, seconds of a task, and tasks for
-#: each agent.
+#: The chart's parameters: agents per node (with one node per region), seconds per task, and tasks
+#: per agent.
 AGENTS: Final = 8
 WORK_S: Final = (3.0, 30.0)
 TASKS_EACH: Final = (1, 2, 4, 8, 16)
-#: A run says how far it is once in so many virtual seconds.
+#: The interval between progress messages, in virtual seconds.
 SAID_S: Final = 1.0
-#: Until all hosts are equal after the last result, at most, in virtual seconds.
+#: The time limit for convergence after the last result, in virtual seconds.
 EQUAL_S_MAX: Final = 60.0
-#: When Python looks for garbage in circles. A world has tens of millions of objects, hardly any of
-#: it in circles, and by default a fifth of the time goes into looking at all of them.
+#: Thresholds for Python's cycle collector. A world has tens of millions of objects and few cycles,
+#: and with the defaults a fifth of the time is spent scanning them.
 COLLECT_AFTER: Final = (100_000, 50, 100_000)
 
 
 @frozen
 class Shared:
-    """One run; the costs of the machine are those of the whole simulation."""
+    """The result of one run. CPU and memory are those of the whole simulation."""
 
     nodes: int
     agents: int
@@ -63,10 +63,10 @@ class Shared:
     work_s: float
     took_s: float
     lost_claims: int
-    #: Those that were lost while there were more tasks than agents.
+    #: Claims lost while there were more tasks than agents.
     needless: int
     begun_again: int
-    #: By one node, while the tasks were worked off.
+    #: Per node, while tasks were being worked on.
     messages: float
     kilobytes: float
     cpu_s: float
@@ -79,7 +79,7 @@ class Shared:
 
     @property
     def bound_s(self) -> float:
-        """What it may take."""
+        """The upper bound on the completion time."""
         apart_s = APART_MS / 1000
         stealing_s = 20 * apart_s * math.log2(self.tasks * self.work_s / apart_s)
         return 1.1 * self.best_s + stealing_s + LONGEST * self.work_s
@@ -88,34 +88,34 @@ class Shared:
         return (
             f"{self.nodes} nodes, {self.agents:,} agents, {self.tasks:,} tasks of {self.work_s:g}"
             f" s: {self.took_s:.1f} s (W/P {self.best_s:.1f}, bound {self.bound_s:.1f});"
-            f" {self.needless / self.tasks:.3f} claims lost a task ({self.lost_claims} in all),"
-            f" {self.begun_again} begun again; {self.messages:,.0f} messages and"
-            f" {self.kilobytes:,.0f} kB a node; {self.cpu_s:,.0f} s of CPU, {self.memory_mb:,} MB"
+            f" {self.needless / self.tasks:.3f} claims lost per task ({self.lost_claims} in all),"
+            f" {self.begun_again} restarted; {self.messages:,.0f} messages and"
+            f" {self.kilobytes:,.0f} kB per node; {self.cpu_s:,.0f} s of CPU, {self.memory_mb:,} MB"
         )
 
 
 def apart(source: str, target: str, random: Random) -> int:
-    """The latency: every two regions are as far from each other."""
+    """Return the latency, which is the same between any two regions."""
     if source == target:
         return lan(source, target, random)
     return round(APART_MS * 1000 * random.uniform(1 - JITTER, 1 + JITTER))
 
 
 def _memory_mb() -> int:
-    """The most that this process has had so far."""
+    """Return the peak memory of this process so far."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
 
 
 @define
 class Teller:
-    """Says how far a run is, while it goes on: who has to end it early has that at least."""
+    """Reports progress during a run, so that an interrupted run still gives some data."""
 
     helping: Helping
     say: Callable[[str], object] | None
     _due_s: float = 0.0
 
     def is_done(self) -> bool:
-        """Whether all tasks are done; says how far it is if it is time to."""
+        """Return whether all tasks are done, and report progress if it is due."""
         if self.say is not None and self.helping.world.now_s >= self._due_s:
             self._tell(self.say)
         return self.helping.makespan_s is not None
@@ -127,25 +127,27 @@ class Teller:
         say(
             f"{world.now_s - helping.began_s:.0f} s: {len(helping.starts.count):,} tasks begun,"
             f" {helping.done.total():,} done, {helping.lost.count:,} claims lost,"
-            f" {helping.starts.doubles} begun again; {network.messages / nodes:,.0f} messages and"
-            f" {network.octets / nodes / 1000:,.0f} kB a node;"
+            f" {helping.starts.doubles} restarted; {network.messages / nodes:,.0f} messages and"
+            f" {network.octets / nodes / 1000:,.0f} kB per node;"
             f" {time.process_time():,.0f} s of CPU, {_memory_mb():,} MB"
         )
 
 
 def check_end(world: World, tasks: int) -> None:
     """
-    All hosts come to the same state, and in it each task was done once.
+    Check that all hosts converge, and that each task was done exactly once.
 
     Raises:
-        AssertionError: They do not, or one has no result, or several.
+        AssertionError: They did not converge, or a task has no result or several.
     """
     replicas = [host.running.replica for host in world.hosts]
     is_equal = world.run_until(
         lambda: len({replica.frontier_hash() for replica in replicas}) == 1, within_s=EQUAL_S_MAX
     )
     assert is_equal, f"hosts hold different entries {EQUAL_S_MAX:g} s after the last result"
-    assert len({replica.state_hash() for replica in replicas}) == 1, "equal entries, other states"
+    assert len({replica.state_hash() for replica in replicas}) == 1, (
+        "equal entries, different states"
+    )
     store = replicas[0].store
     courses = [store.course(node) for node in store.tree.family(store.root)]
     results = [1 + len(course.alternates) for course in courses if course.result is not None]
@@ -153,7 +155,7 @@ def check_end(world: World, tasks: int) -> None:
 
 
 def settled(nodes: int, seed: int) -> World:
-    """A world of so many in `REGIONS` regions, who have found their links."""
+    """Return a connected world of *nodes* hosts in `REGIONS` regions."""
     world = World(seed, latency=apart, beat_ms=BEAT_MS)
     is_large = nodes > ALL_PAIRS_MAX
     edges = edges_of(CHOSEN, nodes, seed) if is_large else None
@@ -173,19 +175,19 @@ def share(
     say: Callable[[str], object] | None = None,
 ) -> Shared:
     """
-    Let *agents* on each of *nodes* in `REGIONS` regions work off *tasks* that are all in the first.
+    Run agents in `REGIONS` regions on a backlog that is entirely in the first.
 
     Args:
-        nodes: Machines.
-        agents: On each of them.
-        tasks: All made at once.
-        work_s: What one takes.
-        seed: Of the world.
-        say: Told how far it is.
+        nodes: The number of machines.
+        agents: Agents per machine.
+        tasks: The number of tasks, all created at once.
+        work_s: The duration of one task.
+        seed: The world's seed.
+        say: Receives progress messages.
 
     Raises:
-        AssertionError: It took longer than the bound twice over, a task was not begun and done
-            once, or the hosts are not equal at the end.
+        AssertionError: The run took more than twice the bound, a task was not started and done
+            exactly once, or the hosts did not converge.
     """
     began_s = time.process_time()
     world = settled(nodes, seed)
@@ -219,12 +221,12 @@ def share(
     if say is not None:
         say(str(shared))
     check_end(world, tasks)
-    assert not shared.begun_again, f"{shared.begun_again} times a task was begun again"
+    assert not shared.begun_again, f"{shared.begun_again} tasks were restarted"
     return shared
 
 
 def series() -> list[Shared]:
-    """What the picture shows; each is printed when it is there."""
+    """Run the chart's series, printing each result when it is ready."""
     found = []
     for work_s in WORK_S:
         for each in TASKS_EACH:
@@ -241,14 +243,14 @@ def _draw(found: Sequence[Shared], path: Path) -> None:
 
 
 def main() -> None:
-    """One run, or the series and its picture."""
-    parser = argparse.ArgumentParser(description="all work in one region, and the others help")
+    """Perform one run, or the whole series with its chart."""
+    parser = argparse.ArgumentParser(description="measure how regions share one region's backlog")
     parser.add_argument("--svg", type=Path, help="draw the series into this file")
     parser.add_argument("--nodes", type=int, default=REGIONS)
-    parser.add_argument("--agents", type=int, default=AGENTS, help="on each node")
+    parser.add_argument("--agents", type=int, default=AGENTS, help="agents per node")
     parser.add_argument("--tasks", type=int, default=1_000)
-    parser.add_argument("--work", type=float, default=30.0, help="seconds of a task")
-    parser.add_argument("--log", type=Path, help="write there how far the run is, as it goes")
+    parser.add_argument("--work", type=float, default=30.0, help="seconds per task")
+    parser.add_argument("--log", type=Path, help="write progress to this file")
     given = parser.parse_args()
     gc.set_threshold(*COLLECT_AFTER)
     if given.svg is not None:

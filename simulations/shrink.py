@@ -1,8 +1,8 @@
 """
-Making a failure small: leave strikes out while the run still fails.
+Failure minimization: remove strikes for as long as the run still fails.
 
 Source: Zeller, Hildebrandt, Simplifying and isolating failure-inducing input, IEEE TSE 28(2), 2002
-(the ddmin algorithm, complements only).
+    (the ddmin algorithm, complements only).
 """
 
 from __future__ import annotations
@@ -17,28 +17,28 @@ from simulations.checkers import CHECKERS
 from simulations.run import Plan, attempt, strikes_of
 from simulations.scenarios import SCENARIOS, plan_of
 
-#: Runs that one shrinking may take. A guess: a few minutes of them.
+#: The maximum number of runs per minimization, which takes a few minutes.
 RUNS_MAX: Final = 60
 
 
 def promise_of(violation: str) -> str:
-    """Which promise a violation is of: a checker's, or one of a run's own."""
+    """Return the name of the invariant that a violation message refers to."""
     name = violation.partition(": ")[0]
     return name if name in (*CHECKERS, "convergence", "coverage", "crash") else "livelock"
 
 
 def fails(plan: Plan, *, promises: Collection[str] | None = None) -> bool:
-    """Whether a run of *plan* breaks a promise, one of *promises* if these are given."""
+    """Whether *plan* violates an invariant; only those in *promises* count, if given."""
     broken = {promise_of(violation) for violation in attempt(plan).violations}
     return bool(broken if promises is None else broken.intersection(promises))
 
 
 def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
     """
-    The smallest plan found that still fails: fewer strikes.
+    Return the failing plan with the fewest strikes found in at most `RUNS_MAX` runs.
 
-    At most `RUNS_MAX` runs; *plan* itself must fail. A few strikes that find nobody to befall break
-    the promise of `coverage`, so *is_failing* should look for the promise that was broken first.
+    *plan* itself must fail. A few strikes that all have no effect violate `coverage`, so
+    *is_failing* should test for the original invariant.
     """
     budget = [RUNS_MAX]
 
@@ -65,7 +65,7 @@ def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
 
 
 def command_of(plan: Plan) -> str:
-    """The one line that runs *plan* again; what the scenario says by itself is left out."""
+    """Return the command that reproduces *plan*, omitting the scenario's defaults."""
     minutes = str(plan.minutes).removesuffix(".0")
     words = [f"python -m simulations {plan.scenario} --seed {plan.seed}"]
     words.append(f"--nodes {plan.nodes} --minutes {minutes}")

@@ -1,11 +1,11 @@
 """
-How news spreads over the links that hosts choose, beside a full mesh, and when half of them die.
+The broadcast experiment: selected links versus a full mesh, and the loss of half the hosts.
 
     python -m simulations.spread --nodes 200 --regions 8
     python -m simulations.spread --nodes 60 --regions 4 --full
 
-An entry has to be carried to each host once at least; what is carried more often is redundancy.
-Hops are links on the way from its author.
+Each entry must be sent to each host at least once; further copies are redundant. Hops are the links
+between an entry's author and a receiver.
 """
 
 from __future__ import annotations
@@ -30,26 +30,26 @@ from simulations.pipe import End
 from simulations.watch import Watcher
 from simulations.world import World
 
-#: Until hosts that begin all at once have found their links, and after deaths, in seconds: four
-#: beats until all know who is gone, and twice the half minute after which a link is let go.
+#: The time for hosts to select their links after a simultaneous start or after failures, in
+#: seconds: four heartbeats to detect lost hosts, plus twice the 30 s after which a link is dropped.
 SETTLE_S: Final = 120.0
-#: How often links are counted meanwhile, in seconds.
+#: The interval between counts of the links, in seconds.
 LOOK_S: Final = 0.5
-#: The first entries show which links are needed; the others are counted.
+#: Warm-up entries, which build the broadcast tree and are not measured.
 WARM: Final = 40
 COUNTED: Final = 40
-#: Time for each entry to come to everybody, in seconds.
+#: The time allowed for each entry to reach all hosts, in seconds.
 ENTRY_S: Final = 1.0
 
 
 @define(eq=False)
 class _Carried(Watcher):
-    """Entries on links, and the longest way of one."""
+    """Counts transmitted entries and their greatest number of hops."""
 
     world: World
     entries: int = 0
     hops: int = 0
-    #: Those of others that came to a disk.
+    #: Other authors' entries that were stored.
     received: int = 0
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
@@ -67,7 +67,7 @@ class _Carried(Watcher):
 
 @frozen
 class Spread:
-    """Of one overlay: links of a host, copies of an entry for each host, hops, and the time."""
+    """The metrics of one overlay: links per host, copies per entry and host, hops and time."""
 
     hosts: int
     links_mean: float
@@ -75,7 +75,7 @@ class Spread:
     copies: float
     hops_mean: float
     hops_most: int
-    #: Until everybody had it, in ms: the mean, and the most.
+    #: The mean and maximum time for an entry to reach all hosts, in ms.
     took_ms: float
     took_ms_most: int
 
@@ -89,7 +89,7 @@ class Spread:
 
 @frozen
 class Loss:
-    """When half have died: the most links that one had at any moment, and until all were equal."""
+    """The peak links per host, and the time to converge, after half of the hosts die."""
 
     links_most: int
     equal_s: float
@@ -97,9 +97,9 @@ class Loss:
 
 def large(nodes: int, regions: int, *, is_full: bool = False, seed: int = 7) -> World:
     """
-    A mesh a while after its hosts have begun all at once.
+    Return a settled mesh whose hosts all started at once.
 
-    Each knew two others and chooses its links, or it is linked with all if *is_full*.
+    Each starts with two known peers and selects its links, or links to all if *is_full*.
     """
     world = World(seed, latency=MODELS["wan"], beat_ms=BEAT_MS)
     names = tuple(f"r{number}" for number in range(regions))
@@ -110,16 +110,16 @@ def large(nodes: int, regions: int, *, is_full: bool = False, seed: int = 7) -> 
 
 
 def links_of(host: Host) -> set[NodeKey]:
-    """The peers that it is linked with."""
+    """Return the host's linked peers."""
     return {state.peer for state in host.running.links.values() if state.hello is not None}
 
 
 def lose_half(world: World, *, seed: int = 5) -> Loss:
     """
-    Half of the machines lose their power at one instant, and one of the others writes.
+    Cut the power of half of the machines at once, then write on a survivor.
 
     Raises:
-        AssertionError: It did not come to all that are left.
+        AssertionError: The write did not reach all survivors.
     """
     for host in Random(seed).sample(world.up, len(world.up) // 2):
         host.die(is_power_loss=True)
@@ -138,12 +138,12 @@ def lose_half(world: World, *, seed: int = 5) -> Loss:
 
 def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread:
     """
-    Let random hosts write one entry after the other, and count what it takes.
+    Write entries one at a time on random hosts, and measure their broadcast.
 
     Raises:
-        AssertionError: One did not come to everybody.
+        AssertionError: An entry did not reach all hosts.
     """
-    # Another one at another time: else a second call would make the same tasks.
+    # Seed by the time, so that a second call does not create the same tasks.
     random, up = Random(world.now_us), world.up
     carried = _Carried(world)
     hops, took_ms = [], []
@@ -157,7 +157,7 @@ def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread
         world.run(until_s=began_s + 0.001)
         assert world.run_until(lambda: _is_equal(up), within_s=ENTRY_S, step_s=0.01), "lost"
         took_ms.append(round((world.now_s - began_s) * 1000))
-        # What is announced, asked for and sent in vain belongs to it.
+        # Include the redundant announcements, requests and copies that follow.
         world.run(until_s=began_s + ENTRY_S)
         hops.append(carried.hops)
     world.watch.remove(carried)
@@ -180,11 +180,11 @@ def _is_equal(hosts: Sequence[Host]) -> bool:
 
 
 def main() -> None:
-    """Print the figures of one overlay, before and after half of its hosts have died."""
-    parser = argparse.ArgumentParser(description="how news spreads over the links of a large mesh")
+    """Print the metrics of one overlay, before and after half of its hosts die."""
+    parser = argparse.ArgumentParser(description="measure how entries spread in a large mesh")
     parser.add_argument("--nodes", type=int, default=200)
     parser.add_argument("--regions", type=int, default=8)
-    parser.add_argument("--full", action="store_true", help="every pair is linked")
+    parser.add_argument("--full", action="store_true", help="link every pair of hosts")
     given = parser.parse_args()
     world = large(given.nodes, given.regions, is_full=given.full)
     print(measure(world), flush=True)

@@ -1,8 +1,8 @@
 """
-Strikes: which fault happens when, to whom, how hard. A schedule of them is a plain value.
+Strikes: scheduled faults, each with a kind, time, targets and intensity.
 
-It is drawn from the seed before the run begins, so that it can be printed, shortened and run again
-without the draws of the run itself changing.
+A schedule is a plain value, drawn from the seed before the run begins. It can therefore be printed,
+shortened and rerun without changing the run's own random draws.
 """
 
 from __future__ import annotations
@@ -17,23 +17,23 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 SECOND_US: Final = 1_000_000
-#: Strikes in one schedule: one in four virtual seconds at the default rate, for an hour.
+#: Strikes per schedule: enough for one every four virtual seconds for an hour.
 STRIKES_MAX: Final = 1_000
-#: Mean pause between two strikes, in seconds. A guess: some overlap, and there are calm times.
+#: The mean time between strikes, in seconds, chosen so that some overlap and some periods are calm.
 PAUSE_S: Final = 8.0
 
 
 @frozen
 class Strike:
     """
-    One fault.
+    One scheduled fault.
 
     Attributes:
-        at_us: When it begins, in µs of the world's time after the members are linked.
-        for_us: How long it lasts; 0 for one that is over at once.
+        at_us: Its start, in µs of world time after the members are connected.
+        for_us: Its duration; 0 for an instantaneous fault.
         kind: Its name in `simulations.faults.FAULTS`.
-        hosts: Whom it befalls, by number, in the order in which the kind reads them.
-        amount: How hard; the kind says in which unit.
+        hosts: The numbers of the affected hosts. The kind defines what their order means.
+        amount: Its intensity, in a unit that the kind defines.
     """
 
     at_us: int
@@ -43,7 +43,7 @@ class Strike:
     amount: int = 0
 
     def __str__(self) -> str:
-        """One line for a person."""
+        """Format the strike as one line."""
         whom = ",".join(map(str, self.hosts)) or "all"
         span = f" for {self.for_us / SECOND_US:.1f} s" if self.for_us else ""
         size = f" ({self.amount})" if self.amount else ""
@@ -51,22 +51,22 @@ class Strike:
 
 
 class Fault(Protocol):
-    """One kind of fault. It has no state of its own but what `begin` leaves for `end`."""
+    """One kind of fault. Its only state is what `begin` stores for `end`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        """A strike of this kind for so many hosts; `at_us` is set by whoever asks."""
+        """Draw a strike of this kind for *hosts* hosts. The caller sets `at_us`."""
 
     def begin(self, world: World, strike: Strike) -> None:
-        """Let it happen. It counts itself by `world.watch.befell` when it takes effect."""
+        """Inject the fault, and call `world.watch.befell` when it takes effect."""
 
     def end(self, world: World, strike: Strike) -> None:
-        """It is over; called only if it lasts, and at the latest when the world is healed."""
+        """End a lasting fault. Called at the latest when the world is healed."""
 
 
 def draw_schedule(
     random: Random, kinds: Sequence[tuple[str, Fault]], *, hosts: int, for_s: float
 ) -> tuple[Strike, ...]:
-    """Strikes at random times in the first *for_s* seconds, ascending by time."""
+    """Draw strikes at random times in the first *for_s* seconds, sorted by time."""
     strikes: list[Strike] = []
     at_s = random.expovariate(1 / PAUSE_S)
     while kinds and at_s < for_s and len(strikes) < STRIKES_MAX:

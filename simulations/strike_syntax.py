@@ -1,13 +1,13 @@
 """
-Strikes that a person asks for, in the words in which a strike is printed.
+The parser for `--strike`, whose syntax matches how strikes are printed.
 
     flapping at eu,us-west for 60m
     4 drift (50000) for 60m
     2 power_loss
     kill at 0,3 from 5m for 90s
 
-What is not said is drawn from the seed. A kind that befalls one host at a time has a strike for
-each host that is named; any other kind takes all of them together.
+Omitted parts are drawn from the seed. A kind that affects one host at a time gets one strike per
+named host; any other kind affects all of them together.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ _WORDS: Final = re.compile(
     r"(?:(?P<count>\d{1,4}) +)?(?P<kind>\w+)(?: +\((?P<amount>-?\d{1,12})\))?"
     r"(?: +at +(?P<whom>[\w,-]+))?(?: +from +(?P<begin>\w+))?(?: +for +(?P<span>\w+))?"
 )
-#: Enough hosts for a kind to show how many it befalls.
+#: Enough hosts to find out how many a kind affects.
 _MANY: Final = 12
 
 
 @frozen
 class Scene:
-    """What strikes are asked for: the hosts, whose regions are given in turn, and how long."""
+    """The context for parsing strikes: the hosts, their round-robin regions, and the duration."""
 
     seed: int
     hosts: int
@@ -48,7 +48,7 @@ class Scene:
         return round(self.minutes * 60 * SECOND_US)
 
     def named(self, text: str) -> tuple[int, ...]:
-        """The hosts of *text*: numbers and regions, with commas."""
+        """Return the hosts named by *text*, a comma-separated list of numbers and regions."""
         found: dict[int, None] = {}
         for word in text.split(","):
             if word.isdecimal() and int(word) < self.hosts:
@@ -57,46 +57,48 @@ class Scene:
                 every = range(self.hosts)
                 found |= {n: None for n in every if self.regions[n % len(self.regions)] == word}
             else:
-                regions = ", ".join(filter(None, self.regions)) or "no regions (see --regions)"
-                raise ValueError(f"no {word!r} here: hosts 0 to {self.hosts - 1}, and {regions}")
+                regions = ", ".join(filter(None, self.regions)) or "set --regions"
+                raise ValueError(
+                    f"unknown target {word!r}; use hosts 0 to {self.hosts - 1}, or {regions}"
+                )
         return tuple(found)
 
 
 def strikes_asked(texts: Sequence[str], scene: Scene) -> tuple[Strike, ...]:
     """
-    The strikes of all *texts*, in their order.
+    Parse all *texts* into strikes, in order.
 
     Raises:
-        ValueError: One cannot be understood, or be had in this scene.
+        ValueError: A text is malformed or impossible in this scene.
     """
     found: list[Strike] = []
     for place, text in enumerate(texts):
-        # A source for each, so that a change of one leaves the others as they were.
+        # A generator for each text, so that changing one does not affect the others.
         found += _strikes(text, scene, Random(f"{scene.seed} {place}"))
     if len(found) > STRIKES_MAX:
-        raise ValueError(f"{len(found)} strikes; {STRIKES_MAX} is the most")
+        raise ValueError(f"{len(found)} strikes; the limit is {STRIKES_MAX}")
     return tuple(found)
 
 
 def _strikes(text: str, scene: Scene, random: Random) -> list[Strike]:
-    said = _WORDS.fullmatch(text.strip())
-    if said is None:
-        raise ValueError(f"{text!r} is not like '2 kill at eu from 5m for 90s'")
-    kind = said["kind"]
+    parts = _WORDS.fullmatch(text.strip())
+    if parts is None:
+        raise ValueError(f"{text!r} is invalid; example: '2 kill at eu from 5m for 90s'")
+    kind = parts["kind"]
     if kind not in FAULTS:
-        raise ValueError(f"no kind of fault is called {kind!r}; there are {', '.join(FAULTS)}")
-    span_us, begin_us = _time_us(said["span"]), _time_us(said["begin"])
+        raise ValueError(f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}")
+    span_us, begin_us = _time_us(parts["span"]), _time_us(parts["begin"])
     if (begin_us or 0) + (span_us or 0) > scene.whole_us:
         raise ValueError(
             f"{text!r} is longer than the run of {scene.minutes:g} minutes; see --minutes"
         )
     strikes = []
-    for whom in _targets(said, scene, random):
+    for whom in _targets(parts, scene, random):
         drawn = FAULTS[kind].draw(random, scene.hosts)
         for_us = drawn.for_us if span_us is None else span_us
         latest_us = max(0, scene.whole_us - for_us)
         at_us = round(latest_us * random.random()) if begin_us is None else begin_us
-        amount = AS_NAMED if whom and kind in REGIONAL else int(said["amount"] or drawn.amount)
+        amount = AS_NAMED if whom and kind in REGIONAL else int(parts["amount"] or drawn.amount)
         strikes.append(Strike(at_us, for_us, kind, whom or drawn.hosts, amount))
     return strikes
 
@@ -108,22 +110,22 @@ def _time_us(text: str | None) -> int | None:
         raise ValueError(f"{error}; write 90s, 5m or 2h") from None
 
 
-def _targets(said: re.Match[str], scene: Scene, random: Random) -> list[tuple[int, ...]]:
-    """Whom each strike befalls; nobody where the kind is to draw them."""
-    named = scene.named(said["whom"]) if said["whom"] else ()
-    width = befalls(FAULTS[said["kind"]])
+def _targets(parts: re.Match[str], scene: Scene, random: Random) -> list[tuple[int, ...]]:
+    """Return each strike's hosts; empty if the kind should draw them."""
+    named = scene.named(parts["whom"]) if parts["whom"] else ()
+    width = befalls(FAULTS[parts["kind"]])
     if width != 1:
         if named and not width:
-            raise ValueError(f"{said['kind']} befalls the whole network, not {said['whom']}")
-        return [named] * int(said["count"] or 1)
-    count = int(said["count"] or len(named) or 1)
+            raise ValueError(f"{parts['kind']} affects the whole network, not {parts['whom']}")
+        return [named] * int(parts["count"] or 1)
+    count = int(parts["count"] or len(named) or 1)
     among = named or tuple(range(scene.hosts))
     if count > len(among):
-        raise ValueError(f"{count} {said['kind']}: there are only {len(among)} hosts for it")
-    # Others each time: "four clocks" are not one clock four times.
+        raise ValueError(f"{count} {parts['kind']}: only {len(among)} hosts are available")
+    # Choose distinct hosts: `4 drift` means four different clocks.
     return [(number,) for number in (random.sample(among, count) if count < len(among) else among)]
 
 
 def befalls(fault: Fault) -> int:
-    """How many hosts one strike befalls at most, of `_MANY`; 0 for the network as a whole."""
+    """Return the most hosts, of `_MANY`, that one strike affects; 0 for the whole network."""
     return max(len(fault.draw(Random(seed), _MANY).hosts) for seed in range(8))

@@ -1,7 +1,8 @@
 """
-Many runs at once: on the cores of this machine, or on a Dask cluster.
+Parallel runs, on this machine's cores or on a Dask cluster.
 
-A run is a function of its plan, so where it runs changes nothing. Results come as they are ready.
+A run is a function of its plan, so its result does not depend on where it runs. Results are yielded
+as they finish.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from simulations.run import Plan
 
 T = TypeVar("T")
 
-#: Plans that one process has before it is replaced, so that what leaks is bounded.
+#: Runs per worker process before it is replaced, to limit the effect of leaks.
 RUNS_PER_PROCESS_MAX = 50
 
 
 class ClusterMissing(Exception):
-    """The extra for clusters is not installed."""
+    """The `cluster` extra is not installed."""
 
 
 def cores() -> int:
@@ -36,22 +37,22 @@ def sweep(
     Run all *plans*.
 
     Args:
-        run: A function of a module, such as `simulations.run.simulate`.
-        plans: Independent of one another.
-        jobs: Processes on this machine; 1 runs here.
-        cluster: Address of a Dask scheduler (`tcp://host:8786`), in place of this machine.
+        run: A module-level function, such as `simulations.run.simulate`.
+        plans: Independent plans.
+        jobs: The number of local processes; 1 runs in this process.
+        cluster: The address of a Dask scheduler (`tcp://host:8786`) to use instead.
 
     Raises:
-        ClusterMissing: A cluster is asked for, and `distributed` is not installed.
+        ClusterMissing: *cluster* is set, but `distributed` is not installed.
     """
     if cluster:
         yield from _on_cluster(run, plans, cluster)
     elif jobs == 1:
         yield from map(run, plans)
     else:
-        # Not forked: a child that inherits threads of whoever embeds this may hang.
+        # Do not fork: a child that inherits the embedding program's threads may hang.
         context = multiprocessing.get_context("spawn")
-        # An interrupt is this process's to answer; it ends the others.
+        # Only this process handles an interrupt, and it then stops the workers.
         quiet = (signal.SIGINT, signal.SIG_IGN)
         with context.Pool(jobs, signal.signal, quiet, RUNS_PER_PROCESS_MAX) as pool:
             yield from pool.imap_unordered(run, plans)
@@ -62,10 +63,10 @@ def _on_cluster(run: Callable[[Plan], T], plans: Iterable[Plan], address: str) -
         from distributed import Client, as_completed  # noqa: PLC0415 - an extra, and heavy
     except ImportError as error:
         raise ClusterMissing(
-            "no Dask here: pip install distributed, or the extra worknode-mesh[cluster]"
+            "--cluster needs Dask: pip install distributed, or the extra worknode-mesh[cluster]"
         ) from error
     with Client(address) as client:
-        # Not pure: two runs of one plan are two runs, which is how replays are compared.
+        # Not pure, so that Dask runs a repeated plan twice; replay comparisons depend on that.
         futures = client.map(run, list(plans), pure=False)
         for future in as_completed(futures):
             yield future.result()

@@ -1,9 +1,10 @@
 """
-The tally of seeds: which were run on which source, and what they found. `make seeds` carries it on.
+The tally of seeds run on each version of the source, which `make seeds` extends.
 
-Each run is the scenario `hunt`: ten virtual minutes of fifteen hosts. The file is written
-after every run, whole, so that the count can be stopped and taken up at any time. What an older
-source has run is kept under its own digest: it says how much was hunted, not what holds today.
+Each run is the scenario `hunt`: fifteen hosts for ten virtual minutes. The file is rewritten
+atomically after every run, so the process can be stopped and resumed at any time. Runs on older
+sources are kept under their own digests; they record past effort and say nothing about the current
+code.
 """
 
 from __future__ import annotations
@@ -25,17 +26,17 @@ from simulations.sweep import cores, sweep
 
 SCHEMA_VERSION: Final = 1
 ROOT: Final = Path(__file__).parent.parent
-#: What a run depends on; a change of any of them is another source.
+#: The packages that a run depends on. Changing any of them starts a new count.
 SOURCES: Final = ("crdt", "capability", "mesh", "simulations")
-#: Sources of which the tally keeps the count; older ones are added up.
+#: Source versions that are counted separately; older ones are summed.
 SOURCES_KEPT_MAX: Final = 20
 OLDER: Final = "older"
-#: Broken promises that are kept with their seeds.
+#: Violations that are kept with their seeds.
 FOUND_MAX: Final = 200
 
 
 def source_digest() -> str:
-    """One hash over all that a run depends on, 12 hex digits."""
+    """Return a 12-digit hex hash of all the source that a run depends on."""
     digest = hashlib.blake2b(digest_size=6)
     for package in SOURCES:
         for path in sorted((ROOT / package).rglob("*.py")):
@@ -44,30 +45,30 @@ def source_digest() -> str:
 
 
 def empty() -> dict[str, Any]:
-    """A tally of nothing."""
+    """Return an empty tally."""
     return {"schema_version": SCHEMA_VERSION, "next_seed": 0, "found": [], "sources": {}}
 
 
 def load(path: Path) -> dict[str, Any]:
     """
-    The tally in *path*, or an empty one.
+    Load the tally in *path*, or return an empty one.
 
     Raises:
-        click.ClickException: It is not a tally of this version.
+        click.ClickException: The file is not a tally of this version.
     """
     if not path.exists():
         return empty()
     try:
         tally: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
     except ValueError as error:
-        raise click.ClickException(f"{path}: no tally: {error}") from None
+        raise click.ClickException(f"{path}: not a tally: {error}") from None
     if tally.get("schema_version") != SCHEMA_VERSION:
         raise click.ClickException(f"{path}: a tally of another version; move it away")
     return tally
 
 
 def save(path: Path, tally: dict[str, Any]) -> None:
-    """Write the whole file, or leave the old one."""
+    """Replace the file atomically."""
     path.parent.mkdir(exist_ok=True)
     beside = path.with_suffix(".new")
     beside.write_text(json.dumps(tally, indent=1, sort_keys=True) + "\n", encoding="utf-8")
@@ -115,14 +116,14 @@ def _fold_older(tally: dict[str, Any]) -> None:
 
 
 def runs(tally: dict[str, Any], source: str | None = None) -> int:
-    """How many runs were counted, in all or on one source."""
+    """Return the number of runs counted, in total or for one source."""
     rows = tally["sources"]
     chosen = rows.values() if source is None else [rows[source]] if source in rows else []
     return sum(int(row["runs"]) for row in chosen)
 
 
 def timed(plan: Plan) -> tuple[Result, float]:
-    """A run, and the CPU seconds that it took. What breaks off is a broken promise."""
+    """Run a plan and return its result and CPU seconds. A crash counts as a violation."""
     began_s = time.process_time()
     result = attempt(plan)
     return result, time.process_time() - began_s
@@ -135,15 +136,17 @@ def _plans(first: int, count: int, nodes: int, minutes: float) -> Iterator[Plan]
 
 @click.command()
 @click.option("--file", "path", type=click.Path(path_type=Path), default=Path(".slow/seeds.json"))
-@click.option("--until", type=click.IntRange(1), default=10_000, help="Runs on this source.")
-@click.option("--most", type=click.IntRange(1), help="No more than so many now.")
+@click.option(
+    "--until", type=click.IntRange(1), default=10_000, help="Target number of runs on this source."
+)
+@click.option("--most", type=click.IntRange(1), help="Stop after this many runs.")
 @click.option("--nodes", type=click.IntRange(2), default=15, show_default=True)
 @click.option("--minutes", type=click.FloatRange(0.1), default=10.0, show_default=True)
-@click.option("--jobs", type=click.IntRange(0), default=0, help="Runs at once; 0: all cores.")
+@click.option("--jobs", type=click.IntRange(0), default=0, help="Parallel runs; 0 uses all cores.")
 def main(
     *, path: Path, until: int, most: int | None, nodes: int, minutes: float, jobs: int
 ) -> None:
-    """Run seed after seed with all kinds of faults, and keep count."""
+    """Run consecutive seeds with all kinds of faults, and record the results."""
     tally, source = load(path), source_digest()
     count = until - runs(tally, source)
     count = min(count, most) if most is not None else count
@@ -157,7 +160,7 @@ def main(
             broken += 1
             print(f"\nVIOLATION {violation}\n  {command_of(plans[result.seed])}", flush=True)
         pace_s = (time.monotonic() - began_s) / done
-        line = f"{runs(tally, source):,} runs, {broken} broken; {pace_s:.1f} s each"
+        line = f"{runs(tally, source):,} runs, {broken} failed; {pace_s:.1f} s each"
         print(f"\r{line}", end="", file=sys.stderr, flush=True)
     print(f"\n{runs(tally, source):,} runs on this source, {runs(tally):,} in all", file=sys.stderr)
     sys.exit(broken > 0)

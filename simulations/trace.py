@@ -1,8 +1,8 @@
 """
-The trace of a run: one hash over every input of every host, in order.
+The trace of a run: one hash of every host's inputs, in order.
 
-Two runs with the same hash did the same: an engine is a function of its inputs, and what peers sent
-is among them byte for byte.
+Runs with equal hashes behaved identically, because an engine is a function of its inputs, which
+include the exact bytes that peers sent.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ _PREFIX: Final = Struct("<QIH")
 
 @define
 class Trace:
-    """Feeds the hash; `inputs` counts what it was fed."""
+    """The running hash. `inputs` counts the inputs hashed."""
 
     inputs: int = 0
     _hash: hashlib.blake2b = field(factory=lambda: hashlib.blake2b(digest_size=16))
 
     def note(self, at_us: int, host: int, inputs: Sequence[Input]) -> None:
-        """One batch of a host."""
+        """Hash one batch of a host."""
         update = self._hash.update
         self.inputs += len(inputs)
         for item in inputs:
@@ -36,11 +36,11 @@ class Trace:
                 update(item.data)
             else:
                 update(_PREFIX.pack(at_us, 0, host))
-                # Inputs are frozen values of bytes, numbers and text, whose repr is their whole.
+                # Inputs are frozen values of bytes, numbers and text, so their repr is complete.
                 update(repr(item).encode())
 
     def event(self, at_us: int, host: int, what: str) -> None:
-        """Something that befell a host from outside its engine."""
+        """Hash an event that affected a host from outside its engine."""
         self._hash.update(_PREFIX.pack(at_us, 1, host))
         self._hash.update(what.encode())
 

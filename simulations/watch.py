@@ -1,8 +1,8 @@
 """
-Who watches a world: checkers and meters, told of everything and able to change nothing.
+Watchers: read-only observers of a world, such as checkers and meters.
 
-A watcher overrides what it wants to hear of; only that is called, so that a checker costs nothing
-where it is not asked. A checker that finds a promise broken raises `Violation`.
+Only the methods that a watcher overrides are called, so it costs nothing for other events. A
+checker raises `Violation` when its invariant fails.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class Violation(Exception):
-    """A promise is broken: which checker says so, where, and what it saw."""
+    """A failed invariant: the checker, the host, and what was observed."""
 
     def __init__(self, checker: str, host: str, what: str) -> None:
         super().__init__(f"{checker}: {host}: {what}")
@@ -35,41 +35,42 @@ class Violation(Exception):
 
 
 class Watcher:
-    """Hears of what it overrides."""
+    """The base class of observers. Override the events of interest."""
 
     def started(self, host: Host) -> None:
-        """An engine was built from the host's disk; it has done nothing yet."""
+        """An engine was built from the host's disk and has not run yet."""
 
     def died(self, host: Host, *, survived: bool) -> None:
-        """The process ended; whether the commit under way is on disk. Its engine is still there."""
+        """The process ended; its engine can still be read. *survived*: the commit was kept."""
 
     def submitted(self, host: Host, request: Submit) -> None:
-        """A local write is on its way to the engine."""
+        """A local write is about to reach the engine."""
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
-        """The engine took a batch; nothing of the effects has happened."""
+        """The engine handled a batch. None of its effects have been executed yet."""
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
-        """These are on disk, by a commit or by one that a crash let through."""
+        """These records are on disk, from a normal commit or one that survived a crash."""
 
     def set_back(self, host: Host, *, is_less: bool = True) -> None:
         """
-        Another disk was put in the place of the host's, before it starts from it.
+        The host's disk was replaced, and the host has not restarted yet.
 
-        With *is_less* it is an older copy, or what could be read; else all is there, in part aside.
+        With *is_less*, the new disk is an older copy or only the readable part. Otherwise it has
+        everything, although some entries may be set aside.
         """
 
     def committed(self, host: Host, effects: Sequence[Effect]) -> None:
         """The records of a batch are on disk; the other effects come next."""
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """A request is answered, or failed with its batch."""
+        """A request was answered, or failed with its batch."""
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
-        """Subscribers are told."""
+        """Events were delivered to subscribers."""
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
-        """A message leaves on a link."""
+        """A message was sent on a link."""
 
     def befell(self, what: str) -> None:
         """A fault took effect."""
@@ -80,7 +81,7 @@ class Watcher:
 
 @define(eq=False)
 class Progress(Watcher):
-    """Says how far a run is, ten times in a virtual minute."""
+    """Reports a run's progress ten times per virtual minute."""
 
     world: World
     minutes: float
@@ -101,12 +102,12 @@ _CALLS = tuple(name for name in vars(Watcher) if not name.startswith("_"))
 
 
 def _silence(*_args: object, **_options: object) -> None:
-    """Nobody listens."""
+    """Ignore an event that has no watchers."""
 
 
 @define(eq=False)
 class Watch:
-    """Tells all watchers, in the order in which they came. `faults` counts what befell."""
+    """Dispatches events to watchers in the order added. `faults` counts the faults."""
 
     faults: Counter[str] = field(factory=Counter)
     watchers: list[Watcher] = field(factory=list)
@@ -124,17 +125,17 @@ class Watch:
     _befell: Callable[..., None] = _silence
 
     def befell(self, what: str) -> None:
-        """A fault of this kind took effect."""
+        """Report that a fault of this kind took effect."""
         self.faults[what] += 1
         self._befell(what)
 
     def add(self, watcher: Watcher) -> None:
-        """One more listens from now on."""
+        """Add a watcher."""
         self.watchers.append(watcher)
         self._bind()
 
     def remove(self, watcher: Watcher) -> None:
-        """It has heard enough."""
+        """Remove a watcher."""
         self.watchers.remove(watcher)
         self._bind()
 

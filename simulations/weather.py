@@ -1,9 +1,9 @@
 """
-The state of the network: who reaches whom, how fast, and which promises it breaks.
+Network conditions: reachability, speed, and violations of TCP's guarantees.
 
-Faults change it, and the network asks it. Cuts are per direction, so that a partition may be
-one-way. Rates are probabilities per message. Faults overlap: each adds what it does and takes it
-away again, and the worst of what stands is what counts.
+Faults change the conditions, and the network reads them. Cuts are directional, so a partition can
+be one-way. Rates are probabilities per message. Faults can overlap: each adds and later removes its
+own contribution, and the worst active one applies.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from attrs import define, field
 from simulations.latency import MODELS, HeavyTail, Latency
 from simulations.pipe import RTO_US
 
-#: Losses in a row of one message after which TCP's next try comes through, by 51 s.
+#: Consecutive losses of one message, after which TCP's next retry succeeds, 51 s later.
 LOSSES_MAX: Final = 8
-#: What may be worse than fair, and how two faults that do it add up.
+#: The conditions that a fault can degrade, and how overlapping faults combine.
 WORST: Final[dict[str, Callable[[list[float]], float]]] = {
     "bandwidth": min,
     "loss": max,
@@ -33,36 +33,36 @@ WORST: Final[dict[str, Callable[[list[float]], float]]] = {
 
 
 def _nobody(_what: str) -> None:
-    """Nobody counts."""
+    """Ignore a fault notification."""
 
 
 @define(eq=False)
 class Weather:
-    """Conditions of all paths. Hosts are numbers."""
+    """The conditions of all network paths. Hosts are identified by number."""
 
     latency: Latency = MODELS["lan"]
-    #: Told what took effect.
+    #: Called when a fault takes effect.
     befell: Callable[[str], None] = _nobody
-    #: Bytes a second of each direction of each connection; None for no bound.
+    #: Bytes per second in each direction of each connection; None for unlimited.
     bandwidth: float | None = None
-    #: Packets that are lost cost TCP a time-out.
+    #: The rate of packet loss; each loss costs a TCP timeout.
     loss: float = 0.0
-    #: What no TCP does, but a broken middle box or a peer's own mistake: whole messages that come
-    #: never, twice, or after the next one.
+    #: The rates of dropped, duplicated and reordered messages. TCP prevents these, but a broken
+    #: middlebox or a buggy peer can cause them.
     drop: float = 0.0
     duplicate: float = 0.0
     reorder: float = 0.0
-    #: A flipped bit under the channel's seal: the receiver closes the link.
+    #: The rate of flipped bits, which fail authentication and make the receiver close the link.
     flip: float = 0.0
-    #: Median of a latency with a heavy tail that comes on top, in µs.
+    #: The median of an additional heavy-tailed latency, in µs.
     heavy_tail: float = 0.0
-    #: Slower pairs: (source, target) → µs more.
+    #: (source, target) → additional latency in µs.
     slow: Counter[tuple[int, int]] = field(factory=Counter)
-    #: Grows whenever a direction may have been cut or given back.
+    #: Incremented whenever a path may have been cut or restored.
     turns: int = 0
     #: (source, target) → how many faults cut it.
     _cuts: Counter[tuple[int, int]] = field(factory=Counter)
-    #: Name → what faults ask for at the moment, and what it is without any.
+    #: Name → the values that active faults request, and the value without faults.
     _asked: dict[str, list[float]] = field(factory=dict)
     _fair: dict[str, float | None] = field(factory=dict)
 
@@ -71,7 +71,7 @@ class Weather:
         return not self._cuts or (source, target) not in self._cuts
 
     def cut(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Take these directions away; each `cut` is undone by one `mend`."""
+        """Cut these directed paths. Each `cut` is undone by one `mend`."""
         self.turns += 1
         self._cuts.update(pairs)
 
@@ -80,27 +80,27 @@ class Weather:
         _take(self._cuts, dict.fromkeys(pairs, 1))
 
     def slow_down(self, pairs: Iterable[tuple[int, int]], by_us: int) -> None:
-        """Messages of these directions take longer; undone by `speed_up`."""
+        """Add latency to these directed paths; undone by `speed_up`."""
         self.slow.update(dict.fromkeys(pairs, by_us))
 
     def speed_up(self, pairs: Iterable[tuple[int, int]], by_us: int) -> None:
         _take(self.slow, dict.fromkeys(pairs, by_us))
 
     def worsen(self, name: str, value: float) -> None:
-        """One fault more asks for *value* of *name*, one of `WORST`."""
+        """Add one fault's *value* for the condition *name*, a key of `WORST`."""
         self._fair.setdefault(name, getattr(self, name))
         self._asked.setdefault(name, []).append(value)
         setattr(self, name, WORST[name](self._asked[name]))
 
     def better(self, name: str, value: float) -> None:
-        """It no longer asks; after `clear` this changes nothing."""
+        """Remove one fault's *value*. Does nothing after `clear`."""
         asked = self._asked.get(name, [])
         if value in asked:
             asked.remove(value)
             setattr(self, name, WORST[name](asked) if asked else self._fair.pop(name))
 
     def clear(self) -> None:
-        """Fair weather: every path whole, every promise kept. Latency and bandwidth as made."""
+        """Remove all faults, restoring every path and the original latency and bandwidth."""
         self.turns += 1
         self._cuts.clear()
         self.slow.clear()
@@ -111,11 +111,11 @@ class Weather:
         self.loss = self.drop = self.duplicate = self.reorder = self.flip = 0.0
 
     def cuts(self) -> list[tuple[int, int]]:
-        """Directions that are cut, ascending."""
+        """Return the directed paths that are cut, sorted."""
         return sorted(self._cuts)
 
     def delay_us(self, source: tuple[int, str], target: tuple[int, str], random: Random) -> int:
-        """How long one message takes, in µs; hosts are (number, region)."""
+        """Return one message's latency in µs. Hosts are given as (number, region)."""
         delay = self.latency(source[1], target[1], random)
         if self.slow and (more := self.slow.get((source[0], target[0]))):
             self.befell("slow_link")

@@ -1,8 +1,8 @@
 """
-What agents write: rates per host, kinds of writes, and how popular Worknodes are.
+Workloads: the write rate per host, the mix of writes, and the popularity of Worknodes.
 
-Loads have names. `default` is the reference load of the simulator: 0.1 EVENTUAL and 1 LOCAL write
-per virtual second and host, of all kinds; `agents` is that of the requirements (R4.6).
+`default` is the simulator's reference load: 0.1 EVENTUAL and 1 LOCAL write of all kinds per host
+and virtual second. `agents` models busy agents that mostly report progress.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Worknodes that the workload knows of; it writes to these.
+#: Worknodes that the workload tracks and writes to.
 NODES_MAX: Final = 1_000
-#: So many are made before anything else: few, so that hosts meet in the same cells.
+#: Worknodes created first; few, so that hosts contend for the same cells.
 NODES_FIRST: Final = 6
 #: Worknodes among which one write chooses.
 _NEAR: Final = 48
-#: Sessions of one host. The node's own writes most; each named one costs a grant.
+#: The sessions of one host. The default session writes most; each named one needs a grant.
 SESSIONS: Final = ("", "", "", "writer", "tester")
 
 #: Kinds of writes by weight, EVENTUAL and LOCAL.
@@ -65,19 +65,18 @@ class Load:
     local_per_s: float = 1.0
     eventual: Mapping[str, int] = field(factory=lambda: MIXED)
     local: Mapping[str, int] = field(factory=lambda: PROGRESS)
-    #: Members beside the hosts that write what their grants do not cover.
+    #: Members other than the hosts that sign unauthorized writes.
     intruders: int = 1
-    #: Whether these fork their logs.
+    #: Whether the intruders fork their logs.
     forks: bool = False
-    #: How long their grants last, in virtual seconds; None: for ever.
+    #: The lifetime of their grants, in virtual seconds; None for no expiry.
     grant_s: float | None = None
-    #: Submits at one instant, of either level: while the first is written the others gather, and
-    #: are one batch of the engine.
+    #: Simultaneous submits, of either level. Those that queue behind the first form one batch.
     at_once: int = 1
-    #: Sessions of each host that claim the Worknodes and work on them, each for so long on average.
+    #: Agents per host that claim and work on the Worknodes, and their mean working time.
     agents: int = 0
     work_s: float = 30.0
-    #: Sessions of each host that work off so many tasks of each region; see `simulations.helping`.
+    #: Agents per host that work off each region's tasks; see `simulations.helping`.
     hands: int = 0
     tasks: tuple[tuple[str, int], ...] = ()
     stays_home: bool = False
@@ -89,19 +88,19 @@ class Load:
     reports: bool = False
 
     def at(self, pace: float) -> Load:
-        """The same writes, so many times as often."""
+        """Return this load with its rates multiplied by *pace*."""
         return evolve(
             self, eventual_per_s=self.eventual_per_s * pace, local_per_s=self.local_per_s * pace
         )
 
     def in_bursts(self, size: int) -> Load:
-        """As many writes, so many at once."""
+        """Return this load with the same rates, but in bursts of *size*."""
         return evolve(self.at(1 / size), at_once=size)
 
 
 LOADS: Final[dict[str, Load]] = {
     "default": Load(),
-    # R4.6: ten progress updates a second, and one write a minute that takes a task.
+    # Ten progress updates per second, and one write per minute that takes a task.
     "agents": Load(1 / 60, 10.0, {"register": 3, "create": 1}, {"increment": 1, "register": 1}),
     "moves": Load(1.0, 0.1, {"create": 2, "deep": 3, "move": 12, "archive": 1}),
     "local storm": Load(0.02, 50.0),
@@ -132,7 +131,7 @@ class Workload(Watcher):
         self._pencil = Pencil(self.random)
 
     def start(self) -> None:
-        """Begin; the first writes come after a pause, as all do."""
+        """Start writing, after a random delay."""
         self.world.watch.add(self)
         for number in range(self.load.intruders):
             intruder = Intruder(
@@ -164,7 +163,7 @@ class Workload(Watcher):
             self.later(host, LOCAL, self.load.local_per_s)
 
     def stop(self) -> None:
-        """What is due from now on is not written."""
+        """Stop writing."""
         self.is_stopped = True
         for intruder in self._intruders:
             intruder.stop()
@@ -188,14 +187,14 @@ class Workload(Watcher):
         self.later(host, level, rate)
 
     def submit(self, host: Host, level: str, kind: str = "") -> None:
-        """One submit of a host that is up: of a kind drawn by the load, unless one is given."""
+        """Submit one write on a running host. The load draws the *kind* unless it is given."""
         weights = self.load.local if level == LOCAL else self.load.eventual
         if not kind:
             kind = self.random.choices(list(weights), list(weights.values()))[0]
             if level == EVENTUAL and len(self.nodes) < NODES_FIRST:
                 kind = "create"
         store = host.running.replica.store
-        # The oldest and the youngest: others' are known before this host has them.
+        # Use the oldest and the newest; the newest may not have reached this host yet.
         near = self.nodes[: _NEAR // 2] + self.nodes[_NEAR // 2 :][-_NEAR // 2 :]
         writes = self._pencil.write(kind, store.root, [node for node in near if store.exists(node)])
         self.submitted_kinds[kind] = self.submitted_kinds.get(kind, 0) + 1

@@ -1,8 +1,8 @@
 """
-The world: virtual time, one heap of what is to come, one seeded source of randomness, and hosts.
+The world: virtual time, an event heap, one seeded random generator, and the hosts.
 
-`run` takes the next thing from the heap and lets it happen; nothing else makes time pass. A run is
-a function of the code and the seed: no wall clock, no global randomness, no order of hashes.
+Time advances only when `run` executes the next action from the heap. A run is a function of the
+code and the seed: it uses no wall clock, global randomness or hash order.
 
     world = World(seed=7)
     world.spawn(5)
@@ -40,9 +40,9 @@ from simulations.trace import Trace
 from simulations.watch import Watch, Watcher
 from simulations.weather import Weather
 
-#: Things that may happen at one instant; more is a livelock, since each takes some time in life.
+#: Actions at one instant. More indicate a livelock, since in reality each takes some time.
 INSTANT_MAX: Final = 100_000
-#: Above so many hosts not every pair is linked, as in the mesh itself.
+#: Above this many hosts not every pair is linked, as in a real mesh.
 ALL_PAIRS_MAX: Final = 16
 #: Links that a host is given where not every pair is linked. Source: HyParView's active view for
 #: 10,000 nodes is 5.
@@ -54,28 +54,28 @@ Groups = Collection[int]
 
 
 class Livelock(Exception):
-    """Something happens again and again, and no time passes."""
+    """Actions keep running without time advancing."""
 
 
 @define(eq=False)
 class World:
-    """Hosts under one clock. Times are in seconds at the border, in µs inside."""
+    """Hosts on one virtual timeline. Times are in seconds in the API, and in µs internally."""
 
     seed: int
     latency: Latency = MODELS["lan"]
     signatures: str = "stand-in"
     make_store: Callable[[], Store] = MemoryStore
-    #: How often hosts say that they are alive; 0: never. Only who takes over tasks listens to it,
-    #: and of a thousand hosts it would be most of what is said.
+    #: The heartbeat interval; 0 disables heartbeats. Only task takeover needs them, and with a
+    #: thousand hosts they would be most of the traffic.
     beat_ms: int = 0
     now_us: int = 0
     hosts: list[Host] = field(factory=list)
     by_name: dict[str, Host] = field(factory=dict)
     trace: Trace = field(factory=Trace)
     watch: Watch = field(factory=Watch)
-    #: Things that happened: each is a delivery, a timer, the end of a commit, a fault.
+    #: The number of actions executed: deliveries, timers, commits and faults.
     happened: int = 0
-    #: What the faults that last have left for their end.
+    #: The state that active faults keep until they end.
     left: dict[Strike, Any] = field(factory=dict)
     random: Random = field(init=False)
     network: Network = field(init=False)
@@ -98,20 +98,20 @@ class World:
         return self.now_us / SECOND_US
 
     def at(self, due_us: int, action: Action, *args: object) -> None:
-        """Let *action* happen at *due_us*, after what is already to happen then."""
+        """Schedule *action* at *due_us*, after the actions already scheduled for then."""
         heapq.heappush(self._heap, (due_us, next(self._numbers), action, args))
 
     def after(self, delay_us: int, action: Action, *args: object) -> None:
-        """Let *action* happen *delay_us* from now."""
+        """Schedule *action* *delay_us* from now."""
         self.at(self.now_us + delay_us, action, *args)
 
     def run(self, *, until_s: float) -> None:
         """
-        Let time pass until *until_s*.
+        Run until *until_s*.
 
         Raises:
-            Violation: A checker found a promise broken.
-            Livelock: No time passes any more.
+            Violation: A checker's invariant failed.
+            Livelock: Time stopped advancing.
         """
         end_us, heap, instant = round(until_s * SECOND_US), self._heap, 0
         while heap and heap[0][0] <= end_us:
@@ -120,13 +120,13 @@ class World:
                 self.now_us, instant = due_us, 0
             instant += 1
             if instant > INSTANT_MAX:
-                raise Livelock(f"{INSTANT_MAX} things at {self.now_s} s, the last {action}")
+                raise Livelock(f"{INSTANT_MAX} actions at {self.now_s} s, the last {action}")
             self.happened += 1
             action(*args)
         self.now_us = max(self.now_us, end_us)
 
     def run_until(self, goal: Callable[[], bool], *, within_s: float, step_s: float = 0.5) -> bool:
-        """Let time pass until *goal*, which is asked every *step_s*; whether it came true."""
+        """Run until *goal*, checked every *step_s*, is true; return False on timeout."""
         end_s = self.now_s + within_s
         while not goal():
             if self.now_s >= end_s:
@@ -136,9 +136,9 @@ class World:
 
     def sleep(self, for_s: float) -> None:
         """
-        All machines are suspended at one instant and go on together, *for_s* later by their walls.
+        Suspend all machines at once, and resume them *for_s* later by their wall clocks.
 
-        As on Linux the monotonic clocks do not notice, and connections stay. Cost: nothing.
+        As on Linux, monotonic clocks do not advance and connections survive. Cost: O(hosts).
         """
         for host in self.hosts:
             host.clock.step(round(for_s * 1000), self.now_us)
@@ -148,12 +148,12 @@ class World:
 
     @property
     def up(self) -> list[Host]:
-        """Hosts whose process runs, by number."""
+        """The hosts whose process is running, by number."""
         return [host for host in self.hosts if host.is_up]
 
     @property
     def honest(self) -> list[Host]:
-        """Hosts that follow the protocol, by number; only these are ever compared."""
+        """The hosts that follow the protocol, by number. Only these are compared."""
         return [host for host in self.hosts if host.is_honest]
 
     def spawn(
@@ -166,15 +166,15 @@ class World:
         is_confined: bool = False,
     ) -> list[Host]:
         """
-        The members of a new mesh: a founder, and hosts that it has admitted.
+        Create a mesh: a founder, and hosts that it has admitted.
 
         Args:
-            count: How many, at least one.
-            regions: Given to them in turn.
-            edges: Who is told of whom. By default every pair up to `ALL_PAIRS_MAX` hosts, and a
-                random graph of degree `DEGREE` above. Given edges stay all the links there are,
-                unless hosts are open.
-            is_open: Whether they tell each other of others, and choose whom to be linked with.
+            count: The number of hosts, at least one.
+            regions: Assigned to the hosts round-robin.
+            edges: Which hosts are given each other's address. By default every pair up to
+                `ALL_PAIRS_MAX` hosts, and a random graph of degree `DEGREE` above that. Explicit
+                edges are the only links, unless the hosts are open.
+            is_open: Whether hosts exchange addresses and select their own links.
             is_confined: Whether each region has a swarm, to which its members' grants are limited.
         """
         assert not self.hosts, "a world has one mesh"
@@ -203,7 +203,7 @@ class World:
         return self.hosts
 
     def join(self, name: str, *, by: Host, region: str = "", is_open: bool = True) -> Host:
-        """A new member by a ticket of *by*; it is told where *by* listens. Takes virtual time."""
+        """Add a member with a ticket and the address of *by*. Takes virtual time."""
         joined: list[Host] = []
         self.invite(name, by=by, region=region, is_open=is_open, then=joined.append)
         assert self.run_until(lambda: bool(joined), within_s=5.0), "no grant"
@@ -219,9 +219,9 @@ class World:
         then: Callable[[Host], object],
     ) -> None:
         """
-        *by* is asked for a ticket; when it has it, a new member starts, and *then* is told of it.
+        Request a ticket from *by*, start a new member with it, and pass that to *then*.
 
-        Nothing comes of it if *by* lies or refuses, or dies before it answers.
+        Nothing happens if *by* is Byzantine, refuses, or dies before it replies.
         """
         if by.liar is not None:
             return
@@ -242,10 +242,10 @@ class World:
         by.put(request)
 
     def double(self, host: Host) -> Host:
-        """A copy of a running home is started on another machine: one key that runs twice."""
+        """Start a copy of a running home on another machine, so that one key runs twice."""
         twin = self.add(f"{host.name}-twin-{len(self.hosts)}", host.region, of=host)
         host.is_honest = twin.is_honest = False
-        # What it had told its sessions and nobody else may be lost with its log.
+        # Writes that it acknowledged but never sent may be lost with its log.
         self.watch.set_back(host)
         twin.start()
         for address in host.hints:
@@ -261,7 +261,7 @@ class World:
         seed: bytes | None = None,
         of: Host | None = None,
     ) -> Host:
-        """A host that does not run; *seed* is of its key, or it is a copy *of* another's home."""
+        """Add a stopped host, with a key from *seed* or as a copy *of* another's home."""
         signer = of.signer if of else self.reading.scheme.signer(seed or seed_of(self.seed, name))
         rng = Random(self.random.getrandbits(64))
         number = len(self.hosts)
@@ -277,7 +277,7 @@ class World:
     def submit(
         self, host: Host, *writes: Write, level: str = EVENTUAL, session: str = ""
     ) -> int | None:
-        """A local session writes; the number of its request, None if nobody serves it."""
+        """Submit a local write; return its request number, or None if it is not served."""
         if not host.is_up or host.liar is not None:
             return None
         request = Submit(host.next_request(), writes, level, session)
@@ -286,16 +286,16 @@ class World:
         return request.request
 
     def tell(self, host: Host, item: Input) -> None:
-        """An input from outside the network."""
+        """Deliver an input from outside the network."""
         host.put(item)
 
     def partition(self, *groups: Groups, during: tuple[float, float] | None = None) -> None:
         """
-        Only hosts of one group reach each other; hosts of no group reach nobody.
+        Let hosts reach only their own group. Hosts in no group are isolated.
 
         Args:
             groups: Host numbers.
-            during: From when to when, in seconds of the world; by default from now on, to `heal`.
+            during: The start and end in world seconds; by default from now until `heal`.
         """
         side = {number: at for at, group in enumerate(groups) for number in sorted(group)}
         numbers = range(len(self.hosts))
@@ -310,7 +310,7 @@ class World:
     def cut(
         self, pairs: Collection[tuple[int, int]], *, during: tuple[float, float] | None = None
     ) -> None:
-        """Take single directions away, (source, target), now or for a while."""
+        """Cut directed paths, given as (source, target), now or for a period."""
         if during is None:
             self._cut(pairs)
             return
@@ -324,12 +324,12 @@ class World:
         self.network.paths_changed()
 
     def mend(self, pairs: Collection[tuple[int, int]]) -> None:
-        """Give back what one `cut` took away."""
+        """Restore the paths of one `cut`."""
         self.network.weather.mend(pairs)
         self.network.paths_changed()
 
     def heal(self) -> None:
-        """Every path whole, every promise of the network kept, and every host up again."""
+        """Remove all network faults and bring every host back up."""
         self.left.clear()
         self.network.weather.clear()
         self.network.spare()
@@ -349,7 +349,7 @@ class World:
 
 @define(eq=False)
 class _Granted(Watcher):
-    """Waits for the answer to one request."""
+    """Waits for the reply to one request."""
 
     watch: Watch
     inviter: Host

@@ -1,9 +1,9 @@
 """
-Single writes of agents, by kind: what a session might do with Worknodes that it sees.
+Random writes by kind, on the Worknodes that a session can see.
 
-Few Worknodes and few names, and the oldest Worknodes are the most popular (Zipf), so that hosts
-meet in the same cells. Values are numbered: no register is given the same value twice, so that what
-is read tells which write it came from.
+There are few Worknodes and field names, and the oldest Worknodes are the most popular (Zipf), so
+hosts contend for the same cells. Values are numbered, so a register never gets the same value twice
+and each read identifies its write.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from mesh.core.writes import (
     Write,
 )
 
-#: Elements of sets that come and go; others are added once and stay.
+#: Set elements that are repeatedly added and removed; others are added once and stay.
 TAGS: Final = 16
 #: Worknodes of one bulk import; three writes each, below `mesh.core.limits.GROUP_OPS_MAX`.
 IMPORTED_MAX: Final = 100
-#: Imports that are repeated by others: the same keys, hence the same Worknodes.
+#: Distinct imports. Hosts repeat them with the same keys, which gives the same Worknodes.
 IMPORTS: Final = 8
 
 Writes = tuple[Write, ...]
@@ -47,17 +47,17 @@ class Pencil:
 
     def write(self, kind: str, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         """
-        The writes of one submit.
+        Return the writes of one submit.
 
         Args:
             kind: One of `KINDS`.
             root: The root Worknode.
-            nodes: Others, the most popular first; may be empty.
+            nodes: Other Worknodes, most popular first; may be empty.
         """
         return _KINDS[kind](self, root, nodes)
 
     def popular(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> WorknodeId:
-        """One Worknode: the k-th is chosen about 1/k as often as the first."""
+        """Choose a Worknode; the k-th is chosen about 1/k as often as the first."""
         if not nodes:
             return root
         return nodes[int((len(nodes) + 1) ** self.random.random()) - 1]
@@ -66,7 +66,7 @@ class Pencil:
         return (Create(root, "task", nonce=self.random.randbytes(16)),)
 
     def _deep(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
-        # Under one of the youngest, so that the tree grows downwards.
+        # Use one of the newest as the parent, so that the tree grows deeper.
         parent = self.random.choice(nodes[-8:]) if nodes else root
         return (Create(parent, "subtask", nonce=self.random.randbytes(16)),)
 
@@ -106,7 +106,7 @@ class Pencil:
         return (Move(self.random.choice(nodes), TRASH),)
 
     def _bulk(self, root: WorknodeId, _nodes: Sequence[WorknodeId]) -> Writes:
-        """A list that several import: each of its rows is one Worknode, whoever brings it."""
+        """Import a list. Each row maps to the same Worknode on every host that imports it."""
         which, rows = self.random.randrange(IMPORTS), self.random.randint(10, IMPORTED_MAX)
         found: list[Write] = []
         for row in range(rows):
@@ -117,7 +117,7 @@ class Pencil:
         return tuple(found)
 
     def _mixed(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
-        """Several writes that stand or fall together, on a Worknode of their own among others."""
+        """Return an atomic batch of writes to a new Worknode and to existing ones."""
         nonce = self.random.randbytes(16)
         return (
             Create(root, "task", nonce=nonce),
@@ -142,6 +142,6 @@ _KINDS: Final[dict[str, Callable[[Pencil, WorknodeId, Sequence[WorknodeId]], Wri
     "bulk": Pencil._bulk,  # noqa: SLF001
     "mixed": Pencil._mixed,  # noqa: SLF001
 }
-#: All kinds of submits, and those that a LOCAL write may be.
+#: All kinds of submits, and those that can be LOCAL.
 KINDS: Final = tuple(_KINDS)
 LOCAL_KINDS: Final = ("register", "increment", "append")

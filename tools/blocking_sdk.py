@@ -1,7 +1,8 @@
 """
-Writes the verbs of the synchronous twin: `python -m tools.blocking_sdk`.
+Generate the methods of the synchronous SDK: `python -m tools.blocking_sdk`.
 
-They are those of `mesh/api/sdk/verbs.py` without `async` and `await`, so nobody writes them twice.
+They are those of `mesh/api/sdk/verbs.py` without `async` and `await`, so they are written only
+once.
 """
 
 from __future__ import annotations
@@ -23,13 +24,13 @@ Made of `verbs.py` by `python -m tools.blocking_sdk`: change it there.
 
 
 def twin() -> str:
-    """What the module should say."""
+    """Return the source of the generated module."""
     text = (SDK / "verbs.py").read_text(encoding="utf-8")
     text = HEAD + text.partition('"""\n')[2]
     text = re.sub(r"\basync def\b", "def", text)
     text = re.sub(r"\bawait ", "", text).replace("class Verbs:", "class BlockingVerbs:")
     text = text.replace("class OtherWords(Verbs):", "class BlockingOtherWords(BlockingVerbs):")
-    # What was broken for the sake of `await` is joined step by step.
+    # Rejoin lines that were split because of `await`; this can take several passes.
     while (formatted := _formatted(text)) != text:
         text = formatted
     return text

@@ -1,15 +1,16 @@
 """
-Check a file of `mesh audit --export` off line, without a node and without trust in its maker.
+Verify a file from `mesh audit --export` offline, without a node or trust in its author.
 
     python tools/verify_audit.py FILE
 
 It needs Python, PyNaCl and msgpack, and shares no code with the mesh: it was written from
-docs/internals/formats/log.md. For each entry marked as valid it checks the authorization:
-signatures, the chain of grants from the founder's key, their times and scopes, what was revoked,
-and the permission for each operation. So no file can show a right that nobody gave. It may be
-older than the last revocation: it says when it was made. Of a forked log any pin that binds is
-taken for the one that chose the branch, and where a log ended after too many refused entries is
-not reckoned.
+docs/internals/formats/log.md. For each entry marked as valid it checks the signatures, the grant
+chain from the founder's key, the grants' validity periods and scopes, revocations, and the
+permission for each operation. A file therefore cannot show a permission that was never granted.
+
+Limits: the file may predate the latest revocation, so its creation time is printed. For a forked
+log, any binding pin is accepted as selecting the branch. The end of a log after too many rejected
+entries is not computed.
 """
 
 from __future__ import annotations
@@ -31,16 +32,16 @@ READ_P, COMMENT_P, WRITE_P, CREATE_P, CLAIM_P, APPROVE_P = 1, 2, 4, 8, 16, 64
 DELEGATE_P, REVOKE_P, PLAN_P, ADMIN_P, ARCHIVE_P, OWN_P = 128, 256, 512, 1024, 2048, 4096
 OF_NAMESPACE = {0: WRITE_P, 1: WRITE_P, 2: COMMENT_P, 3: PLAN_P, 4: APPROVE_P, 6: ADMIN_P}
 TRASH = b"\xff" * 16
-#: Caveats that an act of authority can meet.
+#: The caveats that an authority entry can satisfy.
 ACTS = (4, 5, 6, 7, 9, 10, 11)
 
 
 class Refused(Exception):
-    """Why something does not count."""
+    """The reason why something is invalid."""
 
 
 class Entry(NamedTuple):
-    """A signed header, and the body where the file has it."""
+    """A signed header, with its body if the file contains it."""
 
     id: bytes
     author: bytes
@@ -71,7 +72,7 @@ def worknode(parent: bytes, key_class: int, key: bytes) -> bytes:
 
 
 class Mesh:
-    """All that the file has, with every hash and signature checked."""
+    """The contents of the file, with every hash and signature verified."""
 
     def __init__(self, found: dict[str, Any]) -> None:
         self.id = bytes.fromhex(found["mesh"])
@@ -85,7 +86,7 @@ class Mesh:
         for node, parent, key_class, key in found["births"]:
             birth = bytes.fromhex(parent), key_class, bytes.fromhex(key)
             if worknode(*birth) != bytes.fromhex(node):
-                raise Refused(f"Worknode {node} was not born where the file says")
+                raise Refused(f"Worknode {node} does not have the stated origin")
             self.births[bytes.fromhex(node)] = birth
         _, _, _, self.roots, m, _, self.recovery, *_ = self.entries[self.id].body
         self.root, self.single = blake("root-worknode", self.id, 16), m == 1
@@ -99,7 +100,7 @@ class Mesh:
                 self.forks[author, lane] = min(seq, self.forks.get((author, lane), seq))
 
     def read(self, text: str) -> Entry:
-        """A whole entry."""
+        """Decode and verify a complete entry."""
         header, signature, body = unpack(bytes.fromhex(text))
         return self.keep(header, signature, body)
 
@@ -107,14 +108,14 @@ class Mesh:
         _, author, lane, seq, prev, hlc, kind, leaf, _, hashed = unpack(header)
         name = blake("entry", header)
         if body is not None and blake("body", body) != hashed:
-            raise Refused(f"entry {name.hex()} has another body than was signed")
+            raise Refused(f"entry {name.hex()} does not match its signed body hash")
         signed = b"worknode-mesh/v1/entry\0" + (self.id if kind else bytes(32)) + header
         try:
             VerifyKey(author).verify(signed, signature)
         except BadSignatureError:
             raise Refused(f"entry {name.hex()} was not signed by its author") from None
         if not kind and name != self.id:
-            raise Refused("the genesis is another mesh's")
+            raise Refused("the genesis belongs to another mesh")
         try:
             value = None if body is None else unpack(body)
         except ValueError:
@@ -128,7 +129,7 @@ class Mesh:
     # -- chains ---------------------------------------------------------------------------------
 
     def chain(self, entry: Entry) -> tuple[Entry, ...]:
-        """The grants from the founder's key to who made *entry*. Refused if they do not hold."""
+        """Return the grants from the founder's key to the author. Raises Refused if invalid."""
         links: list[Entry] = []
         leaf, author = entry.leaf, entry.author
         while leaf:
@@ -136,7 +137,7 @@ class Mesh:
             if link is None or link.kind != GRANT or link.body is None:
                 raise Refused("its grant is not in the file")
             if link.body[0] != author:
-                raise Refused("its grant is to somebody else")
+                raise Refused("its grant was issued to another key")
             links.insert(0, link)
             leaf, author = link.leaf, link.author
         if not (author in self.roots or self.recovers(author)) or not self.single:
@@ -146,30 +147,30 @@ class Mesh:
         return tuple(links)
 
     def recovers(self, author: bytes) -> bool:
-        """Whether it is the key that is kept for the loss of the founder's."""
+        """Whether *author* is the recovery key."""
         return blake("recovery", author) == self.recovery
 
     def attenuates(self, links: list[Entry]) -> None:
-        """Whether the last of *links* gives no more than the one before it has."""
+        """Check that the last of *links* grants no more than its parent."""
         *above, link = links
         _, kind, _, perms, depth, nbf, exp, _, _ = link.body
         up = above[-1].body if above else (b"", 0, (), ALL, DEPTH_MAX, 0, NEVER_MS, (), "")
         direct = dict(up[7])
         bad = {
-            "more rights": perms & ~up[3] or perms & ~direct.get(9, ALL),
-            "rights by who may pass on none": not up[3] & DELEGATE_P,
-            "more time": nbf < up[5] or exp > up[6],
+            "more permissions than its parent": perms & ~up[3] or perms & ~direct.get(9, ALL),
+            "permissions without DELEGATE": not up[3] & DELEGATE_P,
+            "a longer validity than its parent": nbf < up[5] or exp > up[6],
             "a longer chain": len(links) > min(up[4], DEPTH_MAX) or depth > up[4],
-            "another one's session": kind == SESSION and link.body[0] != link.author,
-            "more often than it may": link.seq > direct.get(10, link.seq),
-            "later than it may": link.ms >= direct.get(11, NEVER_MS + 1),
+            "another member's session": kind == SESSION and link.body[0] != link.author,
+            "more grants than allowed": link.seq > direct.get(10, link.seq),
+            "permissions after its deadline": link.ms >= direct.get(11, NEVER_MS + 1),
         }
         for what in (name for name, is_bad in bad.items() if is_bad):
             raise Refused(f"a grant of its chain gives {what}")
         self.paths(links)
 
     def paths(self, links: list[Entry] | tuple[Entry, ...]) -> list[list[bytes]]:
-        """For each scope of the last link the Worknodes from the root down to it."""
+        """Return the path of Worknodes from the root to each scope of the last link."""
         paths = [[self.root]]
         for link in links:
             new = []
@@ -186,9 +187,9 @@ class Mesh:
     # -- verdicts -------------------------------------------------------------------------------
 
     def why_not(self, entry: Entry) -> str | None:
-        """Why an entry does not count by its author's rights; None if it does."""
+        """Return why an entry is invalid under its author's grants, or None if it is valid."""
         if entry.id not in self.memo:
-            self.memo[entry.id] = "it rests on itself"
+            self.memo[entry.id] = "it depends on itself"
             try:
                 self.check(entry)
                 self.memo[entry.id] = None
@@ -201,16 +202,16 @@ class Mesh:
             return
         chain = self.chain(entry)
         if not entry.lane and any(key not in ACTS for a in chain for key, _ in a.body[7]):
-            raise Refused("a caveat of its chain lets nobody be let in or put out by it")
+            raise Refused("a caveat in its chain forbids grants and revocations")
         if chain and (why := self.why_not(chain[-1])) is not None:
-            raise Refused(f"its grant does not count: {why}")
+            raise Refused(f"its grant is invalid: {why}")
         if entry.kind == GRANT:
             self.attenuates([*chain, entry])
         if chain and not chain[-1].body[5] <= entry.ms < chain[-1].body[6]:
-            raise Refused("it was written outside its grant's time")
+            raise Refused("it was written outside its grant's validity period")
         self.uncut(entry, chain)
         if entry.author in self.roots and self.is_left_behind(entry):
-            raise Refused("the founder's key had given way to the recovery code")
+            raise Refused("the founder's key was replaced by the recovery key")
         fork = self.forks.get((entry.author, entry.lane))
         if entry.author in self.roots and self.rotation() is not None:
             return
@@ -218,7 +219,7 @@ class Mesh:
             raise Refused("its log has forked before it")
 
     def uncut(self, entry: Entry, chain: tuple[Entry, ...]) -> None:
-        """Whether no revocation of a link of its chain stands before an entry."""
+        """Check that no revocation of a link in *chain* cuts off *entry*."""
         for cut in list(self.entries.values()):
             if cut.kind not in (REVOKE, SEAL) or cut.body is None or cut.body[1]:
                 continue
@@ -226,16 +227,16 @@ class Mesh:
             if at and self.binds(cut, chain[:at]) and not self.is_ticket(cut):
                 rows = {row[0]: row[1 + entry.lane] for row in cut.body[2]}
                 if not self.is_before(entry, rows.get(entry.author)):
-                    raise Refused(f"revoked: {cut.body[4] or 'no reason said'}")
+                    raise Refused(f"revoked: {cut.body[4] or 'no reason given'}")
 
     def rotation(self) -> Entry | None:
-        """The first act by which the founders' keys give way to the recovery key."""
+        """Return the first entry that replaces the founders' keys with the recovery key."""
         said = [e for e in self.entries.values() if e.kind == ROTATE and self.recovers(e.author)]
         good = [e for e in said if not e.leaf and e.body and e.body[0] == (e.author,)]
         return min((e for e in good if not self.why_not(e)), key=lambda e: e.seq, default=None)
 
     def is_left_behind(self, entry: Entry) -> bool:
-        """Whether the log of a founder's key, which has given way, ends before *entry*."""
+        """Whether *entry* is past the cutoff of a replaced founder's key."""
         rotation = self.rotation()
         if rotation is None:
             return False
@@ -249,12 +250,12 @@ class Mesh:
         return bool(act.leaf) and self.entries[act.leaf].body[1] == JOIN
 
     def binds(self, act: Entry, chain: tuple[Entry, ...]) -> bool:
-        """Whether a revocation, pin or adoption is by who stands above this chain."""
+        """Whether the author of a revocation, pin or adoption has authority over *chain*."""
         try:
             by = self.chain(act)
         except Refused:
             return False
-        # Rank first: what counts of an act may rest on what is asked about only where it is lesser.
+        # Check the rank first: validity may depend only on lower ranks, which prevents cycles.
         if len(by) >= len(chain) or self.why_not(act) is not None:
             return False
         if by == chain[: len(by)]:
@@ -282,7 +283,7 @@ class Mesh:
         return False
 
     def adopter(self, entry: Entry) -> Entry | None:
-        """An adoption that takes this entry in."""
+        """Return an adoption that covers this entry."""
         grants = [e for e in self.entries.values() if e.kind == GRANT and e.body is not None]
         held = [g for g in grants if g.body[0] == entry.author and self.why_not(g) is None]
         for act in list(self.entries.values()):
@@ -296,7 +297,7 @@ class Mesh:
     # -- operations -----------------------------------------------------------------------------
 
     def allows(self, entry: Entry, op: Any, by: Entry) -> bool:
-        """Whether the rights by which *by* was made cover one operation of *entry*."""
+        """Whether the grant under which *by* was written allows one operation of *entry*."""
         session, _, _, _, nodes, names, _ = entry.body
         chain = self.chain(by)
         perms = chain[-1].body[3] if chain else ALL
@@ -338,7 +339,7 @@ class Mesh:
 
 
 def verify(found: dict[str, Any]) -> list[str]:
-    """What of the file's claims is not so; nothing if all hold."""
+    """Return the file's false claims; empty if there are none."""
     mesh = Mesh(found)
     wrong = []
     for said in found["entries"]:
@@ -348,14 +349,14 @@ def verify(found: dict[str, Any]) -> list[str]:
             why, by = None, act
         name = f"entry {entry.id.hex()[:8]} of {entry.author.hex()[:8]}"
         if said["counts"] and why is not None:
-            wrong.append(f"{name} is said to count, and does not: {why}")
+            wrong.append(f"{name} is marked valid, but is not: {why}")
         elif said["counts"] and entry.lane:
             for index, (op, counts) in enumerate(
                 zip(entry.body[6], said["operations"], strict=True)
             ):
                 if counts and not mesh.allows(entry, op, by):
                     wrong.append(
-                        f"{name}: nobody allowed operation {index}, which is said to count"
+                        f"{name}: operation {index} is marked valid, but is not authorized"
                     )
     return wrong
 
@@ -368,12 +369,12 @@ def main() -> int:
     try:
         wrong = verify(found)
     except (Refused, KeyError, ValueError, TypeError, IndexError) as error:
-        wrong = [f"the file is not in order: {error!r}"]
+        wrong = [f"the file is invalid: {error!r}"]
     for line in wrong:
         print(line)
     count = len(found.get("entries", ()))
     if not wrong:
-        print(f"✓ {count} entries are as they say, by the rights known at {found['made_at']}")
+        print(f"✓ {count} entries verified against the grants known at {found['made_at']}")
     return bool(wrong)
 
 

@@ -1,4 +1,9 @@
-"""What must hold of a world of honest hosts, whatever befalls it; each checker is a watcher."""
+"""
+Checkers: watchers that verify the invariants of honest hosts under any faults.
+
+Each checker raises `Violation` when its invariant fails. Some check every step, some a sample, and
+some only *at rest*, after the faults are healed and the hosts have converged.
+"""
 
 from __future__ import annotations
 

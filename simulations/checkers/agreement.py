@@ -1,9 +1,9 @@
 """
-P1: hosts that hold the same entries have the same state hash; at rest all hold the same.
+P1: hosts with the same entries have the same state hash, and at rest all have the same.
 
-At rest what is held is read from the disks, because the roots by which hosts compare themselves
-are under test, too. During the run a sample of the steps is looked at: whenever some host has had
-the same frontier, with the same entries parked, its state must have had the same hash.
+At rest, entries are read from the disks, because the frontier roots are under test too. During the
+run a sample of steps is checked: any host that had the same frontier and the same parked entries
+must have had the same state hash.
 """
 
 from __future__ import annotations
@@ -21,27 +21,27 @@ if TYPE_CHECKING:
     from mesh.core.inputs import Input
     from simulations.host import Host
 
-#: A host is looked at when the number of its entries is a multiple of this: hosts that come to one
-#: frontier come to one number, so most of what is looked at can be compared.
+#: A host is sampled when its entry count is a multiple of this. Equal frontiers have equal counts,
+#: so most samples can be compared.
 ENTRIES_ONE_IN: Final = 31
-#: And one step in so many, whatever is held: a hash costs as much as ten steps. A prime, so that
-#: no rhythm of the hosts hides one of them.
+#: One in this many steps is also sampled, since a hash costs as much as ten steps. It is prime, so
+#: that no periodic schedule skips a host.
 SAMPLE_ONE_IN: Final = 509
-#: States that are remembered; the oldest is forgotten first.
+#: Remembered states; the oldest is evicted first.
 STATES_MAX: Final = 4_096
 
-#: Both frontier roots, and the ids of what is parked.
+#: Both frontier roots, and the ids of the parked entries.
 Held: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...]]
 
 
 @define(eq=False)
 class Agreement(Checker):
-    """Compares state hashes of hosts that hold the same."""
+    """Compares the state hashes of hosts that store the same entries."""
 
     NAME: ClassVar[str] = "agreement"
 
     _steps: int = 0
-    #: How many entries each host held when it was last looked at for their number.
+    #: Each host's entry count when it was last checked.
     _counts: dict[int, int] = field(factory=dict)
     _states: dict[Held, tuple[bytes, str]] = field(factory=dict)
 
@@ -64,7 +64,7 @@ class Agreement(Checker):
         known = self._states.get(held)
         if known is not None:
             same = known[0] == state
-            self.demand(host, f"the frontier that {known[1]} had, and another state", that=same)
+            self.demand(host, f"same frontier as {known[1]}, but a different state", that=same)
             return
         self._states[held] = (state, host.name)
         if len(self._states) > STATES_MAX:
@@ -73,28 +73,28 @@ class Agreement(Checker):
     def quiesced(self) -> None:
         hosts = self.world.honest
         strangers = {host.signer.public for host in self.world.hosts if not host.is_honest}
-        # Whom a liar let in by a grant that does not count any more is no member, and what some
-        # hosts took in of it while it was one is wanted by nobody.
+        # A key admitted by a liar's now invalid grant is not a member. Some hosts stored its
+        # entries while it was one, but none needs them.
         liars = [host.liar for host in self.world.hosts if host.liar is not None]
         strangers |= {key for liar in liars for key in liar.accomplices}
-        # Of a forked lane not every branch is wanted; what of it counts is in the state.
+        # Not every branch of a forked lane is required; the state hash covers the valid part.
         strangers |= {author for author, _ in hosts[0].running.replica.forked()}
         first = hosts[0]
         logs = _honest_logs(first, strangers)
         roots = first.running.replica.port.roots()
-        # Not all need have parked the same: stamps of a stranger that are in the future are not,
-        # for one whose clock was never ahead. Those that have are in one state.
+        # Hosts may park different entries: a non-member's future entries are parked only where the
+        # clock was once ahead. Hosts with the same parked entries must have the same state.
         states = {_parked(first): (first.running.replica.state_hash(), first.name)}
         for host in hosts[1:]:
             replica = host.running.replica
             same = _honest_logs(host, strangers) == logs
-            self.demand(host, f"holds other entries than {first.name}", that=same)
+            self.demand(host, f"entries differ from {first.name}", that=same)
             same = replica.port.roots() == roots
-            self.demand(host, f"another frontier than {first.name}", that=same)
+            self.demand(host, f"frontier differs from {first.name}", that=same)
             mine = replica.state_hash()
             state, name = states.setdefault(_parked(host), (mine, host.name))
             if name != host.name:
-                self.demand(host, f"another state than {name}, same entries", that=mine == state)
+                self.demand(host, f"same entries as {name}, different state", that=mine == state)
 
 
 def _parked(host: Host) -> frozenset[bytes]:
@@ -103,7 +103,7 @@ def _parked(host: Host) -> frozenset[bytes]:
 
 
 def _honest_logs(host: Host, strangers: set[NodeKey]) -> set[bytes]:
-    """All entries on disk but those of *strangers*, of whose branches some may lack one."""
+    """Return the ids on disk, except entries by *strangers*, which hosts may lack."""
     return {
         stored.entry.id
         for stored in host.disk.store.entries()

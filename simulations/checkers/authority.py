@@ -1,10 +1,10 @@
 """
-P3: no honest host's state shows an operation that no grant covers.
+P3: no honest host applies an operation that no grant covers.
 
-What the judge of the replicas says is not asked. Intruders know by construction which of their
-operations their grant covers; the others must never be seen, by their dots, on any honest host.
-That they add to no counter and kill nothing of others' is seen by the checker of writes. What is
-covered must be there at rest.
+The replicas' own validator is not consulted. Intruders know by construction which of their
+operations are authorized, and the dots of the others must never appear on an honest host. The write
+checkers verify that these change no counter and remove nothing. Authorized operations must be
+present at rest.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Unauthorised(Checker):
-    """Looks at what intruders have tried, when it comes to a disk and at rest."""
+    """Checks intruders' operations when they are stored, and again at rest."""
 
     NAME: ClassVar[str] = "authority"
 
     def intruders(self) -> Iterator[Intruder]:
-        """All of this world."""
+        """Yield the world's intruders."""
         return (one for one in self.world.watch.watchers if isinstance(one, Intruder))
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
@@ -65,13 +65,13 @@ class Unauthorised(Checker):
         covered = [deed for deed in deeds if deed.is_covered]
         if covered:
             payload = covered[-1].op.payload
-            assert isinstance(payload, ops.Register), "what it may is this"
+            assert isinstance(payload, ops.Register), "only register writes are authorized"
             shown = reading.register(host.running.replica, intruder.yard, payload.ns, payload.name)
             self.demand(host, f"lacks {payload}, which is covered", that=shown == payload.value)
 
 
 def _shows(host: Host, deed: Deed) -> bool | None:
-    """Whether it has had an effect; None if it is not held, or leaves no mark of its own."""
+    """Whether the operation took effect; None if it is not stored or leaves no trace."""
     replica, op = host.running.replica, deed.op
     n, record = replica.table.number.get(deed.entry), replica.store.worknodes.get(op.node)
     if n is None:
@@ -92,5 +92,5 @@ def _shows(host: Host, deed: Deed) -> bool | None:
             cell = record.cells.get((payload.ns, payload.name, kind))
             return isinstance(cell, DotCell) and at in cell.dots
         case _:
-            # Sums and removals: what they would change is compared with all that was acknowledged.
+            # Increments and removals are checked by comparison with the acknowledged writes.
             return None

@@ -1,4 +1,4 @@
-"""Where Worknodes were born, as the entries on a host's disk say, also those without effect."""
+"""The original parents of Worknodes, read from all entries on a disk, valid or not."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def parents(host: Host) -> dict[WorknodeId, WorknodeId]:
-    """By Worknode the one that it was born under. Cost: O(operations on the disk)."""
+    """Map each Worknode to its original parent. Cost: O(operations on the disk)."""
     found: dict[WorknodeId, WorknodeId] = {}
     for stored in host.disk.store.entries():
         if stored.entry.header.kind == KIND_DATA:

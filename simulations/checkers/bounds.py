@@ -1,9 +1,9 @@
 """
-P4: every queue, room and memory stays within its named bound.
+P4: every queue, buffer and cache stays within its named limit.
 
-What is looked at is a table: a name, its bound, and how it is read from a running engine. The
-greatest values seen are figures of the report. Private parts are read on purpose: what a machine
-keeps to itself is what could grow unseen.
+A table lists each name, its limit, and how to read it from a running engine. The report shows the
+highest values seen. Private attributes are read deliberately, because internal state is what could
+grow unnoticed.
 """
 
 # ruff: noqa: SLF001
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.pipe import End
 
-#: One step in so many is looked at; what grows without bound will be seen a little later.
+#: One in this many steps is checked; unbounded growth is merely detected a little later.
 SAMPLE_ONE_IN: Final = 97
-#: One message in so many: how much waits behind it on its link.
+#: For one in this many messages, the link's send buffer is checked.
 SENT_ONE_IN: Final = 16
 
-#: What membership remembers: peers, addresses without a peer, and one per link.
+#: Membership tracks peers, addresses without a peer, and one target per link.
 TARGETS_MAX: Final = limits.PEERS_MAX + gossip.HINTS_MAX + limits.LINKS_MAX
 
 _Read: TypeAlias = Callable[["Engine"], int]
@@ -57,7 +57,7 @@ def _events(engine: Engine) -> int:
     return last - first[0].cursor + 1 if first else 0
 
 
-#: (name, bound, how it is read).
+#: (name, limit, accessor).
 _ENGINE: Final[tuple[tuple[str, int, _Read], ...]] = (
     ("deferred", limits.DEFERRED_ENTRIES_MAX, lambda e: len(e.replica.admission.deferred)),
     ("deferred bytes", limits.DEFERRED_BYTES_MAX, lambda e: e.replica.admission.deferred.size),
@@ -84,11 +84,11 @@ _ENGINE: Final[tuple[tuple[str, int, _Read], ...]] = (
 
 @define(eq=False)
 class Bounds(Checker):
-    """Looks at a sample of steps and messages, and at every host at rest."""
+    """Checks a sample of steps and messages, and every host at rest."""
 
     NAME: ClassVar[str] = "bounds"
 
-    #: The greatest values seen, by name: also of what has no bound here (parked, inbox).
+    #: The highest values seen, by name, including those without a limit here (parked, inbox).
     marks: dict[str, int] = field(factory=dict)
     _steps: int = 0
     _sent: int = 0
@@ -111,7 +111,7 @@ class Bounds(Checker):
         engine = host.running
         for name, bound, read in _ENGINE:
             self._mark(host, name, read(engine), bound)
-        # A party that stamps ahead may park as much as it likes; links hold back a full inbox.
+        # An author with future timestamps can park any number; a full inbox pauses the links.
         self._mark(host, "parked", len(engine.replica.table.parked), None)
         self._mark(host, "inbox", len(host.inbox), None)
 

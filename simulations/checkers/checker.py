@@ -1,4 +1,4 @@
-"""What all checkers share: a name, a count of what they have checked, and how they object."""
+"""The base class of checkers: a name, a count of checks, and violation reporting."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ if TYPE_CHECKING:
 @define(eq=False)
 class Checker(Watcher):
     """
-    Watches one promise, for honest hosts only.
+    Verifies one invariant, on honest hosts only.
 
-    `checks` grows with each judgement that could have failed, so that it can be told after a run
-    which faults a checker has met: one that looked at nothing has shown nothing.
+    `checks` counts the checks that could have failed, so a run can report which faults each checker
+    has covered. A checker that checked nothing has proved nothing.
     """
 
     NAME: ClassVar[str] = ""
@@ -28,11 +28,11 @@ class Checker(Watcher):
     checks: int = 0
 
     def object(self, host: Host, what: str) -> NoReturn:
-        """The promise is broken at *host*."""
+        """Raise a violation at *host*."""
         raise Violation(self.NAME, host.name, f"{what} (at {self.world.now_s:.3f} s)")
 
     def demand(self, host: Host, what: str, *, that: bool) -> None:
-        """One check; *what* is said if it fails. Hot places count and object by themselves."""
+        """Count one check, and report *what* if it fails. Hot paths inline this."""
         self.checks += 1
         if not that:
             self.object(host, what)

@@ -1,9 +1,9 @@
 """
-What must hold of the courses of tasks, whoever claims, works, fails, is cut off or comes back.
+Invariants of task state under any mix of claims, results, failures and partitions.
 
-`Courses` looks once at each task that a commit has changed on a host; each checker here is one rule
-about what it then sees. They go by the steps themselves and by what the replay made of them. That a
-status that was set by hand shows at once is for `read your writes`, as for any other field.
+`Courses` takes a snapshot of each task that a commit changed on a host, and each checker applies
+one rule to it, using both the task's operations (*steps*) and the state replayed from them. The
+`read your writes` checker verifies that a manually set status is visible immediately.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: A stamp later than any.
+#: A timestamp later than any real one.
 _LAST_HLC: Final = 2**62
 
 
 @frozen
 class Sight:
-    """What one host makes of a task; steps go by their names everywhere, as in `cites`."""
+    """One host's view of a task. Steps are identified by global ids, as in `cites`."""
 
     steps: Mapping[bytes, Step]
     cites: Mapping[bytes, frozenset[bytes]]
@@ -49,11 +49,11 @@ class Sight:
         return [name for name, step in self.steps.items() if step.code == code]
 
     def done(self) -> set[bytes]:
-        """The results that say that the work was done."""
+        """Return the successful results."""
         return {name for name in self.named(OP_RESULT) if rules.is_ok(self.steps[name])}
 
     def open(self) -> list[bytes]:
-        """Claims that their authors have neither given back nor reported on."""
+        """Return the claims that have neither a release nor a result."""
         ended = {(self.authors[n], self.steps[n].attempt) for n in self.named(OP_RESULT)}
         given = {
             (self.authors[n], cited) for n in self.named(OP_RELEASE) for cited in self.cites[n]
@@ -67,7 +67,7 @@ class Sight:
 
 
 def look(host: Host, node: WorknodeId) -> Sight | None:
-    """None while nobody has said anything of its course."""
+    """Return the host's view of a task, or None if it has no steps."""
     store = host.running.replica.store
     record = store.worknodes.get(node)
     if record is None or not record.steps:
@@ -98,7 +98,7 @@ Look = Callable[["Host", WorknodeId, Sight | None, Sight], None]
 
 @define(eq=False)
 class Courses(Watcher):
-    """Tells its listeners what has become of a task on a host, and what it was before."""
+    """Notifies listeners of each task change on a host, with the previous view."""
 
     world: World
     listeners: list[Look] = field(factory=list)
@@ -107,7 +107,7 @@ class Courses(Watcher):
 
     @classmethod
     def of(cls, world: World) -> Courses:
-        """The one of a world."""
+        """Return the world's single instance."""
         for watcher in world.watch.watchers:
             if isinstance(watcher, cls):
                 return watcher
@@ -116,7 +116,7 @@ class Courses(Watcher):
         return made
 
     def started(self, host: Host) -> None:
-        if self.world.beat_ms:  # Else nobody claims anything.
+        if self.world.beat_ms:  # Without heartbeats, there are no claims.
             store = host.running.replica.store
             self.sights[host.number] = {}
             self._changed[host.number] = store.follow()
@@ -138,7 +138,7 @@ class Courses(Watcher):
 
 @define(eq=False)
 class _OfTasks(Checker):
-    """A rule about what a host sees of a task."""
+    """An invariant of a host's view of a task."""
 
     def __attrs_post_init__(self) -> None:
         Courses.of(self.world).listeners.append(self.look)
@@ -149,7 +149,7 @@ class _OfTasks(Checker):
 
 @define(eq=False)
 class OneCourse(_OfTasks):
-    """Equal steps, equal course; and words alone show what their register does."""
+    """Equal steps give equal state; a task with only manual statuses matches its register."""
 
     NAME: ClassVar[str] = "one course"
 
@@ -159,7 +159,7 @@ class OneCourse(_OfTasks):
         found = (now.status, now.holder, now.result, now.alternates, now.fates)
         other = self._seen.setdefault((node, frozenset(now.steps)), now)
         same = (other.status, other.holder, other.result, other.alternates, other.fates)
-        what = f"{node.hex()[:8]} is {found[:2]}, elsewhere by the same steps {same[:2]}"
+        what = f"{node.hex()[:8]} is {found[:2]}, but the same steps elsewhere give {same[:2]}"
         self.demand(host, what, that=found == same)
         if all(rules.is_word(step) for step in now.steps.values()):
             cell = host.running.replica.store.cell(node, (*STATUS, REGISTER))
@@ -170,23 +170,23 @@ class OneCourse(_OfTasks):
 
 @define(eq=False)
 class Reopened(_OfTasks):
-    """What was completed is opened again only by somebody who names a result."""
+    """A completed task is reopened only by a write that cites a result."""
 
     NAME: ClassVar[str] = "reopened knowingly"
 
     def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
-        # Steps may be gone with a forked log, or with a grant.
+        # Steps can disappear after a fork or a revocation.
         if before is None or not before.result or not before.steps.keys() <= now.steps.keys():
             return
         fresh, done = now.steps.keys() - before.steps.keys(), now.done()
         knew = any(rules.is_word(now.steps[name]) and now.cites[name] & done for name in fresh)
-        what = f"{node.hex()[:8]} was completed, and is {now.status} by nobody's word"
+        what = f"{node.hex()[:8]} was completed, and is {now.status} without a reopening"
         self.demand(host, what, that=bool(now.result) or knew)
 
 
 @define(eq=False)
 class NewWork(_OfTasks):
-    """Work that was claimed before a reopening does not complete the task after it."""
+    """Work claimed before a reopening does not complete the task afterwards."""
 
     NAME: ClassVar[str] = "new work"
 
@@ -205,7 +205,7 @@ class NewWork(_OfTasks):
 
 @define(eq=False)
 class ResultsKept(_OfTasks):
-    """Each result of somebody who had claimed the task stands, or is an alternate."""
+    """Every result from a claimant either wins or is kept as an alternate."""
 
     NAME: ClassVar[str] = "results kept"
 
@@ -219,7 +219,7 @@ class ResultsKept(_OfTasks):
 
 @define(eq=False)
 class Claimable(_OfTasks):
-    """Whoever sees a task that has not ended can take it, held or not."""
+    """A task that has not ended can be claimed, whether or not it is held."""
 
     NAME: ClassVar[str] = "claimable"
 
@@ -227,18 +227,18 @@ class Claimable(_OfTasks):
         course = host.running.replica.store.course(node)
         if course.is_ended:
             return
-        # By the first entry, whose author is as good as any.
+        # Attribute it to the first entry; the author does not matter.
         claim = Step(_LAST_HLC, dot(1, 0), OP_CLAIM, b"", course.top + 1, 0, ())
         trial: Course = evolve(
             course, claims=dict(course.claims), fates=dict(course.fates), alternates=[]
         )
         trial.take(claim)
-        self.demand(host, f"nobody can take {node.hex()[:8]}", that=trial.holder is claim)
+        self.demand(host, f"cannot claim {node.hex()[:8]}", that=trial.holder is claim)
 
 
 @define(eq=False)
 class Tokens(_OfTasks):
-    """Of all claims on a task the holder's has the greatest token, and no other has the same."""
+    """The holder's claim has a greater fencing token than every other claim."""
 
     NAME: ClassVar[str] = "tokens"
 
@@ -253,30 +253,30 @@ class Tokens(_OfTasks):
             for claim in course.claims.values()
             if claim is not course.holder
         ]
-        what = f"a resource would refuse the holder of {node.hex()[:8]}, or let in two"
+        what = f"the holder of {node.hex()[:8]} does not have the single greatest token"
         self.demand(host, what, that=held > max(others, default=""))
 
 
 @define(eq=False)
 class ToldToStop(_OfTasks):
-    """Whose claim was over at his own node never holds again; at rest only the holder works."""
+    """A claim that its own node saw end never revives; at rest only the holder works."""
 
     NAME: ClassVar[str] = "told to stop"
 
-    #: By host: its own claims that did not hold after some commit.
+    #: By host: its own claims that had ended after some commit.
     _over: dict[int, set[bytes]] = field(factory=dict)
 
     def look(self, host: Host, node: WorknodeId, before: Sight | None, now: Sight) -> None:
         if host.running.replica.writer.blocked:
-            return  # Its log is coming back, step by step.
+            return  # Its log is still being recovered.
         over = self._over.setdefault(host.number, set())
-        what = f"who was told to stop holds {node.hex()[:8]} again"
+        what = f"a lost claim on {node.hex()[:8]} became valid again"
         self.demand(host, what, that=now.holder not in over)
         own = (n for n in now.named(OP_CLAIM) if now.authors[n] == host.signer.public)
         over.update(name for name in own if name != now.holder)
 
     def set_back(self, host: Host, *, is_less: bool = True) -> None:
-        # What it had told its agents may be gone with its disk.
+        # What it reported to its agents may have been lost with its disk.
         self._over.pop(host.number, None)
 
     def quiesced(self) -> None:
@@ -289,7 +289,7 @@ class ToldToStop(_OfTasks):
         for host in self.world.honest:
             for node, sight in Courses.of(self.world).sights.get(host.number, {}).items():
                 at_work = [name for name in sight.open() if sight.authors[name] in writing]
-                what = f"{len(at_work)} work on {node.hex()[:8]}, which one may hold"
+                what = f"{len(at_work)} agents work on {node.hex()[:8]}, expected one"
                 self.demand(host, what, that={*at_work} <= {sight.holder})
 
 

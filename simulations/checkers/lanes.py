@@ -1,8 +1,8 @@
 """
-Logs as they lie on disks: causal order per author, no fork of an honest log, stamps in bounds.
+Invariants of stored logs: causal order, no honest forks, and plausible timestamps.
 
-An entry comes to a disk when the one before it in its lane is there. That is checked as records are
-committed, and for the whole disk whenever a host starts from it.
+An entry is stored only after its predecessor in the lane. This is checked at each commit, and for
+the whole disk whenever a host starts.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ LaneKey = tuple[NodeKey, int]
 
 @define
 class _Disk:
-    """What is known to be on one host's disk. What it is known by all hosts share: it is much."""
+    """The known contents of one host's disk. Hosts share the key objects to save memory."""
 
     places: dict[bytes, Header] = field(factory=dict)
     #: The last id of each lane.
@@ -46,24 +46,25 @@ class _Disk:
 @define(eq=False)
 class Order(Checker):
     """
-    Nobody holds entry k + 1 of a lane, or tells of it, without entry k; stamps ascend.
+    No host stores or reports an entry without its predecessor, and timestamps ascend.
 
-    They ascend within a lane: the first entry names the mesh, and a founder's clock may be ahead.
+    They ascend only within a lane: its first entry follows the genesis, and the founder's clock may
+    be ahead.
     """
 
     NAME: ClassVar[str] = "causal order"
 
     _disks: dict[int, _Disk] = field(factory=dict)
-    #: Keys of honest hosts, each of which has one log without branches.
+    #: The keys of honest hosts, whose logs have no branches.
     _honest: set[NodeKey] = field(factory=set)
-    #: Lanes and stamps, each once.
+    #: Interned lanes and timestamps.
     _shared: dict[tuple[NodeKey, int], tuple[NodeKey, int]] = field(factory=dict)
 
     def started(self, host: Host) -> None:
         if host.is_honest:
             self._honest.add(host.signer.public)
         else:
-            # Also one whose key began to run twice.
+            # This includes a host whose key now runs twice.
             self._honest.discard(host.signer.public)
         self._disks[host.number] = _Disk()
         for stored in host.disk.store.entries():
@@ -88,7 +89,7 @@ class Order(Checker):
             follows = disk.tips.get(key) == header.prev
         self.checks += 1
         if not follows:
-            self.object(host, f"{_name(entry)} is on disk and what it follows is not")
+            self.object(host, f"{_name(entry)} is on disk without its predecessor")
         if before is not None and header.seq > 1 and header.hlc <= before.hlc:
             self.object(host, f"{_name(entry)} is stamped before the entry that it follows")
         disk.places[entry.id] = header
@@ -102,20 +103,20 @@ class Order(Checker):
         stamps = self._disks[host.number].stamps
         for event in events:
             self.checks += 1
-            # A correction is by nobody: what was told before counts no more, or counts again.
+            # A correction, which reports a change of validity, has no author.
             if event.actor and (event.actor, event.hlc) not in stamps:
                 self.object(host, f"an event {event.type} of an entry that is not on disk")
 
 
 @define(eq=False)
 class NoFork(Checker):
-    """An honest author has one entry at each place of its log, on whosever disk it lies."""
+    """An honest author has only one entry at each log position, across all disks."""
 
     NAME: ClassVar[str] = "no fork"
 
     _at: dict[tuple[NodeKey, int, int], bytes] = field(factory=dict)
     _honest: dict[NodeKey, int] = field(factory=dict)
-    #: Hosts that run on an older copy. What they wrote and never sent may stand anew otherwise.
+    #: Hosts restored from an older copy. They may rewrite positions that they never sent.
     _copies: set[int] = field(factory=set)
 
     def started(self, host: Host) -> None:
@@ -143,41 +144,41 @@ class NoFork(Checker):
                 continue
             place = (header.author, header.lane, header.seq)
             if author == host.number and author in self._copies:
-                # It has told nobody of this entry; if it does, the others' disks will show it.
+                # It has not sent this entry; if it does, the other disks will reveal the fork.
                 continue
             self.checks += 1
             if self._at.setdefault(place, record.entry.id) != record.entry.id:
-                self.object(host, f"{_name(record.entry)} stands where another one stood")
+                self.object(host, f"{_name(record.entry)} replaces another entry at its position")
 
 
 @define(eq=False)
 class Stamps(Checker):
     """
-    A host's stamps ascend, also over restarts, and stay within the skew of an honest wall clock.
+    A host's timestamps ascend, even across restarts, and stay near an honest wall clock.
 
-    Those of entries ascend and those of LOCAL rows do; after a start both are later than all that
-    were before it. (A row may be stamped while a group is open whose stamp is earlier.)
-    A stamp exceeds the host's own wall clock only by what it has observed, and what it observes
-    lies at most `SKEW_MS_MAX` ahead of it; ticks within a millisecond may carry into the next.
-    And it is later than all that the host had folded: what is written over a value that was read
-    replaces it, whatever the clocks say.
+    Entries and LOCAL rows ascend separately, because a row can be stamped while an earlier batch is
+    still open. After a start, both exceed all earlier timestamps.
+
+    A timestamp exceeds the host's wall clock only through observed timestamps, which are at most
+    `SKEW_MS_MAX` ahead, or through a counter carry. It also exceeds everything that the host has
+    applied, so a write replaces the value that was read, whatever the clocks say.
     """
 
     NAME: ClassVar[str] = "stamps"
 
     _wall_ms: int = 0
-    #: The last stamps of entries and of LOCAL rows, by host.
+    #: The last timestamps of entries and of LOCAL rows, by host.
     _entries: dict[int, int] = field(factory=dict)
     _rows: dict[int, int] = field(factory=dict)
-    #: The last stamp of either when the host last started.
+    #: The later of the two when the host last started.
     _floors: dict[int, int] = field(factory=dict)
-    #: The last stamp of what each host has folded of others.
+    #: The latest timestamp of the other authors' entries that each host has applied.
     _folded: dict[int, int] = field(factory=dict)
 
     def started(self, host: Host) -> None:
         lasts = (self._entries, self._rows, self._floors)
         self._floors[host.number] = max(last.get(host.number, -1) for last in lasts)
-        # By a clock that has been set back more of it is in the future than before.
+        # If the clock was set back, more entries are now in the future.
         table = host.running.replica.table
         folded = (table.hlcs[n] for n in range(1, table.last + 1) if _is_folded(table, n))
         self._folded[host.number] = max(folded, default=-1)
@@ -187,7 +188,7 @@ class Stamps(Checker):
             self._wall_ms = max(self._wall_ms, host.now.wall_ms)
 
     def set_back(self, host: Host, *, is_less: bool = True) -> None:
-        # What it had stamped since the copy was made it cannot know.
+        # It cannot know the timestamps that it issued after the copy was made.
         for last in (self._entries, self._rows, self._floors):
             last.pop(host.number, None)
 
@@ -195,7 +196,7 @@ class Stamps(Checker):
         if not host.is_honest:
             return
         if any(type(record) is PutMeta and record.key == META_RECOVER for record in records):
-            # What was set aside has had its stamps since it was made, and comes lane by lane.
+            # Entries that were set aside keep their original timestamps, and return lane by lane.
             own = [one.entry.header.hlc for one in records if type(one) is PutEntry and one.own]
             self._entries.pop(host.number, None)
             for hlc in sorted(own):
@@ -217,9 +218,9 @@ class Stamps(Checker):
             self._not_ahead(host, done.hlc)
 
     def _made(self, host: Host, hlc: int, last: dict[int, int]) -> None:
-        """A stamp that was given just now."""
+        """Check a newly issued timestamp."""
         folded = self._folded.get(host.number, -1)
-        self.demand(host, f"stamp {hlc}, and {folded} of others was folded", that=hlc > folded)
+        self.demand(host, f"stamp {hlc} is not after the applied {folded}", that=hlc > folded)
         self._stamped(host, hlc, last)
 
     def _stamped(self, host: Host, hlc: int, last: dict[int, int]) -> None:
@@ -235,7 +236,7 @@ class Stamps(Checker):
 
 
 def _is_folded(table: EntryTable, n: int) -> bool:
-    """Whether operations of this entry may show; a stamp in the future is not observed."""
+    """Whether this entry may be applied; a future timestamp is not observed."""
     return table.lanes[n] == LANE_DATA and table.counts(n)
 
 

@@ -1,9 +1,8 @@
 """
-Durability order: what follows a `Persist` is seen by nobody before its records are on disk.
+Durability order: no effect after a `Persist` is visible before its records are on disk.
 
-An own entry leaves on no link before it is committed, and the mark that it may have left (`sent`)
-with it; subscribers are told of no event that the disk does not have; no value is answered for an
-entry or a LOCAL row that is not there.
+A host sends its own entry only after committing it, together with the `sent` mark. Subscribers
+receive no event, and requests no reply, for an entry or LOCAL row that is not on disk.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.pipe import End
 
-#: Messages in which entries leave.
+#: The messages that carry entries.
 _CARRIERS: Final = frozenset({TAGS[Push], TAGS[Entries]})
 
 
@@ -44,7 +43,7 @@ class _Durable:
 
 @define(eq=False)
 class Durability(Checker):
-    """Looks at all that leaves a host."""
+    """Checks every message, event and reply that leaves a host."""
 
     NAME: ClassVar[str] = "durability"
 
@@ -76,7 +75,7 @@ class Durability(Checker):
             return
         reading = self.world.reading
         message = reading.message(data, size_max=MESSAGE_BYTES_MAX)
-        assert isinstance(message, Push | Entries), "its tag says so"
+        assert isinstance(message, Push | Entries), "checked by its tag"
         durable, own = self._hosts[host.number], host.signer.public
         for encoded in message.entries:
             header = reading.entry(encoded).header
@@ -91,7 +90,9 @@ class Durability(Checker):
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
         if events and host.is_honest:
             there = events[-1].cursor <= self._hosts[host.number].cursor
-            self.demand(host, f"event {events[-1].cursor} is told before it is on disk", that=there)
+            self.demand(
+                host, f"event {events[-1].cursor} is emitted before it is on disk", that=there
+            )
 
     def answered(self, host: Host, reply: Reply) -> None:
         done = reply.value

@@ -1,9 +1,9 @@
 """
-What local sessions were told: the record against which the checkers of writes hold the mesh.
+The record of acknowledged writes, against which the write checkers compare the mesh.
 
-A write that was answered without an error is promised, one that was answered with an error did not
-happen, and one that was never answered may have. A LOCAL write has no entry when it is answered,
-so promises are kept by what writes do: sums of counters, records of logs, stamps of registers.
+A write with a successful reply is *promised*. One with an error did not happen, and one without a
+reply may have. A LOCAL write has no entry yet when it is acknowledged, so writes are tracked by
+their effects: counter sums, log records and register timestamps.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: A field of a Worknode: (Worknode, namespace, name); the kind of write says the type.
+#: A field: (Worknode, namespace, name). The kind of write determines its type.
 Cell: TypeAlias = tuple[WorknodeId, int, str]
 #: A record of a log, or an element of a set, with its encoded value.
 Item: TypeAlias = tuple[Cell, bytes]
@@ -47,21 +47,21 @@ Item: TypeAlias = tuple[Cell, bytes]
 
 @define
 class Book:
-    """What one host has promised its sessions."""
+    """The writes that one host has acknowledged."""
 
-    #: Ids of entries, in the order of the answers.
+    #: Entry ids, in the order of acknowledgement.
     entries: dict[bytes, None] = field(factory=dict)
     created: dict[WorknodeId, None] = field(factory=dict)
     sums: Counter[Cell] = field(factory=Counter)
-    #: What of a sum was taken away: of a home that was put back either part may be gone alone.
+    #: The decrements alone, since a restored home may lose increments or decrements separately.
     taken: Counter[Cell] = field(factory=Counter)
     appended: Counter[Item] = field(factory=Counter)
-    #: What an older disk may have taken: by how much sums may differ, down and up, and records.
+    #: What a restore may have lost: how far each sum may differ, down and up, and which records.
     gone: dict[Cell, tuple[int, int]] = field(factory=dict)
     gone_appended: Counter[Item] = field(factory=Counter)
 
     def add(self, write: Write | ops.Payload, node: WorknodeId) -> None:
-        """An increment or a record of a log."""
+        """Record an increment or a log append."""
         match write:
             case Increment(ns=ns, name=name, amount=amount) | ops.Increment(ns, name, amount):
                 self.sums[node, ns, name] += amount
@@ -72,7 +72,7 @@ class Book:
                 pass
 
     def keep_only(self, kept: Book) -> None:
-        """What is not in *kept* may be gone. That has what nobody was told of, too."""
+        """Mark writes missing from *kept*, which has unacknowledged ones too, as maybe lost."""
         for cell in {*self.sums, *kept.sums}:
             low, high = self.gone.get(cell, (0, 0))
             taken = self.taken[cell] - kept.taken[cell]
@@ -80,32 +80,32 @@ class Book:
             self.gone[cell] = (low + taken, high + given)
         self.gone_appended += self.appended - kept.appended
         self.sums, self.taken = kept.sums, kept.taken
-        # Of what was never answered `Promises.unknown` speaks.
+        # `Promises.unknown` covers the writes that were never answered.
         self.appended &= kept.appended
 
 
 @define(eq=False)
 class Promises(Watcher):
-    """Books of all hosts, and what is still open. One per world: see `of`."""
+    """The acknowledged writes of all hosts, and the pending ones. One per world; see `of`."""
 
     world: World
     books: dict[int, Book] = field(factory=dict)
-    #: The greatest promised stamp of a register, and the encoded values written at it.
+    #: A register's greatest acknowledged timestamp, and the encoded values written at it.
     registers: dict[Cell, tuple[int, set[bytes]]] = field(factory=dict)
-    #: Elements that were added, and those that somebody tried to remove.
+    #: Set elements that were added, and those with an attempted removal.
     added: dict[Item, None] = field(factory=dict)
     removed: set[Item] = field(factory=set)
     multi: dict[Cell, set[bytes]] = field(factory=dict)
-    #: Who asked for any write to a register or a set.
+    #: The hosts that requested any write to each register or set.
     writers: dict[Cell, set[int]] = field(factory=dict)
-    #: Requests without an answer.
+    #: Requests without a reply.
     open: dict[tuple[int, int], Submit] = field(factory=dict)
-    #: Hosts on whose disk an older copy was put: what they told nobody may be gone.
+    #: Hosts restored from an older copy, whose unsent writes may be lost.
     copies: set[int] = field(factory=set)
 
     @classmethod
     def of(cls, world: World) -> Promises:
-        """The record of a world; whoever asks first has it made, and hears later than it does."""
+        """Return the world's record. The first caller creates it and is notified after it."""
         for watcher in world.watch.watchers:
             if isinstance(watcher, cls):
                 return watcher
@@ -128,13 +128,13 @@ class Promises(Watcher):
 
     def answered(self, host: Host, reply: Reply) -> None:
         if not host.is_honest and reply.error is None:
-            # Nobody is held to what such a host says; what it wrote may show all the same.
+            # A dishonest host's acknowledgements are not binding, but its writes may still appear.
             return
         request = self.open.pop((host.number, reply.request), None)
         if request is None or reply.error is not None:
             return
         done = reply.value
-        assert isinstance(done, Submitted), f"{done!r} is no answer to a submit"
+        assert isinstance(done, Submitted), f"{done!r} is not a reply to a submit"
         book = self.book(host)
         if done.entry:
             book.entries[done.entry] = None
@@ -147,7 +147,7 @@ class Promises(Watcher):
             case Increment() | Append():
                 book.add(write, write.node)
             case SetRegister(ns=ns, name=name) if (ns, name) == STATUS:
-                pass  # What a task is depends on its whole course.
+                pass  # A task's state depends on its whole history.
             case SetRegister(value=value):
                 cell = _cell(write)
                 hlc, values = self.registers.get(cell, (-1, set()))
@@ -161,7 +161,7 @@ class Promises(Watcher):
                 pass
 
     def unknown(self) -> list[tuple[int, Write]]:
-        """(host, write) of all that was never answered."""
+        """Return (host, write) for every write that was never answered."""
         return [
             (host, write) for (host, _), request in self.open.items() for write in request.writes
         ]
@@ -180,7 +180,7 @@ class Promises(Watcher):
         book.entries = {one: None for one in book.entries if one in others or one in own}
         if not is_less:
             return
-        # What an older disk has beside the others' may be theirs, said a second time.
+        # Extra writes on an older disk may duplicate those on other disks.
         is_older = host.was_put_back or host.number in self.copies or not host.is_honest
         self.copies.add(host.number)
         kept = Book()

@@ -1,12 +1,14 @@
 """
-Push: what a host newly holds each of its neighbours is pushed or told, unless it has shown it.
+Push: a host pushes or announces each new entry to every neighbour not known to have it.
 
-Repair mends whatever the push forgets, some time later, so that no comparison at rest can show
-that a link was forgotten. Here the engine is held to it step by step, by what goes in and comes
-out: at the tick at which announcements are due nothing is owed on any link any more. An entry that
-comes to be held is owed on each link that was ready before; a push, an announcement or an answer of
-repair that speaks of it, on either side, pays for it. A full send buffer, or `HAVE_LINKS_MAX` that
-were told already, excuses; so does the pen of a home that recovers. A graft is a debt, too.
+Anti-entropy eventually repairs any missed push, so a comparison at rest cannot detect a forgotten
+link. This checker follows the engine's inputs and outputs instead: at the tick when announcements
+are due, nothing may still be owed on any link.
+
+A newly stored entry is *owed* on each link that was already ready, and so is an entry requested by
+a graft. A push, announcement or repair response that mentions it, in either direction, settles the
+debt. It is waived if the send buffer is full, if `HAVE_LINKS_MAX` links were already notified, or
+if the home is recovering and its writer is blocked.
 """
 
 from __future__ import annotations
@@ -35,29 +37,29 @@ if TYPE_CHECKING:
     from simulations.host import Host
 
 _Lane = tuple[NodeKey, int]
-#: (author, lane), and up to which seq.
+#: (author, lane), and the highest seq mentioned.
 _Said = tuple[_Lane, int]
-#: By link and lane, up to where its peer has it.
+#: By link and lane: the highest seq that the peer has.
 _Shown = dict[int, dict[_Lane, int]]
 _SPEAKING: Final = frozenset(TAGS[kind] for kind in (Push, Entries, Have, Rows, Graft))
 
 
 @define
 class _Link:
-    """What one host and its peer have told each other on one link."""
+    """What one host and its peer have exchanged on one link."""
 
     peer: NodeKey
     is_blocked: bool = False
-    #: Up to where the peer has shown a lane; only while that is more than the host holds.
+    #: The peer's highest seq in each lane, while that is ahead of the host.
     shown: dict[_Lane, int] = field(factory=dict)
-    #: What is owed: up to where, and by when, in the host's monotonic ms.
+    #: By lane: the highest seq owed, and its deadline in the host's monotonic ms.
     owed: dict[_Lane, tuple[int, int]] = field(factory=dict)
-    #: The numbers that authors have in announcements, by whose they are: heard and said.
+    #: The authors by their number in announcements, for received and sent messages.
     heard: list[NodeKey] = field(factory=list)
     said: list[NodeKey] = field(factory=list)
 
     def pay(self, said: Iterable[_Said]) -> int:
-        """The peer knows of these; how many debts are paid by it."""
+        """Record that the peer knows these entries; return the number of debts settled."""
         paid = 0
         for lane, seq in said if self.owed else ():
             debt = self.owed.get(lane)
@@ -67,7 +69,7 @@ class _Link:
         return paid
 
     def owe(self, lane: _Lane, seq: int, due_ms: int) -> None:
-        """Unless the peer has shown it; who owes already has no more time for it."""
+        """Add a debt unless the peer has the entry. An existing debt keeps its deadline."""
         if seq > self.shown.get(lane, 0):
             self.owed[lane] = (seq, self.owed.get(lane, (0, due_ms))[1])
 
@@ -76,7 +78,7 @@ class _Link:
 class _Host:
     """The links of one host."""
 
-    #: Those of which it knew the hello when the step began, and those on which it waits for it.
+    #: Links whose hello had arrived when the step began, and links still waiting for it.
     ready: dict[int, _Link] = field(factory=dict)
     opened: dict[int, _Link] = field(factory=dict)
 
@@ -90,7 +92,7 @@ class _Host:
 
 @define(eq=False)
 class Pushed(Checker):
-    """Keeps account for each link of each honest host; of honest authors only, who never fork."""
+    """Tracks the debts on each honest host's links, for honest authors, which never fork."""
 
     NAME: ClassVar[str] = "push"
 
@@ -108,7 +110,7 @@ class Pushed(Checker):
         if not host.is_honest:
             return
         book, now_ms = self._hosts[host.number], host.now.mono_ms
-        # By link, what was said on it in this step of what is held at its end.
+        # By link: the entries mentioned in this step that are stored at its end.
         shown: _Shown = {}
         for item in inputs:
             if type(item) is Received:
@@ -118,7 +120,7 @@ class Pushed(Checker):
         told, places = self._take_note(host, book, effects, shown)
         for item in inputs:
             if type(item) is LinkClosed:
-                # Not before: what was said on it in this step was said.
+                # Only now, so that messages sent on the link in this step still count.
                 book.forget(item.link)
         spread = {lane for lane, count in told.items() if count >= HAVE_LINKS_MAX}
         if any(type(item) is Tick for item in inputs):
@@ -131,7 +133,7 @@ class Pushed(Checker):
     def _take_note(
         self, host: Host, book: _Host, effects: Sequence[Effect], shown: _Shown
     ) -> tuple[dict[_Lane, int], list[_Said]]:
-        """Of each lane, on how many links it is announced; and what is newly held."""
+        """Return the number of links announced to per lane, and the newly stored entries."""
         told: dict[_Lane, int] = {}
         places: list[_Said] = []
         for effect in effects:
@@ -154,7 +156,7 @@ class Pushed(Checker):
                 lane = (missed.author, missed.lane)
                 link.shown.pop(lane, None)
                 if missed.author in self._honest and row(*lane).seq > missed.after:
-                    # What is newer than the question is owed anyway.
+                    # Entries newer than the request are owed anyway.
                     link.owe(lane, row(*lane).seq, now_ms + HAVE_DELAY_MS)
             return
         said = list(self._said(message, link.heard))
@@ -165,7 +167,7 @@ class Pushed(Checker):
                 link.shown[lane] = max(seq, link.shown.get(lane, 0))
 
     def _tell(self, book: _Host, effect: Send, told: dict[_Lane, int], shown: _Shown) -> None:
-        """Take note of what leaves; of each lane, on how many links it is announced."""
+        """Record an outgoing message, and count the links announced to per lane."""
         link = book.link(effect.link)
         message = self._read(effect.data) if link is not None else None
         if link is not None and message is not None:
@@ -185,30 +187,32 @@ class Pushed(Checker):
             for (author, lane_number), (seq, due_ms) in link.owed.items():
                 if due_ms <= now_ms:
                     name = f"{author.hex()[:8]}/{lane_number}/{seq}"
-                    self.object(host, f"entry {name} was neither pushed nor told on link {number}")
+                    self.object(
+                        host, f"entry {name} was neither pushed nor announced on link {number}"
+                    )
 
     def _held(self, host: Host, effect: Persist) -> Iterator[_Said]:
         for record in effect.records:
             if type(record) is not PutEntry:
                 continue
             header = record.entry.header
-            # What a home writes that may not write yet leaves later, if at all.
+            # A home whose writer is blocked sends its entries later, if at all.
             is_kept_back = record.own and host.running.replica.writer.blocked
             if header.author in self._honest and not is_kept_back:
                 yield (header.author, header.lane), header.seq
 
     def _said(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Said]:
-        """Of which entries a message speaks."""
+        """Return the entries that a message mentions."""
         if isinstance(message, Push | Entries):
             for data in message.entries:
                 try:
                     header = self.world.reading.entry(data).header
                 except FormError:
-                    # What stood before it is taken all the same.
+                    # The rows before the invalid one still count.
                     return
                 yield (header.author, header.lane), header.seq
         elif type(message) is Have:
-            # Numbers whose message was lost are nobody's.
+            # Numbers whose message was lost have no author.
             numbers += [NodeKey(b"")] * (message.first - len(numbers))
             numbers[message.first : message.first + len(message.authors)] = message.authors
             for item in message.held:
@@ -219,7 +223,7 @@ class Pushed(Checker):
                 yield (row.author, row.lane), row.seq
 
     def _read(self, data: bytes) -> Message | Unknown | None:
-        """A message that speaks of entries; None for others, and for none, as a liar may send."""
+        """Decode a message that mentions entries; None for other or malformed messages."""
         if tag_of(data) not in _SPEAKING:
             return None
         try:
@@ -247,7 +251,7 @@ def _show(shown: _Shown, link: int, said: Iterable[_Said]) -> None:
 def _borrow(
     book: _Host, places: Sequence[_Said], shown: _Shown, spread: set[_Lane], due_ms: int
 ) -> None:
-    """What the step has brought, and not announced yet, is owed on each link that was ready."""
+    """Owe this step's unannounced entries on each link that was ready."""
     for number, link in book.ready.items():
         now_shown = shown.get(number, {})
         for lane, seq in places:

@@ -1,8 +1,8 @@
 """
-Read your writes: what a session has written, its host shows as soon as it is answered.
+Read your writes: a host shows a session's write as soon as it acknowledges it.
 
-At rest all hosts may agree on a state in which a removal removes nothing, or an older value hides a
-newer one; here each answer is held against what the views then show.
+At rest, all hosts could agree on a wrong state in which a removal had no effect or an older value
+hides a newer one. This checker compares each reply with the views at that moment.
 
 Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994.
 """
@@ -41,13 +41,13 @@ if TYPE_CHECKING:
     from mesh.core.inputs import Input
     from simulations.host import Host
 
-#: What a later write of the same batch replaces.
+#: The target of a write, which a later write in the same batch replaces.
 _Place: TypeAlias = tuple[object, ...]
 
 
 @define(eq=False)
 class ReadYourWrites(Checker):
-    """Looks after each batch of nothing but writes: no peer can have changed what they did."""
+    """Checks after each batch that has only local writes, so no peer can have interfered."""
 
     NAME: ClassVar[str] = "read your writes"
 
@@ -92,14 +92,14 @@ def _place(write: Write) -> _Place:
 
 
 def _stands(host: Host, node: WorknodeId) -> bool:
-    """Whether a Worknode exists and is listed where it stands."""
+    """Whether a Worknode exists and is listed under its parent."""
     store = host.running.replica.store
     parent = store.parent(node)
     return store.exists(node) and parent is not None and node in store.siblings(parent)
 
 
 def _shows(host: Host, write: Write) -> bool:
-    """Whether the views show it. Sums and logs are compared at rest, with all that was promised."""
+    """Whether the views show the write. Counters and logs are checked at rest instead."""
     replica = host.running.replica
     match write:
         case Move(node=node, parent=parent):

@@ -1,9 +1,9 @@
 """
-How often work is begun in vain: agents that take the same tasks, by mistake or cut off.
+Wasted work: tasks that several agents start, because of a bug or a partition.
 
-Who reaches the others hears of their claims before he begins. So a task is begun twice only where
-hosts were parted, at most once more for each part; and claims that are lost to somebody faster are
-few while there is enough to do for everybody.
+A connected agent learns of other claims before it starts. A task is therefore started twice only
+during a partition, at most once per component. Few claims are lost to a race while there are enough
+tasks for all agents.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Lost claims for each task, while there are more tasks than agents.
+#: Lost claims per task, while there are more tasks than agents.
 LOST_SHARE_MAX: Final = 0.1
 
 
 def parts_of(world: World) -> dict[int, int]:
-    """By host that is up: the least number among those that it reaches, by whatever way."""
+    """Map each running host to the lowest host number that it reaches, even indirectly."""
     reaches = world.network.weather.reaches
     part: dict[int, int] = {}
     up = [host.number for host in world.up if not host.is_paused]
@@ -42,15 +42,15 @@ def parts_of(world: World) -> dict[int, int]:
 
 @define(eq=False)
 class Starts(Checker):
-    """Told of each beginning by `simulations.helping`."""
+    """Counts the task starts that `simulations.helping` reports."""
 
     NAME: ClassVar[str] = "begun once"
 
-    #: By task: how often somebody began it.
+    #: The number of starts of each task.
     count: Counter[WorknodeId] = field(factory=Counter)
-    #: A measurement goes on, and judges the count when it has said all its figures.
+    #: For measurements, which run to the end and check the count after reporting their metrics.
     only_counts: bool = False
-    #: How often more a task may have been begun, by what has struck until now.
+    #: The extra starts per task that the faults so far allow.
     _more: int = 0
     _turns: int = 0
 
@@ -58,37 +58,37 @@ class Starts(Checker):
         self._more += 1
 
     def begin(self, host: Host, task: WorknodeId) -> None:
-        """An agent of *host* begins to work on *task*."""
+        """Record that an agent of *host* starts *task*."""
         turns = self.world.network.weather.turns
         if turns != self._turns:
             self._turns = turns
-            # The strike itself counts for two parts.
+            # The fault itself accounts for two components.
             self._more += max(0, len(set(parts_of(self.world).values())) - 2)
         self.count[task] += 1
-        what = f"{task.hex()[:8]} is begun for the {self.count[task]}th time, after {self._more}"
+        what = f"{task.hex()[:8]} was started {self.count[task]} times, {self._more} excused"
         is_fine = self.only_counts or self.count[task] <= 1 + self._more
         self.demand(host, f"{what} strikes", that=is_fine)
 
     @property
     def doubles(self) -> int:
-        """Beginnings beyond the first of each task."""
+        """The number of starts beyond each task's first."""
         return self.count.total() - len(self.count)
 
 
 @define(eq=False)
 class FewLost(Checker):
-    """Told of each claim that was written, and lost before any work began."""
+    """Counts the claims that were written but lost before work began."""
 
     NAME: ClassVar[str] = "few lost claims"
 
     tasks: int = 0
     agents: int = 0
     count: int = 0
-    #: Of these the ones while there was enough to do.
+    #: Those lost while there were enough tasks.
     needless: int = 0
 
     def lose(self, *, left: int) -> None:
-        """One more, and so many tasks are not done yet."""
+        """Count one lost claim, with *left* tasks unfinished."""
         self.count += 1
         self.needless += left > self.agents
 

@@ -1,10 +1,9 @@
 """
-P6: "in sync with X" is said only of the very digests that X has told on that link.
+P6: a link is reported as in sync only for roots that the peer actually sent on it.
 
-Exactly: whenever a host says of a link that it is in sync, its frontier roots are then roots that
-the peer at the other end has sent on this link, in `Roots` or `RootsReply`; and what an honest peer
-sends as its roots are those that it has at that time. So it is never said when either side has
-moved since, beyond what the host cannot know yet.
+Whenever a host reports a link as in sync, its frontier roots equal roots that the peer sent on that
+link in `Roots` or `RootsReply`. An honest peer sends only its current roots. So a link is never
+reported as in sync after either side has changed, unless the host cannot know that yet.
 """
 
 # ruff: noqa: SLF001 - a watcher reads what it is not told
@@ -34,22 +33,22 @@ if TYPE_CHECKING:
     from simulations.pipe import End
 
 _Pair: TypeAlias = tuple[bytes, bytes]
-#: Roots told on one link that are remembered; an answer is under way for a few comparisons at most.
+#: Roots remembered per link. A reply is in flight for a few comparisons at most.
 TOLD_MAX: Final = 64
 _ROOTS_TAGS: Final = frozenset({TAGS[Roots], TAGS[RootsReply]})
 
 
 @define(eq=False)
 class InSync(Checker):
-    """Looks whenever roots have come, since only then can the answer change to yes."""
+    """Checks whenever roots arrive, since only then can a link become in sync."""
 
     NAME: ClassVar[str] = "in sync"
 
-    #: By the link of the one who was told: roots that came on it.
+    #: By the receiver's link: the roots that arrived on it.
     _told: dict[int, deque[_Pair]] = field(factory=dict)
-    #: Hosts whose last batch was one message, and nothing more was held after they spoke: the roots
-    #: that they send were theirs at its end. (A tick asks before it seals rows, and a home that
-    #: recovers asks the last peer it waited for, and then lets in what it had set aside.)
+    #: Hosts whose last batch was one message and stored nothing after sending roots, so the roots
+    #: sent must match the final state. (A tick sends roots before it seals rows, and a recovering
+    #: home sends them to the last awaited peer before it admits the entries that it set aside.)
     _plain: dict[int, bool] = field(factory=dict)
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
@@ -63,7 +62,7 @@ class InSync(Checker):
         if host.is_honest and self._plain.get(host.number):
             self.checks += 1
             if roots != host.running.replica.port.roots():
-                self.object(host, "tells roots that are not its own")
+                self.object(host, "sends roots that are not its own")
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         if not host.is_honest:
@@ -75,7 +74,7 @@ class InSync(Checker):
                 self._look(host, item.link)
 
     def _read(self, data: bytes) -> Roots | RootsReply | None:
-        """Roots that are told; None for all else, also for no message, as a liar may send."""
+        """Decode a message with roots; None for other or malformed messages."""
         if tag_of(data) not in _ROOTS_TAGS:
             return None
         try:
@@ -86,12 +85,12 @@ class InSync(Checker):
 
     def _look(self, host: Host, link: int) -> None:
         replica, session = host.running.replica, host.running.reconcile._sessions.get(link)
-        # Its line alone: the status of all links would cost as much as the step.
+        # Query only this link: the status of all links would cost as much as the step.
         if session is None or not session.status(replica.port.version).in_sync:
             return
         self.checks += 1
         if replica.port.roots() not in self._told.get(link, ()):
-            self.object(host, f"says that it is in sync on link {link}, with other roots")
+            self.object(host, f"reports link {link} as in sync, but the roots differ")
 
     def quiesced(self) -> None:
         for host in self.world.honest:
@@ -100,7 +99,7 @@ class InSync(Checker):
 
 
 def _moves_after_speaking(effects: Sequence[Effect]) -> bool:
-    """Whether something is held, or proved, after the first message that tells roots."""
+    """Whether an entry or proof is stored after the first message with roots."""
     has_spoken = False
     for effect in effects:
         if type(effect) is Send:

@@ -1,8 +1,8 @@
 """
-Subscribers hear of each change that a host folds, and of no creation twice.
+Subscribers are notified of every change that a host applies, and of each creation once.
 
-Who follows a home looks only at what it was told of, so an event that is missing, or comes twice,
-is a mistake that no comparison of states can show. Here such a follower looks along.
+A subscriber reads only what it was notified of, so a missing or duplicate event is a bug that
+comparing states cannot reveal. This checker simulates such a subscriber.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from mesh.worknode.store import Store
     from simulations.host import Host
 
-#: One in so many Worknodes is followed: each look costs as much as hashing it.
+#: One in this many Worknodes is followed, since each read costs as much as hashing it.
 _ONE_IN: Final = 4
 
 
 @define
 class _Follower:
-    """What one subscriber of a host knows since the host's last start, as hashes."""
+    """The hashes of what one subscriber has read since its host last started."""
 
     sights: dict[WorknodeId, int]
     created: set[int] = field(factory=set)
@@ -35,14 +35,14 @@ class _Follower:
 
 @define(eq=False)
 class Told(Checker):
-    """At rest, what followers saw when they were last told to look is what is there."""
+    """At rest, the state that each subscriber last read is the current state."""
 
     NAME: ClassVar[str] = "events"
 
     _followers: dict[int, _Follower] = field(factory=dict)
 
     def started(self, host: Host) -> None:
-        # What a start folds is told to nobody: who comes back after it has a cursor, and no state.
+        # Replay at start-up emits no events: a returning subscriber has a cursor, but no state.
         self._followers[host.number] = _Follower(_look(host.running.replica.store))
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
@@ -54,19 +54,20 @@ class Told(Checker):
                 creation = hash((event.node, event.actor, event.hlc))
                 self.checks += 1
                 if creation in follower.created:
-                    self.object(host, f"the creation of {event.node.hex()[:8]} is told twice")
+                    self.object(host, f"the creation of {event.node.hex()[:8]} is reported twice")
                 follower.created.add(creation)
 
     def quiesced(self) -> None:
         for host in self.world.honest:
-            # What has just been folded is told when it is on disk; what moves have displaced, soon.
+            # Events for applied entries follow the commit, and those for displaced nodes soon
+            # after.
             if host.is_committing or host.running.replica.held.places_due_ms is not None:
                 continue
             sights = self._followers[host.number].sights
             for node, sight in _look(host.running.replica.store).items():
                 self.checks += 1
                 if sights.get(node, _NOTHING) != sight:
-                    self.object(host, f"nobody was told of a change of {node.hex()[:8]}")
+                    self.object(host, f"no event for a change of {node.hex()[:8]}")
 
 
 def _look(store: Store) -> dict[WorknodeId, int]:
@@ -78,7 +79,7 @@ def _is_followed(node: WorknodeId) -> bool:
 
 
 def _sight(store: Store, node: WorknodeId) -> int:
-    """What stands there, and where: by this host's own dots, which are cheap to look at."""
+    """Hash a Worknode's content and position, using the host's cheap local dots."""
     record = store.worknodes.get(node)
     if record is None:
         return _NOTHING

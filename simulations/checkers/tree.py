@@ -1,9 +1,9 @@
 """
-The tree has no cycle, and every Worknode stands in one place, at every state that is looked at.
+The tree has no cycle, and every Worknode has exactly one position.
 
-After a step that brought moves a sample of the moved Worknodes is followed up to the root or the
-trash. At rest the whole tree is: the children of all parents are those who name them as parent, and
-they are listed in their order.
+After a step with moves, a sample of the moved Worknodes is followed up to the root or the trash. At
+rest the whole tree is checked: each parent's children are exactly the Worknodes that name it, in
+the right order.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from mesh.worknode.store import Store
     from simulations.host import Host
 
-#: One in so many moves is followed at once: looking makes the store redo what it would put off.
+#: One in this many moves is checked immediately, which forces the store's deferred redo.
 SAMPLE_ONE_IN: Final = 7
 
 
 @define(eq=False)
 class Tree(Checker):
-    """Follows Worknodes upwards."""
+    """Follows Worknodes up to the root."""
 
     NAME: ClassVar[str] = "tree"
 
@@ -54,36 +54,36 @@ class Tree(Checker):
                 self._follow(host, node, done)
                 self.checks += 1
                 parent = store.tree.parent(node)
-                assert parent is not None, "what was born has a parent"
+                assert parent is not None, "a created Worknode has a parent"
                 if node not in store.tree.family(parent):
-                    self.object(host, f"{node.hex()[:8]} is no child of its parent")
+                    self.object(host, f"{node.hex()[:8]} is not listed under its parent")
             parents = {store.tree.parent(node) for node in store.births}
             children = sum(len(store.tree.family(one)) for one in parents if one is not None)
             self.checks += 1
             if children != len(store.births):
-                self.object(host, f"{len(store.births)} Worknodes stand in {children} places")
+                self.object(host, f"{len(store.births)} Worknodes have {children} positions")
             for one in parents:
-                # The order is remembered since somebody has last looked, as `sessions` does.
+                # The store caches the order from the last read, such as by the `sessions` checker.
                 places = [_place(store, node) for node in store.siblings(one)] if one else []
                 self.checks += 1
                 if places != sorted(places):
-                    self.object(host, "siblings are not in the order of their places")
+                    self.object(host, "siblings are not sorted by position")
 
     def _follow(self, host: Host, node: WorknodeId, done: dict[WorknodeId, None]) -> None:
-        """Walk up to the root, the trash, or the birth that is not known yet."""
+        """Walk up to the root, the trash, or a parent whose creation is still unknown."""
         self.checks += 1
         store = host.running.replica.store
         path: dict[WorknodeId, None] = {}
         at: WorknodeId | None = node
         while at is not None and at not in done and at not in (store.root, TRASH):
             if at in path:
-                self.object(host, f"{node.hex()[:8]} is above itself")
+                self.object(host, f"{node.hex()[:8]} is its own ancestor")
             path[at] = None
             at = store.tree.parent(at)
         done.update(path)
 
 
 def _place(store: Store, node: WorknodeId) -> tuple[bytes, int]:
-    """Where it stands among its siblings: by position, then by the time of its creation."""
+    """Return the sort key among siblings: position, then creation time."""
     creation = store.creation(node)
     return store.position(node), creation[1].hlc if creation is not None else 0

@@ -1,10 +1,11 @@
 """
-P2: no write that was acknowledged is lost, on its author's disk or at rest anywhere; none doubled.
+P2: no acknowledged write is lost or duplicated, on its author's disk or at rest.
 
-*Kept*: from its answer on, a write is on its author's disk, as an entry, or as a LOCAL row until
-the very commit that puts the entry in its place. The disk is looked at with each answer, each seal
-and each start. *Exact*: at rest every host shows every promised write, once, and nothing beside:
-promised ≤ shown ≤ promised + unknown.
+`Kept`: once acknowledged, a write is on its author's disk, either as an entry or as a LOCAL row
+until the commit that replaces it with an entry. The disk is checked at each reply, seal and start.
+
+`Exact`: at rest every host shows each acknowledged write exactly once, and nothing else:
+acknowledged ≤ shown ≤ acknowledged + unknown.
 """
 
 from __future__ import annotations
@@ -33,13 +34,13 @@ if TYPE_CHECKING:
     from mesh.core.effects import Reply
     from simulations.host import Host
 
-#: What a row and the operation that it becomes have in common.
+#: The fields that a LOCAL row shares with the operation that it becomes.
 _Trace: TypeAlias = tuple[int, WorknodeId, int, str, int, bytes]
 
 
 @define(eq=False)
 class Kept(Checker):
-    """What is promised is on its author's disk at every moment that is looked at."""
+    """Every acknowledged write is on its author's disk whenever it is checked."""
 
     NAME: ClassVar[str] = "acknowledged"
 
@@ -74,12 +75,12 @@ class Kept(Checker):
                     sealed += [rows.pop(slot) for slot in slots if slot in rows]
                 case PutEntry(entry=entry, own=True):
                     entries.append(entry)
-        # Rows of a home that was put back may have been sealed before: then they are dropped.
+        # A restored home drops the rows that it had already sealed before the restore.
         if sealed and host.is_honest and host.number not in self._promises.copies:
             self._sealed(host, sealed, entries)
 
     def _sealed(self, host: Host, rows: Iterable[bytes], entries: Iterable[Entry]) -> None:
-        """Each row that is deleted is in an entry of the same commit, with its own stamp."""
+        """Check that each deleted row is in an entry of the same commit, with its timestamp."""
         self.checks += 1
         waits = Counter(_of_row(decode_row(data)) for data in rows)
         made = Counter(
@@ -107,11 +108,11 @@ class Kept(Checker):
             low, high = spare.get(cell, (0, 0))
             if not book.sums[cell] + low <= sums[cell] <= book.sums[cell] + high:
                 what = f"{cell[2]} of {cell[0].hex()[:8]} got {sums[cell]} from here"
-                self.object(host, f"{what}, acknowledged were {book.sums[cell]}")
+                self.object(host, f"{what}, but acknowledged: {book.sums[cell]}")
         for item in {*book.appended, *appended}:
             if not 0 <= appended[item] - book.appended[item] <= extra[item]:
                 what = f"{appended[item]} records {item[1]!r} on disk"
-                self.object(host, f"{what}, acknowledged were {book.appended[item]}")
+                self.object(host, f"{what}, but acknowledged: {book.appended[item]}")
 
     def _on_disk(self, host: Host, rows: Iterable[bytes]) -> tuple[Counter[Cell], Counter[Item]]:
         sums: Counter[Cell] = Counter()
@@ -151,7 +152,7 @@ def _of_op(hlc: int, op: ops.Op) -> _Trace:
 def _unknown(
     promises: Promises, host: int | None = None
 ) -> tuple[dict[Cell, tuple[int, int]], Counter[Item]]:
-    """By how much counters may differ, down and up, and which records may be there beside."""
+    """Return how far unanswered writes may move counters, and which records they may add."""
     spare: dict[Cell, tuple[int, int]] = {}
     extra: Counter[Item] = Counter()
     for number, write in promises.unknown():
@@ -172,7 +173,7 @@ def _widen(spare: dict[Cell, tuple[int, int]], cell: Cell, amount: int) -> None:
 
 @define(eq=False)
 class Exact(Checker):
-    """At rest every honest host shows what was promised, once, and nothing beside."""
+    """At rest every honest host shows each acknowledged write once, and nothing else."""
 
     NAME: ClassVar[str] = "exactly once"
 
@@ -193,15 +194,15 @@ class Exact(Checker):
         replica = host.running.replica
         for writer, book in self._promises.books.items():
             if self._may_be_gone(writer):
-                # Its log may have forked, or be ahead of all clocks: nobody waits for it.
+                # Its log may be forked or far in the future, so its writes are not required.
                 continue
             ids = list(book.entries)
             self.checks += len(ids)
             if len(host.disk.store.entries_by_id(ids)) != len(ids):
-                self.object(host, "an acknowledged entry is not held")
+                self.object(host, "an acknowledged entry is missing")
             number, counts = replica.table.number, replica.table.counts
             if not all(counts(number[one]) for one in ids):
-                self.object(host, "an acknowledged entry does not count")
+                self.object(host, "an acknowledged entry is invalid")
             for node in () if writer in self._promises.copies else book.created:
                 if not (replica.store.exists(node) or self._is_gone(host, node)):
                     self.object(host, "a Worknode that was created is not there")
@@ -230,20 +231,20 @@ class Exact(Checker):
                 self.object(host, f"{what}, not {sums[cell]} (+{high}, {low})")
 
     def _may_be_gone(self, number: int) -> bool:
-        """Whether all that this host has promised may be gone, with the log of one that forked."""
+        """Whether this host's acknowledged writes may have been lost with a forked log."""
         return number in self._promises.copies and not self.world.hosts[number].is_honest
 
     def _waits(self, number: int) -> bool:
-        """Whether a home that was repaired still waits for somebody before it writes."""
+        """Whether a repaired home is still waiting for a peer before it writes."""
         host = self.world.hosts[number]
         return number in self._promises.copies and bool(host.running.replica.writer.blocked)
 
     def _is_gone(self, host: Host, node: WorknodeId) -> bool:
         """
-        Whether a Worknode is gone with the log of somebody who is nobody's measure.
+        Whether a Worknode disappeared with the log of a dishonest host.
 
-        What others wrote to it is in their logs, and shows nowhere; what they created beneath it
-        waits there for its birth (docs/internals/formats/log.md, rule 2).
+        Other hosts' writes to it remain in their logs but are not visible, and Worknodes created
+        under it wait for its creation (docs/internals/formats/log.md, rule 2).
         """
         exists = host.running.replica.store.exists
         if exists(node):
@@ -274,7 +275,7 @@ class Exact(Checker):
             if self._is_gone(host, item[0][0]):
                 continue
             if not 0 <= shown[item] - wanted[item] <= extra[item]:
-                what = f"record {item[1]!r} stands {shown[item]} times"
+                what = f"record {item[1]!r} appears {shown[item]} times"
                 self.object(host, f"{what}, was acknowledged {wanted[item]} times")
 
     def _registers(self, host: Host) -> None:
@@ -292,7 +293,7 @@ class Exact(Checker):
                 self.object(host, f"{what}, the last write was {sorted(values)}")
 
     def _is_of_a_copy(self, cell: Cell) -> bool:
-        """Whether a host wrote to it of whose last promises nobody may know any more."""
+        """Whether one of its writers may have lost its last acknowledged writes."""
         return not self._promises.copies.isdisjoint(self._promises.writers.get(cell, ()))
 
     def _sets(self, host: Host) -> None:

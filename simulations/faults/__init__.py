@@ -1,4 +1,4 @@
-"""All kinds of faults by name, in groups; `--faults` and scenarios choose among them."""
+"""The fault kinds by name and group, from which `--faults` and the scenarios choose."""
 
 from __future__ import annotations
 
@@ -70,16 +70,16 @@ FAULTS: Final[dict[str, Fault]] = {
 
 def kinds(names: Iterable[str]) -> tuple[str, ...]:
     """
-    The kinds that *names* stand for, each of them a kind or a group, without repetition.
+    Expand kind and group names into a list of distinct kinds.
 
     Raises:
-        ValueError: One is neither.
+        ValueError: A name is neither a kind nor a group.
     """
     found: dict[str, None] = {}
     for name in names:
         if name not in FAULTS and name not in GROUPS:
             known = ", ".join([*GROUPS, *FAULTS])
-            raise ValueError(f"no kind or group of faults is called {name!r}; there are {known}")
+            raise ValueError(f"unknown fault kind or group {name!r}; choose from {known}")
         found.update(dict.fromkeys(GROUPS.get(name, (name,))))
     return tuple(found)
 

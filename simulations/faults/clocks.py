@@ -1,4 +1,4 @@
-"""What befalls clocks: they run fast or slow, are set wrong, or stand still; and back."""
+"""Clock faults: drift, steps and freezes, each corrected when it ends."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from simulations.strike import Strike
 if TYPE_CHECKING:
     from simulations.world import World
 
-#: How much a clock runs fast or slow, in millionths: from a bad crystal to a broken virtual one.
+#: Drift in parts per million: from a poor crystal to a broken virtual clock.
 DRIFT_PPM: Final = (50, 100_000)
-#: How far a clock is set wrong, in ms: below the bound for parking, to a wrong time zone.
+#: Step size in ms: from below the threshold for parking to a wrong time zone.
 STEP_MS: Final = (100, 3 * 3_600_000)
 
 
@@ -26,7 +26,7 @@ def _signed(random: Random, low: float, high: float) -> int:
 
 @frozen
 class Drift:
-    """Both clocks of a host run fast by `amount` millionths."""
+    """Both clocks of a host run fast by `amount` parts per million."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = _signed(random, *DRIFT_PPM)
@@ -47,7 +47,7 @@ class Drift:
 
 @frozen
 class Step:
-    """Somebody sets a wall clock wrong by `amount` ms, and later right again."""
+    """A wall clock is stepped by `amount` ms, and later corrected."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = _signed(random, *STEP_MS)
@@ -68,7 +68,7 @@ class Step:
 
 @frozen
 class Freeze:
-    """A wall clock stands still, and is then set right."""
+    """A wall clock stops, and is later corrected."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, 1))

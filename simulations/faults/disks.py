@@ -1,4 +1,4 @@
-"""What befalls disks: full, slow, damaged, put back, and a crash in the middle of a commit."""
+"""Disk faults: full, slow, damaged, restored from a backup, and crashes during a commit."""
 
 from __future__ import annotations
 
@@ -25,27 +25,27 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: What a slow disk adds to each commit, in µs: a busy spindle, to a controller that resets.
+#: The delay per commit, in µs: from a busy hard disk to a resetting controller.
 SLOW_US: Final = (20_000, 2_000_000)
-#: Entries that one damage takes away: a page or two of the log.
+#: Entries lost in one corruption: a page or two of the log.
 UNREADABLE_MAX: Final = 8
-#: How old a back-up is when it is put back, in seconds.
+#: The age of a backup when it is restored, in seconds.
 BACKUP_S: Final = (1.0, 60.0)
-#: How long it takes to put it there, in µs.
+#: The duration of a restore, in µs.
 PUT_BACK_US: Final = 20_000_000
 _DRAWN: Final = 1 << 32
 
 
 @frozen
 class Full:
-    """No commit succeeds; what waits for one is refused."""
+    """Every commit fails, and so do the requests that wait for one."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         host = world.hosts[strike.hosts[0]]
-        # The disk's host counts each commit that it refuses.
+        # The host counts each failed commit as one occurrence.
         host.disk.fillings += 1
         world.left[strike] = host
 
@@ -77,10 +77,10 @@ class Slow:
 @frozen
 class CrashInCommit:
     """
-    The next commit of at least *records* records is the last thing that the process does.
+    The process dies during its next commit of at least *records* records.
 
-    After it nobody is told anything. Whether the commit is there is what *keeps* says; a torn one
-    is there whole or not at all, since that is what the database under it promises.
+    No reply or message follows. *keeps* decides whether the commit survives. A torn commit survives
+    entirely or not at all, as the underlying database guarantees.
     """
 
     records: int
@@ -94,17 +94,17 @@ class CrashInCommit:
             host.crash_point = CrashPoint(strike.kind, self.records, self.keeps)
 
     def end(self, world: World, strike: Strike) -> None:
-        """The host's supervisor starts it again by itself."""
+        """Do nothing: the host's supervisor restarts it."""
 
 
 @frozen
 class Damage:
     """
-    The power goes, and entries of the log are lost with it; `amount` chooses which.
+    A power loss destroys some log entries; `amount` selects which.
 
-    The host does not start before somebody has repaired it. The genesis stays: without it a home
-    is beyond repair, and its owner has to join anew as somebody else. So it is with a home that was
-    put back and has met nobody yet: what it wrote keeps its place, and needs a new key.
+    The host does not start until it is repaired. The genesis is spared, because a home without it
+    cannot be repaired and must rejoin with a new key. So is a restored home that has not met a peer
+    yet: its writes keep their log positions, so it too would need a new key.
     """
 
     def draw(self, random: Random, hosts: int) -> Strike:
@@ -125,15 +125,15 @@ class Damage:
             world.doctor.call()
 
     def end(self, world: World, strike: Strike) -> None:
-        """Whoever repairs it also starts it."""
+        """Do nothing: the repair restarts the host."""
 
 
 @frozen
 class Snapshot:
     """
-    The host dies with a fresh snapshot of its own on disk, from which it starts again.
+    The host dies just after writing a snapshot, and restarts from it.
 
-    A damaged one shows by its checksum, which the store checks: the host has none then.
+    The store detects a damaged snapshot by its checksum, so that case equals having none.
     """
 
     is_damaged: bool
@@ -144,7 +144,7 @@ class Snapshot:
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
             if host.is_committing:
-                # A snapshot is written with all that it covers, or later.
+                # A snapshot is never written before the entries that it covers.
                 continue
             effects = host.running.replica.snapshot(least=1)
             host.die()
@@ -155,7 +155,7 @@ class Snapshot:
             world.after(RESTART_US, host.restart, host.incarnation)
 
     def end(self, world: World, strike: Strike) -> None:
-        """Its supervisor starts it again."""
+        """Do nothing: the host's supervisor restarts it."""
 
 
 def _snapshots(effects: Sequence[Effect]) -> list[PutSnapshot]:
@@ -166,11 +166,11 @@ def _snapshots(effects: Sequence[Effect]) -> list[PutSnapshot]:
 @frozen
 class PutBack:
     """
-    A back-up is made; when the strike is over the disk fails, and the back-up takes its place.
+    A backup is taken, and replaces the disk when the strike ends.
 
-    A home that is put back learns from the first peer that it meets how far its log had gone. If
-    that peer does not hold all of it, the log may fork, whatever a program does; so a host that is
-    put back while some other lacks a part of its log is nobody's measure from then on.
+    A restored home learns the length of its log from the first peer that it meets. If that peer
+    lacks part of the log, a fork is unavoidable. A host that is restored while any other lacks part
+    of its log is therefore no longer treated as honest.
     """
 
     def draw(self, random: Random, hosts: int) -> Strike:
@@ -200,12 +200,12 @@ class PutBack:
 
 
 def _may_lose(world: World, host: Host) -> bool:
-    """Whether no other, that was put back, may have to learn from this one how far its log went."""
+    """Whether no other restored host may need this one to learn the length of its log."""
     return all(knows_its_log(other) for other in world.honest if other is not host)
 
 
 def _has_spread(world: World, host: Host) -> bool:
-    """Whether all others hold all that it has written, and are themselves whole."""
+    """Whether all other hosts are intact and store everything that it has written."""
     author = host.signer.public
     own = {s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author}
     return all(

@@ -1,4 +1,4 @@
-"""What the kinds of faults share: how long, whom, and whose paths."""
+"""Helpers for drawing a fault's duration, hosts and network paths."""
 
 from __future__ import annotations
 
@@ -14,46 +14,47 @@ if TYPE_CHECKING:
     from simulations.strike import Strike
     from simulations.world import World
 
-#: How long a fault lasts, in seconds: from shorter than the links' patience to much longer.
+#: The duration of a fault, in seconds: from below the link timeout to far above it.
 FOR_S: Final = (0.5, 60.0)
 
-#: An amount that chooses no region: the strike befalls the hosts that it names.
+#: An amount that selects no region, so the strike affects the hosts that it names.
 AS_NAMED: Final = -1
-#: Kinds that befall a region, by `region_or`.
+#: The kinds that affect a region, chosen by `region_or`.
 REGIONAL: Final = ("region_loss", "region_power_loss")
-#: So many hosts at least stay honest: two, that can be compared.
+#: The minimum number of honest hosts: a comparison needs two.
 HONEST_MIN: Final = 2
 
 Pairs = list[tuple[int, int]]
 
 
 def evenly(random: Random, low: float, high: float) -> float:
-    """Between the two; the small is as likely as the large: evenly over the logarithm."""
+    """Draw from a log-uniform distribution between *low* and *high*."""
     drawn: float = low * (high / low) ** random.random()
     return drawn
 
 
 def duration_us(random: Random, low_s: float = FOR_S[0], high_s: float = FOR_S[1]) -> int:
-    """How long, in µs."""
+    """Draw a duration in µs."""
     return round(evenly(random, low_s, high_s) * SECOND_US)
 
 
 def some(random: Random, hosts: int, count: int) -> tuple[int, ...]:
-    """So many of the hosts, in a random order; all of them if there are no more."""
+    """Draw up to *count* hosts, in random order."""
     return tuple(random.sample(range(hosts), min(hosts, max(1, count))))
 
 
 def between(one: Collection[int], other: Collection[int]) -> Pairs:
-    """All directions between two groups."""
+    """Return all directed pairs between two groups, in both directions."""
     pairs = [(a, b) for a in one for b in other if a != b]
     return pairs + [(b, a) for a, b in pairs]
 
 
 def link_of(world: World, strike: Strike) -> Pairs:
     """
-    All directions between the two ends of a link that *strike* befalls.
+    Return all directed pairs between the two ends of the link that *strike* affects.
 
-    Hosts of several regions stand for these: the first one's is one end. Else the first host is.
+    If its hosts span several regions, the first host's region is one end. Otherwise the first host
+    is.
     """
     first = strike.hosts[0]
     region = world.hosts[first].region
@@ -64,9 +65,9 @@ def link_of(world: World, strike: Strike) -> Pairs:
 
 def region_or(world: World, strike: Strike) -> tuple[int, ...]:
     """
-    The hosts of one region, which `amount` chooses; the strike's own where there is one region.
+    Return the hosts of the region that `amount` selects; with one region, the strike's.
 
-    A strike is drawn before the world is made, so it cannot name a region.
+    Strikes are drawn before the world exists, so they cannot name a region.
     """
     regions = sorted({host.region for host in world.hosts})
     if len(regions) < 2 or strike.amount == AS_NAMED:
@@ -76,17 +77,17 @@ def region_or(world: World, strike: Strike) -> tuple[int, ...]:
 
 
 def running(world: World, numbers: Iterable[int]) -> list[Host]:
-    """Those of them whose process runs and is not stopped."""
+    """Return those hosts that are up and not paused."""
     hosts = [world.hosts[number] for number in numbers]
     return [host for host in hosts if host.is_up and not host.is_paused]
 
 
 def can_be_missed(world: World, host: Host) -> bool:
     """
-    Whether the others can be compared when nobody measures by *host* any more.
+    Whether the other hosts can still be compared if *host* stops being honest.
 
-    At least `HONEST_MIN` of them are honest, and linked with one another by honest ones: peers may
-    refuse a host that is none, and whoever has no other way to the mesh is cut off with it.
+    At least `HONEST_MIN` must be honest and connected through honest hosts. Peers may refuse a
+    dishonest host, which also cuts off any host that depends on it.
     """
     honest = [one for one in world.honest if one is not host and not one.is_gone]
     return len(honest) >= HONEST_MIN and are_connected(honest)
@@ -94,11 +95,11 @@ def can_be_missed(world: World, host: Host) -> bool:
 
 def knows_its_log(host: Host) -> bool:
     """
-    Whether a host, if it lost a part of its disk, has all that others hold of its log.
+    Whether a host that lost data has recovered all that others store of its log.
 
-    Until then the others must stay as they are: what they lose of it nobody has. If it was put back
-    it asks the first that it meets, and if that one has lost what it is asked for, or never had it,
-    the log forks whatever a program does. Cost: O(entries).
+    Until then the others must not lose data, because it would be gone everywhere. A restored host
+    asks the first peer that it meets, and if that peer lacks the entries, a fork is unavoidable.
+    Cost: O(entries).
     """
     if host.disk.unreadable:
         return False
@@ -113,7 +114,7 @@ def knows_its_log(host: Host) -> bool:
 
 
 def links_anew(pairs: Iterable[tuple[int, int]], world: World) -> bool:
-    """Whether one of these directions is whole, and both its ends are there to miss it."""
+    """Whether any of these paths is intact and has a running host at both ends."""
     hosts, weather = world.hosts, world.network.weather
     return any(
         hosts[one].is_up and hosts[two].is_up and weather.reaches(one, two) for one, two in pairs

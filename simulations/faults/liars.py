@@ -1,4 +1,4 @@
-"""A member lies, in one of the ways of `simulations.lies`, until the strike is over."""
+"""Byzantine faults: a member runs one attack from `simulations.lies` until the strike ends."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ if TYPE_CHECKING:
     from simulations.byzantine import Liar
     from simulations.world import World
 
-#: Pause between two rounds of lies, in µs.
+#: The interval between rounds of an attack, in µs.
 ROUND_US: Final = SECOND_US
-#: How long a member lies, in seconds: long enough to have turned, and for a link or two.
+#: The duration of an attack, in seconds: enough to turn and open a link or two.
 LIES_S: Final = (10, 120)
 
 
 @frozen
 class Lie:
-    """The host's process is replaced by one that lies; later by an honest one again."""
+    """The host's process is replaced by a Byzantine one, and later by an honest one again."""
 
     kind: str
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        # The founder never lies.
+        # The founder is always honest.
         whom = random.randrange(1, hosts) if hosts > 1 else 0
         return Strike(0, duration_us(random, *LIES_S), "", (whom,))
 

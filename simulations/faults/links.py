@@ -1,4 +1,4 @@
-"""What befalls one connection: cut short, reset, or open at one end only."""
+"""Connection faults: truncated, reset, or half-open."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from simulations.strike import Strike
 if TYPE_CHECKING:
     from simulations.world import World
 
-#: Messages that get through before a connection is cut short: within a hello's answer, or later.
+#: Messages delivered before a truncation, which may hit the reply to the hello or a later one.
 MESSAGES_MAX: Final = 12
 
 
 def _links(world: World, strike: Strike) -> list[End]:
-    """The first host's end of its link to the second; of all its links if there is none."""
+    """Return the first host's end of its link to the second, or else of all its links."""
     ends = world.network.links(world.hosts[strike.hosts[0]])
     return [end for end in ends if end.peer.host in strike.hosts[1:]] or ends
 
 
 @frozen
 class _OnLinks:
-    """Over at once; both hosts dial again."""
+    """An instantaneous fault on links, after which both hosts redial."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, 0, "", some(random, hosts, 2))
@@ -37,16 +37,16 @@ class _OnLinks:
                 self.befall(world, strike, end)
 
     def befall(self, world: World, strike: Strike, end: End) -> None:
-        """Do it to one link."""
+        """Apply the fault to one link."""
         raise NotImplementedError
 
     def end(self, world: World, strike: Strike) -> None:
-        """Nothing is left of it."""
+        """Do nothing: the fault has no lasting state."""
 
 
 @frozen
 class Reset(_OnLinks):
-    """Somebody between the two ends the connection."""
+    """A middlebox resets the connection."""
 
     def befall(self, world: World, strike: Strike, end: End) -> None:
         world.watch.befell(strike.kind)
@@ -55,7 +55,7 @@ class Reset(_OnLinks):
 
 @frozen
 class HalfOpen(_OnLinks):
-    """Only the first host hears that it is over."""
+    """Only the first host learns that the connection has ended."""
 
     def befall(self, world: World, strike: Strike, end: End) -> None:
         world.watch.befell(strike.kind)
@@ -64,12 +64,12 @@ class HalfOpen(_OnLinks):
 
 @frozen
 class Truncate(_OnLinks):
-    """The connection breaks in the middle of a message, after `amount` more have got through."""
+    """The connection breaks in the middle of a message, after `amount` more are delivered."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, 0, "", some(random, hosts, 2), random.randrange(MESSAGES_MAX))
 
     def befall(self, world: World, strike: Strike, end: End) -> None:  # noqa: ARG002 - as declared
-        # The network counts it when there is something to cut.
+        # The network counts the fault when it truncates a message.
         if end.doom is None:
             end.doom = strike.amount

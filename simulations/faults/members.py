@@ -1,4 +1,4 @@
-"""Who belongs: members that come during the run, and one key that runs twice."""
+"""Membership faults: members that join during the run, and one key that runs twice."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Members that may come during one run.
+#: Members that may join during one run.
 LATE_MAX: Final = 8
-#: How often the double of a home writes, in µs.
+#: The interval between the writes of a copied home, in µs.
 WRITE_US: Final = 2 * SECOND_US
 
 
 @frozen
 class Join:
-    """A new member comes with a ticket of the first host."""
+    """A new member joins with a ticket from the first host."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, 0, "", some(random, hosts, 1))
@@ -35,7 +35,7 @@ class Join:
             return
         for host in running(world, strike.hosts):
             if not host.is_honest:
-                # Others may refuse it, and whoever came by it would have no other way.
+                # Peers may refuse this inviter, which would isolate the new member.
                 continue
             world.invite(
                 f"late{strike.at_us}",
@@ -46,12 +46,12 @@ class Join:
             )
 
     def end(self, world: World, strike: Strike) -> None:
-        """It stays."""
+        """Do nothing: the member stays."""
 
 
 @frozen
 class Double:
-    """A home is copied and runs on two machines, until somebody ends the second for good."""
+    """A copied home runs on a second machine, which is later stopped permanently."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random, 5, 60), "", some(random, hosts, 1))

@@ -1,4 +1,4 @@
-"""Partitions: which hosts do not reach which, for how long."""
+"""Network partitions of various shapes."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from simulations.strike import Strike
 if TYPE_CHECKING:
     from simulations.world import World
 
-#: Turns of a flapping link, in seconds: some end before a silence is noticed, some after.
+#: The period of a flapping link, in seconds: from below the link timeout to above it.
 TURN_S: Final = (0.5, 30.0)
 _REGIONS_DRAWN: Final = 1 << 16
 
 
 @frozen
 class _Partition:
-    """Takes directions away at the beginning, and gives back the same ones at the end."""
+    """Cuts directed paths when it begins, and restores the same ones when it ends."""
 
     def begin(self, world: World, strike: Strike) -> None:
         pairs = self.pairs(world, strike)
@@ -43,7 +43,7 @@ class _Partition:
         world.mend(world.left.pop(strike, ()))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:
-        """By default `strike.hosts` is one side, everybody else the other."""
+        """Return the paths to cut; by default, between `strike.hosts` and all others."""
         rest = [number for number in range(len(world.hosts)) if number not in strike.hosts]
         return between(strike.hosts, rest)
 
@@ -58,7 +58,7 @@ class Halves(_Partition):
 
 @frozen
 class Minority(_Partition):
-    """Fewer than half lose the rest, and reach each other."""
+    """A minority is cut off from the rest, but stays connected internally."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(1, max(1, (hosts - 1) // 2))
@@ -67,7 +67,7 @@ class Minority(_Partition):
 
 @frozen
 class Isolated(_Partition):
-    """One host reaches nobody."""
+    """One host is cut off from all others."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, 1))
@@ -75,7 +75,7 @@ class Isolated(_Partition):
 
 @frozen
 class Ring(_Partition):
-    """Each reaches only its two neighbours, in the order of `strike.hosts`."""
+    """Each host reaches only its two neighbours, in the order of `strike.hosts`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, hosts))
@@ -94,7 +94,7 @@ class Ring(_Partition):
 
 @frozen
 class Bridge(_Partition):
-    """Two halves that reach each other only by one host, the first of `strike.hosts`."""
+    """Two halves are connected only through the first of `strike.hosts`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, hosts))
@@ -107,7 +107,7 @@ class Bridge(_Partition):
 
 @frozen
 class OneWay(_Partition):
-    """One host hears nobody, or nobody hears it (`amount` 1)."""
+    """One host can only send, or only receive (`amount` 1)."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, 1), random.randrange(2))
@@ -120,7 +120,7 @@ class OneWay(_Partition):
 
 @frozen
 class OneWayHalves(OneWay):
-    """One half does not hear the other, which hears it."""
+    """Traffic between two halves flows in only one direction."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, hosts // 2))
@@ -128,7 +128,7 @@ class OneWayHalves(OneWay):
 
 @frozen
 class PairCut(_Partition):
-    """Two hosts, or two regions, do not reach each other; everybody else reaches both."""
+    """Two hosts or regions cannot reach each other, but all others reach both."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, 2))
@@ -139,7 +139,7 @@ class PairCut(_Partition):
 
 @frozen
 class RegionLoss(_Partition):
-    """A region's network is gone, inside, too; a third of the hosts if there is one region."""
+    """A region loses all networking, even internally; with one region, a third of the hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         whom = some(random, hosts, hosts // 3)
@@ -152,7 +152,7 @@ class RegionLoss(_Partition):
 
 @frozen
 class Flapping:
-    """The link of two hosts or regions goes and comes back, again and again, every `amount` ms."""
+    """The link between two hosts or regions goes down and up every `amount` ms."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         turn_ms = round(evenly(random, *TURN_S) * 1000)

@@ -1,4 +1,4 @@
-"""What befalls processes and machines: stopped, killed, without power, one or many of them."""
+"""Process and machine faults: pauses, kills and power losses, of one host or many."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from simulations.strike import Strike
 if TYPE_CHECKING:
     from simulations.world import World
 
-#: How long a process is stopped, in seconds: a garbage collection, to a closed lid.
+#: The length of a pause, in seconds: from a garbage collection to a closed laptop.
 PAUSE_S: Final = (0.1, 300.0)
-#: How long a process that dies again and again is up, in ms.
+#: The uptime of a process in a crash loop, in ms.
 UP_MS: Final = (100, 10_000)
-#: How long a host that leaves is given to seal what waits.
+#: The time that a departing host gets to seal its pending writes.
 FAREWELL_US: Final = 500_000
 _REGIONS_DRAWN: Final = 1 << 16
 
@@ -45,7 +45,7 @@ class Pause:
 
 @frozen
 class _Deaths:
-    """Hosts die at the beginning; those that nobody has started since are started at the end."""
+    """Kills hosts when it begins, and restarts those still down when it ends."""
 
     is_power_loss: bool = False
 
@@ -64,13 +64,13 @@ class _Deaths:
             host.restart(incarnation)
 
     def whom(self, world: World, strike: Strike) -> tuple[int, ...]:  # noqa: ARG002 - as declared
-        """By default those that the strike names."""
+        """Return the hosts to kill; by default, those that the strike names."""
         return strike.hosts
 
 
 @frozen
 class Kill(_Deaths):
-    """`kill -9` of one process, or the power of one machine."""
+    """One process is killed with SIGKILL, or one machine loses power."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", some(random, hosts, 1))
@@ -78,7 +78,7 @@ class Kill(_Deaths):
 
 @frozen
 class CrashStorm(_Deaths):
-    """Several die at one instant."""
+    """Several hosts die at the same instant."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(min(2, hosts), max(2, hosts - 1))
@@ -87,7 +87,7 @@ class CrashStorm(_Deaths):
 
 @frozen
 class RegionPowerLoss(_Deaths):
-    """All machines of a region lose their power; a third of all if there is one region."""
+    """All machines in a region lose power; with one region, a third of the hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         whom = some(random, hosts, hosts // 3)
@@ -120,13 +120,13 @@ class RestartLoop:
         world.after(RESTART_US + strike.amount * 1000, self._again, world, strike)
 
     def end(self, world: World, strike: Strike) -> None:
-        # Its last restart is under way or done.
+        # Its last restart is in progress or done.
         world.left.pop(strike, None)
 
 
 @frozen
 class Churn:
-    """Many leave in good order, and come back together."""
+    """Many hosts shut down cleanly, and return together."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(max(1, hosts // 3), max(1, hosts - 1))

@@ -1,4 +1,4 @@
-"""The network as it is: slow, narrow, lossy; and as it should not be: without TCP's promises."""
+"""Network quality faults: latency, low bandwidth, loss, and violations of TCP's guarantees."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ from simulations.strike import Strike
 if TYPE_CHECKING:
     from simulations.world import World
 
-#: Parts of a whole in which the amount of a rate is counted.
+#: The denominator of the amounts that express a rate.
 _PARTS: Final = 10_000
-#: What a slow link adds one way, in µs: from a continent to a satellite with a queue before it.
+#: The extra one-way delay of a slow link, in µs: from a continent to a congested satellite.
 SLOW_US: Final = (20_000, 3_000_000)
-#: Packets that are lost, in parts of `_PARTS`. Source: at 30 % a TCP connection hardly goes on.
+#: Packet loss, in parts of `_PARTS`. Source: at 30 % a TCP connection barely progresses.
 LOSS: Final = (10, 3_000)
-#: Messages that meet a broken promise. A guess: rare enough that something still gets through.
+#: The rate of messages that violate a TCP guarantee; low enough that some traffic gets through.
 BROKEN: Final = (10, 1_000)
-#: Median of the latency with a heavy tail, in µs.
+#: The median of the heavy-tailed latency, in µs.
 TAIL_US: Final = (500, 200_000)
-#: Bytes a second: from a pager to a bad radio link. A message of 64 KiB still gets through within
-#: what a link's writer waits (`mesh.node.link.STALL_S_MAX`, 10 s).
+#: Bytes per second: from a pager to a poor radio link. A 64 KiB message still arrives within the
+#: write timeout (`mesh.node.link.STALL_S_MAX`, 10 s).
 BANDWIDTH: Final = (8_000, 500_000)
 
 
 @frozen
 class Overlay:
-    """Makes one condition of the whole network worse for a while; `amount` in parts of *parts*."""
+    """Temporarily degrades one property of the whole network by `amount` / *parts*."""
 
     condition: str
     low: int
@@ -42,7 +42,7 @@ class Overlay:
         return Strike(0, duration_us(random), "", (), amount)
 
     def begin(self, world: World, strike: Strike) -> None:
-        # The network counts each message that it befalls.
+        # The network counts each affected message.
         value = strike.amount / self.parts
         world.left[strike] = value
         world.network.weather.worsen(self.condition, value)

@@ -1,4 +1,4 @@
-"""What liars do, by kind: `begin` once a kind is taken up, `act` once a round while it lasts."""
+"""Byzantine attacks by kind: `begin` runs when one starts, and `act` once per round."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Kind:
-    """One kind of lies. Outlets that `begin` sets are taken away when the kind is laid down."""
+    """One kind of attack. Message filters that `begin` installs are removed when it ends."""
 
     act: Callable[[Liar], None] | None = None
     begin: Callable[[Liar], None] | None = None

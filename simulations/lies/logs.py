@@ -1,4 +1,4 @@
-"""Lies about logs: two branches of one's own, entries that nobody signed, stamps of years ahead."""
+"""Attacks on logs: forks, forged signatures, and timestamps years in the future."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ if TYPE_CHECKING:
 
 #: Entries of one branch.
 BRANCH_MAX: Final = 16
-#: Grants of one branch of an authority log; the first is the one by which an accomplice writes.
+#: Grants per branch of an authority log. An accomplice writes under the first.
 GRANTS_MAX: Final = 3
-#: How far ahead stamps are, in ms: ten years.
+#: How far in the future the timestamps are, in ms: ten years.
 AHEAD_MS: Final = 10 * 365 * 24 * 3_600_000
-#: Entries stamped ahead: each stays parked on every host to the end of the run.
+#: Future entries per attack; each stays parked on every host until the run ends.
 AHEAD_MAX: Final = 64
-#: What an accomplice is given: all that a member may but to pass it on.
+#: An accomplice's permissions: those of a member, without DELEGATE.
 PERMS: Final = permissions.MEMBER & ~permissions.DELEGATE
 
 
 def _create(liar: Liar, signer: Signer) -> Op:
-    """A Worknode of *signer*'s own: if it counted after all, no promise would be touched by it."""
+    """Create a Worknode of the signer's own, which cannot disturb any acknowledged write."""
     parent = root_worknode(liar.mesh_id)
     key = own_key(signer.public, liar.random.randbytes(16))
     node = worknode_id(parent, CLASS_OWN, key)
@@ -54,7 +54,7 @@ def _create(liar: Liar, signer: Signer) -> Op:
 def _data(
     liar: Liar, signer: Signer, leaf: bytes, after: Entry | None, *, ahead_ms: int = 0
 ) -> Entry:
-    """A data entry that creates something, well made and signed."""
+    """Return a well-formed, signed data entry that creates a Worknode."""
     return make_entry(
         signer,
         mesh_id=liar.mesh_id,
@@ -73,14 +73,14 @@ def _last(log: list[Entry]) -> Entry | None:
 
 
 def _show(liar: Liar, branches: tuple[list[Entry], list[Entry]]) -> None:
-    """One branch to hosts of even numbers, the other to those of odd ones, whole each time."""
+    """Send one entire branch to even-numbered hosts and the other to odd-numbered ones."""
     for end in liar.ends:
         branch = branches[end.peer.host % 2]
         liar.say(end, Push(tuple(entry.encode() for entry in branch)))
 
 
 def fork_data(liar: Liar) -> None:
-    """Both branches of its data log grow by one, and each is shown to other peers."""
+    """Extend both branches of its data log, and send each to different peers."""
     if not liar.ends:
         return
     if "data" not in liar.branches:
@@ -114,7 +114,7 @@ def _grant(liar: Liar, audience: NodeKey, leaf: bytes, after: Entry | None) -> E
 
 
 def fork_authority(liar: Liar) -> None:
-    """On each branch of its authority log an accomplice is let in, who writes at once."""
+    """Admit an accomplice on each branch of its authority log, which writes immediately."""
     if not liar.ends:
         return
     names = [f"{liar.host.name} accomplice {side}" for side in range(2)]
@@ -136,13 +136,13 @@ def fork_authority(liar: Liar) -> None:
 
 
 def write_ahead(liar: Liar) -> None:
-    """It signs what it would write in ten years; all of it chained and, but for that, in order."""
+    """Sign an otherwise valid entry with a timestamp ten years in the future."""
     if not liar.ends:
         return
     log, _ = liar.branches.setdefault("ahead", ([], []))
     if len(log) < AHEAD_MAX:
         last = _last(log) or _last(liar.log(LANE_DATA))
-        # Later ones follow the first, which is ahead already.
+        # Later entries follow the first, which is already in the future.
         log.append(_data(liar, liar.host.signer, liar.leaf, last, ahead_ms=0 if log else AHEAD_MS))
     _show(liar, (log, log))
 
@@ -152,7 +152,7 @@ def write_ahead(liar: Liar) -> None:
 
 @frozen
 class _Mask:
-    """Signs in another's name, with the only key that it has."""
+    """Claims another member's identity but signs with the attacker's key."""
 
     public: NodeKey
     own: Signer
@@ -162,7 +162,7 @@ class _Mask:
 
 
 def _in_anothers_name(liar: Liar) -> Entry:
-    """What follows the victim's last entry, by its grant, and signed by the wrong key."""
+    """Return a successor to the victim's last entry, signed with the wrong key."""
     victim = liar.victim()
     own = victim.signer.public
     entries = [stored.entry for stored in liar.host.disk.store.entries()]
@@ -202,7 +202,7 @@ def _not_canonical(liar: Liar) -> Push:
 
 
 def _framed(liar: Liar) -> ForkProof:
-    """A proof that an honest member has forked its log, of headers that it has not signed."""
+    """Return a fork proof against an honest member, with forged headers."""
     one = _in_anothers_name(liar)
     changed = evolve(one.header, hlc=one.header.hlc + 1)
     two = make_entry(
@@ -232,7 +232,7 @@ _FORGERIES: Final[tuple[Callable[[Liar], Push | ForkProof], ...]] = (
 
 
 def forge(liar: Liar) -> None:
-    """One forgery on one link, which will not survive it."""
+    """Send one forgery on one link, which the receiver will close."""
     ends = liar.ends
     if ends:
         liar.say(liar.random.choice(ends), liar.random.choice(_FORGERIES)(liar))

@@ -1,4 +1,4 @@
-"""Too much of what is old, too much of anything, and what is no message at all."""
+"""Attacks by volume and corruption: replays, floods and malformed messages."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ from mesh.gossip.messages import (
 if TYPE_CHECKING:
     from simulations.byzantine import Liar
 
-#: Messages that are said again on each link in a round, and old entries in one push.
+#: Messages replayed per link and round, and old entries per push.
 REPLAYED: Final = 4
 OLD_ENTRIES: Final = 32
-#: How often a flood says each kind of message on each link in a round.
+#: How often a flood sends each kind of message per link and round.
 WAVES: Final = 2
-#: Rows, lanes, ids of one message of a flood.
+#: Rows, lanes or ids per flood message.
 FLOOD_ROWS: Final = 128
-#: Bytes that each question of a flood asks for.
+#: Bytes that each request in a flood asks for.
 FLOOD_BUDGET: Final = 64 * 1024
-#: Bytes of one piece of noise.
+#: The size of one garbage message.
 NOISE_BYTES_MAX: Final = 2_000
 _NUMBERS: Final = 1 << 32
 
@@ -50,7 +50,7 @@ def _old(liar: Liar) -> Push:
 
 
 def replay(liar: Liar) -> None:
-    """Entries that all have, and messages as it heard them, to whoever is there."""
+    """Resend old entries and previously received messages to every peer."""
     for end in liar.ends:
         liar.say(end, _old(liar))
         for _ in range(min(REPLAYED, len(liar.heard))):
@@ -114,7 +114,7 @@ _FLOOD: Final[tuple[Callable[[Liar], Message], ...]] = (
 
 
 def flood(liar: Liar) -> None:
-    """Everything that costs the listener more than the speaker, on all links."""
+    """Send, on all links, every message that costs the receiver more than the sender."""
     for end in liar.ends:
         for _ in range(WAVES):
             for make in _FLOOD:
@@ -138,7 +138,7 @@ def _value(liar: Liar) -> Value:
 
 
 def _misshapen(liar: Liar) -> bytes:
-    """A known tag with fields of any kind."""
+    """Return a message with a known tag and arbitrary fields."""
     tag = liar.random.choice(sorted(TAGS.values()))
     return encode((tag, *(_value(liar) for _ in range(liar.random.randrange(6)))))
 
@@ -148,7 +148,7 @@ def _noise(liar: Liar) -> bytes:
 
 
 def _damaged(liar: Liar) -> bytes:
-    """Something that it was sent, with one byte changed or its end missing."""
+    """Return a received message with one byte changed or its end truncated."""
     if not liar.heard:
         return _noise(liar)
     data = bytearray(liar.heard[liar.random.randrange(len(liar.heard))][1])
@@ -160,7 +160,7 @@ def _damaged(liar: Liar) -> bytes:
 
 
 def babble(liar: Liar) -> None:
-    """One thing that is no message on one link."""
+    """Send one malformed message on one link."""
     ends = liar.ends
     if ends:
         make = liar.random.choice((_misshapen, _noise, _damaged))

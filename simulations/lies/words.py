@@ -1,4 +1,4 @@
-"""Lies of a speaker who keeps the form: silence, promises of what it has not, others' roots."""
+"""Attacks with well-formed messages: silence, false announcements, and echoed roots."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from mesh.gossip.messages import Goodbye, Have, Held, Hello, Roots, RootsReply, 
 if TYPE_CHECKING:
     from simulations.byzantine import Liar
 
-#: Entries that a row promises beyond what there is.
+#: How many nonexistent entries a row announces.
 PROMISED_MAX: Final = 1_000
-#: One hello in so many states a head that the listener has never signed: the link ends by it.
+#: One in this many hellos claims a head that the receiver never signed, which ends the link.
 INVENTS_ONE_IN: Final = 3
 _NUMBERS: Final = 1 << 32
 
 
 def _read(liar: Liar, data: bytes) -> Message | Unknown | None:
-    """A message; None for what is none, as another liar may have sent."""
+    """Decode a message; None if it is malformed, as another attacker's may be."""
     try:
         return liar.world.reading.message(data, size_max=MESSAGE_BYTES_MAX)
     except ProtocolViolation:
@@ -34,7 +34,7 @@ def _read(liar: Liar, data: bytes) -> Message | Unknown | None:
 
 
 def withhold(liar: Liar) -> None:
-    """It comes in, takes everything, and says nothing more."""
+    """Complete the hello, then receive everything and send nothing."""
 
     def outlet(_link: int, data: bytes) -> bytes | None:
         if isinstance(_read(liar, data), Hello | Goodbye):
@@ -46,7 +46,7 @@ def withhold(liar: Liar) -> None:
 
 
 def twist(liar: Liar) -> None:
-    """It answers each comparison with the asker's own roots, and states heads nobody signed."""
+    """Answer each comparison with the requester's own roots, and claim unsigned heads."""
 
     def outlet(link: int, data: bytes) -> bytes | None:
         message = _read(liar, data)
@@ -79,7 +79,7 @@ def _invented(liar: Liar) -> SignedHeader:
 
 
 def lie(liar: Liar) -> None:
-    """It promises of everybody's logs more than there is, of nobody's too, and has none of it."""
+    """Announce entries that do not exist, in real and invented logs."""
     world, random = liar.world, liar.random
     for end in liar.ends:
         authors = sorted({host.signer.public for host in world.hosts})

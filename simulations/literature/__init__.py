@@ -1,9 +1,9 @@
 """
-The literature's experiment on synchronization, and our protocol at the same work.
+A reproduction of a published synchronization experiment, compared with this protocol.
 
     python -m simulations.literature --jobs 2
 
-Machines of the algorithms of Enes et al. (ICDE 2019) run over the lattices of `crdt`, in virtual
-time, until their published payloads come out; beside them 15 real engines do the same work. What is
-counted, and what came of it, is in docs/internals/literature.md.
+State machines for the algorithms of Enes et al. (ICDE 2019) run over the lattices of `crdt` in
+virtual time and reproduce the published payloads. Fifteen real engines then run the same workloads.
+docs/internals/literature.md describes the metrics and results.
 """

@@ -18,7 +18,7 @@ def _parsed(arguments: list[str]) -> argparse.Namespace:
         description="Payload, bytes and memory of replication algorithms on 15 nodes.",
     )
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--jobs", type=int, default=1, help="processes at a time")
+    parser.add_argument("--jobs", type=int, default=1, help="number of parallel processes")
     parser.add_argument("--workloads", nargs="+", choices=tuple(WORKLOADS), default=list(WORKLOADS))
     parser.add_argument("--algorithms", nargs="+", choices=ALGORITHMS, default=list(ALGORITHMS))
     parser.add_argument("--json", type=Path, default=Path("reports/literature.json"))
@@ -39,7 +39,7 @@ def main(arguments: list[str]) -> None:
     found = [value_of(row) for row in rows]
     options.json.write_text(json.dumps(found, indent=1) + "\n", encoding="utf-8")
     print(tables(rows))
-    print(f"All figures: {options.json}")
+    print(f"All results: {options.json}")
 
 
 if __name__ == "__main__":

@@ -1,17 +1,16 @@
 """
-One run: 15 nodes in virtual time, 100 events each, and what went over the links meanwhile.
+One run: 15 nodes in virtual time with 100 events each, and the traffic that they cause.
 
-How events, intervals and messages interleave:
-- The go-ahead reaches all nodes at once, and every node performs its events one second apart from
-  then on, at most `GO_MS_MAX` later than the others.
-- A node's interval of one second began when the node was started, at any time before: the phases of
-  the intervals are spread evenly over a second, and stay as they are.
+Events, intervals and messages interleave as follows:
+
+- All nodes get the start signal at once, within `GO_MS_MAX`, and then perform one event per second.
+- Each node synchronizes once per second. The phases are spread uniformly and stay fixed.
 - A link delivers in order, after `LATENCY_MS`.
-- Two seconds after its last event, and every two seconds from then on, a node looks whether it has
-  everybody's events. When all have seen that, the run ends; until then all go on synchronizing.
+- Every two seconds after its last event, a node checks whether it has all nodes' events. The run
+  ends when all have confirmed that; until then all keep synchronizing.
 
-All of it is drawn from the seed: phases first, then, from other dice, latencies and keys, so that
-every algorithm meets the same nodes.
+Everything is drawn from the seed. Phases, latencies and keys use separate generators, so every
+algorithm runs on the same nodes.
 
 Source: Enes et al., ICDE 2019, section V; `exp_simulation_runner.erl`, `exp_rsg.erl` and
     `ldb_shard.erl` of the authors' exp and ldb at https://github.com/vitorenesduarte.
@@ -42,23 +41,23 @@ INTERVAL_MS: Final = 1_000
 CHECK_MS: Final = 2_000
 GO_MS_MAX: Final = 20
 LATENCY_MS: Final = (1, 5)
-"""A guess: nodes of one data centre. Nothing measured here depends on it while it is short."""
+"""Assumed for one data centre. No metric depends on it as long as it is short."""
 RUN_MS_MAX: Final = 10 * EVENTS * INTERVAL_MS
-"""A run that is not over then never will be."""
+"""A run that has not finished by then never will."""
 
 
 @frozen
 class Figures:
-    """What a run cost; elements and bytes are counted when they are sent."""
+    """The costs of a run. Elements and bytes are counted when they are sent."""
 
     payload: int
-    #: Each event's elements to every other node once.
+    #: The payload if each event's elements were sent to every other node exactly once.
     minimum: int
     messages: int
     sent_bytes: int
-    #: Elements that a node holds, state and overhead, right after it has synchronized, on average
-    #: over nodes and intervals. The authors' timers, too, fire together, so that a buffer is seen
-    #: at its fullest: before the acknowledgements of what was sent at that instant.
+    #: Elements per node, in state and overhead, just after it synchronizes, averaged over nodes and
+    #: intervals. The authors' timers also fire together, so a buffer is measured at its fullest:
+    #: before the acknowledgements for that round arrive.
     memory: float
     duration_ms: int
 
@@ -99,7 +98,7 @@ class _Run:
     workload: Workload
     replicas: list[Replica]
     latency: Random
-    #: One for each node, so that its keys do not depend on the order in which nodes write.
+    #: One generator per node, so that its keys do not depend on the order of writes.
     random: list[Random]
     now_ms: int = 0
     order: "count[int]" = field(factory=count)
@@ -155,7 +154,7 @@ class _Run:
             self.at(self.now_ms + CHECK_MS, _Check(node))
 
     def send(self, sender: int, sends: list[Send]) -> None:
-        # One message to several neighbours is measured once.
+        # A message sent to several neighbours is measured once.
         distinct = {id(message): message for _, message in sends}
         sizes = {at: (payload(each), message_bytes(each)) for at, each in distinct.items()}
         for receiver, message in sends:

@@ -1,7 +1,7 @@
 """
-How large a state is: in elements, as the paper counts, and in bytes of our codec.
+The size of a state: in elements, as the paper counts, and in bytes of our codec.
 
-An element is one join-irreducible part: an element of a set, an entry of a counter or of a map.
+An element is one join-irreducible part: a set element, or an entry of a counter or map.
 """
 
 from crdt.codec import encode
@@ -15,7 +15,7 @@ __all__ = ["array_bytes", "elements", "int_bytes", "state_bytes"]
 
 
 def elements(state: State) -> int:
-    """The number of join-irreducible parts, without making them."""
+    """Count the join-irreducible parts without building them."""
     match state:
         case GSet():
             return len(state.members)
@@ -28,12 +28,12 @@ def elements(state: State) -> int:
 
 
 def array_bytes(length: int) -> int:
-    """The header of an array of *length*, in the codec."""
+    """Return the encoded size of the header of an array of *length*."""
     return 1 if length < 16 else 3 if length < 65_536 else 5
 
 
 def int_bytes(number: int) -> int:
-    """A number of at least 0, in the codec; millions are measured, so it is not encoded."""
+    """Return the encoded size of a non-negative integer, without the cost of encoding it."""
     for size, end in ((1, 1 << 7), (2, 1 << 8), (3, 1 << 16), (5, 1 << 32)):
         if number < end:
             return size
@@ -42,10 +42,10 @@ def int_bytes(number: int) -> int:
 
 def state_bytes(state: State) -> int:
     """
-    The encoded size: an array of elements, of (replica, count) or of (key, stamp, value).
+    Return the encoded size: an array of elements, (replica, count) or (key, stamp, value).
 
-    A decrement that nobody made and the replica of a register whose key is its own are left out,
-    as in the authors' types: what is compared with us shall not be larger than it need be.
+    As in the authors' types, unused decrements and the replica of a single-writer register are
+    omitted, so that the baseline is no larger than necessary.
     """
     match state:
         case GSet(members):

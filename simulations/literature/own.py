@@ -1,21 +1,23 @@
 """
-Our own protocol at the same work: 15 hosts that run the real engine, on the same links.
+This project's protocol on the same workloads and links, with 15 real engines.
 
-Each event of a workload is one write of one host, durable and sealed at once into one signed entry,
-on one Worknode that all share:
+Each workload event is one durable write by one host, sealed immediately into one signed entry on a
+shared Worknode:
+
 - `gset`: an element is added to an add-wins set;
 - `gcounter`: a counter is incremented by 1;
-- `gmapK`: the registers of the same keys as there are set, as one group.
+- `gmapK`: the registers for the same keys as in the paper are set in one batch.
 
-An element is one op of a data entry. It is counted, as there, whenever it is sent: in a push or in
-an answer of repair. Bytes are those of all messages, encoded, comparisons of roots included,
-without the channel's framing, which is not counted there either. Measured is from the first event
-until all hosts hold the same, which is asked every two seconds after the last event. What was said
-before (links, members, the Worknode's creation) is not counted.
+An element is one op of a data entry. As in the paper, it is counted each time it is sent, whether
+in a push or a repair response. Bytes include all encoded messages, root comparisons among them, and
+exclude the channel's framing, as the paper does.
 
-Churn: every `CHURN_PERIOD_S` one host, drawn from the seed, is killed (`kill -9`) and starts again
-after `simulations.host.RESTART_US`; in 80 s that is one of 15, 5 % a minute. What it would have
-written meanwhile is not written.
+Measurement runs from the first event until all hosts are equal, which is checked every two seconds
+after the last event. Setup traffic (links, members, creating the Worknode) is excluded.
+
+Churn: every `CHURN_PERIOD_S`, one random host is killed (`kill -9`) and restarts after
+`simulations.host.RESTART_US`. One of 15 hosts in 80 s is 5 % per minute. Its writes during the
+downtime are skipped.
 """
 
 from collections import Counter
@@ -53,7 +55,7 @@ __all__ = ["CHURN_EVENTS", "CHURN_PERIOD_S", "OwnFigures", "run_own"]
 
 CHURN_PERIOD_S: Final = 80
 CHURN_EVENTS: Final = 200
-"""Events of each host under churn, so that two hosts are killed."""
+"""Events per host under churn: enough for two hosts to be killed."""
 SETTLE_S: Final = 15.0
 CONVERGE_S: Final = 600.0
 _MS_US: Final = 1_000
@@ -61,18 +63,18 @@ _MS_US: Final = 1_000
 
 @frozen
 class OwnFigures:
-    """What a run cost; see `simulations.literature.experiment.Figures`."""
+    """The costs of a run; see `simulations.literature.experiment.Figures`."""
 
     payload: int
-    #: Each op that was sent at all, to every other host once.
+    #: The payload if each op were sent to every other host exactly once.
     minimum: int
     messages: int
     sent_bytes: int
-    #: Entries carried, the same one each time: so many signatures are among the bytes.
+    #: Entries transmitted, counting repeats; also the number of signatures in the bytes.
     entries: int
     restarts: int
     duration_ms: int
-    #: By type of message: how many, and their bytes.
+    #: By message type: the count and the bytes.
     kinds: dict[str, tuple[int, int]]
 
     @property
@@ -82,7 +84,7 @@ class OwnFigures:
 
     @property
     def unsigned_bytes(self) -> int:
-        """The bytes less those of the signatures; hashes, chains and grants stay."""
+        """The bytes without signatures, but still including hashes, chains and grants."""
         return self.sent_bytes - SIGNATURE_BYTES * self.entries
 
 
@@ -95,7 +97,7 @@ class _Meter(Watcher):
     entries: int = 0
     messages: Counter[str] = field(factory=Counter)
     octets: Counter[str] = field(factory=Counter)
-    #: Ops of each distinct entry that was carried.
+    #: The number of ops in each distinct entry that was transmitted.
     ops: dict[bytes, int] = field(factory=dict)
 
     def sent(self, host: Host, end: "End", data: bytes) -> None:  # noqa: ARG002 - of every host
@@ -129,7 +131,7 @@ class _Created(Watcher):
 
 
 def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write, ...]:
-    """What a host writes to *node* where a replica of the literature's makes a delta."""
+    """Return the writes to *node* that correspond to one delta in the paper."""
     percentage = percentage_of(workload.name)
     if percentage is not None:
         keys = keys_of(event, percentage)
@@ -142,7 +144,7 @@ def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write
 
 @define(eq=False)
 class _Course:
-    """The events and restarts of one run, put on the world's heap."""
+    """Schedules the events and restarts of one run."""
 
     world: World
     workload: Workload
@@ -161,7 +163,7 @@ class _Course:
 
 
 def _agreed(world: World) -> bool:
-    """All are up and hold the same."""
+    """Whether all hosts are up and store the same entries."""
     if len(world.up) < len(world.hosts):
         return False
     first, *rest = (host.running.replica.port.roots() for host in world.hosts)
@@ -169,7 +171,7 @@ def _agreed(world: World) -> bool:
 
 
 def _prepared(topology: Topology, seed: int) -> tuple[World, WorknodeId]:
-    """A world whose hosts are linked as given and hold one Worknode; its id."""
+    """Return a world with this topology and one shared Worknode, and that Worknode's id."""
     world = World(seed)
     world.spawn(len(topology), edges=links(topology))
     world.run(until_s=world.now_s + SETTLE_S)
@@ -196,11 +198,11 @@ def run_own(
     Perform one run. Cost: ten seconds for a hundred events.
 
     Args:
-        workload: What is written.
-        topology: Who is linked with whom.
-        seed: Of everything that is drawn.
-        events: Writes of each host.
-        is_churned: Hosts are killed meanwhile.
+        workload: The writes.
+        topology: The links.
+        seed: The seed for all random choices.
+        events: Writes per host.
+        is_churned: Whether hosts are killed during the run.
     """
     world, node = _prepared(topology, seed)
     course = _Course(

@@ -1,8 +1,8 @@
 """
-What the authors measured, beside which our figures are put.
+The authors' measurements, for comparison with ours.
 
-One run each of October 2018, computed from the raw data in their repository. Payload is a multiple
-of the minimum; bytes and memory are relative to those of BP+RR in the same row.
+Each is one run from October 2018, computed from the raw data in their repository. Payload is a
+multiple of the minimum; bytes and memory are relative to those of BP+RR in the same row.
 
 Source: Enes et al., ICDE 2019; `evaluation/icde19.tar.gz` of the authors' repository
     https://github.com/vitorenesduarte/exp.
@@ -19,7 +19,7 @@ LITERATURE: Final = ("state", "delta", "BP", "RR", "BP+RR", "scuttlebutt")
 """The algorithms, in the order of the columns here; those of `replication.ALGORITHMS`."""
 
 TOLERANCE: Final = 0.05
-"""How far a payload of ours may be from theirs."""
+"""The tolerated difference between our payload and theirs."""
 
 
 def _by_name(rows: dict[Place, tuple[float, ...]]) -> dict[Place, dict[str, float]]:

@@ -1,20 +1,22 @@
 """
-The algorithms compared: whole states, delta-groups in four variants, and Scuttlebutt.
+The compared algorithms: whole states, four variants of delta-groups, and Scuttlebutt.
 
-Each is a machine of one replica: `update` joins a local delta, `synchronize` is called once in an
-interval, `receive` for each message; the two latter return what is to be sent. Messages of one
-link arrive in order, but may be lost: a delta-group is sent again until it is acknowledged.
+Each is the state machine of one replica. `update` joins a local delta, `synchronize` is called once
+per interval, and `receive` once per message; the last two return the messages to send. A link
+delivers in order but may lose messages, so a delta-group is resent until it is acknowledged.
 
-Delta-groups wait in a buffer, each with its origin, the neighbour that sent it or this node itself.
+Delta-groups wait in a buffer, each tagged with its origin: the neighbour that sent it, or this
+node.
+
 - BP, *avoid back-propagation*: a group is not sent to its origin.
-- RR, *remove redundant state*: of what is received only the least delta over the own state enters
-  the buffer. Without it all of it does, if there was anything new in it.
+- RR, *remove redundant state*: only the new part of a received group enters the buffer. Without RR
+  the whole group does, if any of it is new.
 
 Source: Enes et al., ICDE 2019, algorithms 1 and 2; the sequence numbers and acknowledgements that
-    the paper leaves out are those of the authors' `ldb_delta_based_backend.erl`, and Scuttlebutt is
-    their `ldb_scuttlebutt_backend.erl`, https://github.com/vitorenesduarte/ldb.
-Differs: a group is not pruned before every neighbour has acknowledged it. The authors prune when
-    those did that ever acknowledged anything, and send a whole state to one who lost by it.
+    the paper omits follow the authors' `ldb_delta_based_backend.erl`, and Scuttlebutt is their
+    `ldb_scuttlebutt_backend.erl`, https://github.com/vitorenesduarte/ldb.
+Differs: a group is pruned only after every neighbour has acknowledged it. The authors ignore
+    neighbours that have never acknowledged anything, and send them a whole state instead.
 """
 
 from collections.abc import Callable, Sequence
@@ -53,7 +55,7 @@ class Whole:
 
 @frozen
 class Group:
-    """A delta-group: all that its sender has, up to *sequence*, for the receiver."""
+    """A delta-group: everything up to *sequence* that the sender has for the receiver."""
 
     sequence: int
     state: State
@@ -75,14 +77,14 @@ class Matrix:
 
 @frozen
 class Deltas:
-    """Scuttlebutt's answer: the deltas that the asker lacks, each by its dot."""
+    """Scuttlebutt's response: the deltas that the requester lacks, by dot."""
 
     deltas: tuple[tuple[Dot, State], ...]
 
 
 Message: TypeAlias = Whole | Group | Ack | Matrix | Deltas
 Send: TypeAlias = tuple[int, Message]
-"""To which neighbour, what."""
+"""The receiving neighbour and the message."""
 
 
 def payload(message: Message) -> int:
@@ -130,26 +132,26 @@ def message_bytes(message: Message) -> int:
 
 
 class Replica(Protocol):
-    """One node's machine."""
+    """One node's state machine."""
 
     state: State
 
     def update(self, delta: State) -> None:
-        """Join what this node itself has done."""
+        """Join a local delta."""
 
     def synchronize(self) -> list[Send]:
-        """The interval has passed."""
+        """Return the messages to send at the end of an interval."""
 
     def receive(self, sender: int, message: Message) -> list[Send]:
-        """A neighbour's message."""
+        """Handle a neighbour's message and return the replies."""
 
     def overhead(self) -> int:
-        """Elements held beside the state, and entries of what is remembered of other nodes."""
+        """Count the buffered elements and the metadata entries about other nodes."""
 
 
 @define
 class WholeStates:
-    """Every interval the whole state to every neighbour."""
+    """Sends the whole state to every neighbour in every interval."""
 
     node: int
     neighbours: Sequence[int]
@@ -173,7 +175,7 @@ class WholeStates:
 
 @define
 class DeltaGroups:
-    """Every interval to every neighbour the join of what the buffer has for it."""
+    """Sends each neighbour the join of its unacknowledged deltas in every interval."""
 
     node: int
     neighbours: Sequence[int]
@@ -183,7 +185,7 @@ class DeltaGroups:
     sequence: int = 0
     #: Sequence → origin, delta.
     buffer: dict[int, tuple[int, State]] = field(factory=dict)
-    #: Neighbour → below which sequence it has everything.
+    #: Neighbour → the sequence below which it has acknowledged everything.
     acked: dict[int, int] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
@@ -243,15 +245,15 @@ class DeltaGroups:
 
 @define
 class Scuttlebutt:
-    """Every interval a digest to every neighbour, which answers with what the sender lacks."""
+    """Sends every neighbour a digest in every interval; they reply with the missing deltas."""
 
     node: int
     neighbours: Sequence[int]
     state: State
     nodes: int
-    #: For each node how many events of each node it is known to have; the own row is exact.
+    #: For each node, how many events of every node it is known to have. The own row is exact.
     rows: list[list[int]] = field(factory=list)
-    #: Those that some node is not known to have.
+    #: The deltas that some node may still lack.
     deltas: dict[Dot, State] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
@@ -264,7 +266,7 @@ class Scuttlebutt:
         (node, number), seen = dot, self.rows[self.node]
         if number <= seen[node]:
             return
-        # Links keep the order, and neither vectors nor what is kept beyond them have gaps.
+        # Links preserve order, so neither the vectors nor the retained deltas have gaps.
         assert number == seen[node] + 1, (dot, seen)
         seen[node] = number
         self.deltas[dot] = delta

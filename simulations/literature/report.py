@@ -1,4 +1,4 @@
-"""The whole experiment: which runs there are, what came of them, as JSON and as tables."""
+"""The complete experiment: its runs, and their results as JSON and tables."""
 
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor
@@ -17,13 +17,13 @@ __all__ = ["CHURNED", "OURS", "Plan", "Row", "perform", "plans", "tables", "valu
 
 OURS: Final = "ours"
 CHURNED: Final = "ours, churn"
-# Our entries are carried whole: a workload changes their size, not how often they are sent.
+# Our entries are sent whole, so a workload changes their size but not how often they are sent.
 CHURNED_PLACES: Final = (("gset", "mesh"), ("gmap10", "mesh"))
 
 
 @frozen
 class Plan:
-    """One run; all names, so that it may go to another process."""
+    """One run, described by names only so that it can be sent to another process."""
 
     workload: str
     topology: str
@@ -33,7 +33,7 @@ class Plan:
 
 @frozen
 class Row:
-    """A run and what it cost."""
+    """A run and its costs."""
 
     plan: Plan
     figures: Figures | OwnFigures
@@ -43,7 +43,7 @@ Found: TypeAlias = dict[tuple[str, str, str], Figures | OwnFigures]
 
 
 def plans(workloads: Iterable[str], algorithms: Sequence[str], *, seed: int) -> list[Plan]:
-    """The runs asked for, in the order of the tables. Churn is measured in `CHURNED_PLACES`."""
+    """Return the requested runs in table order. Churn is measured in `CHURNED_PLACES`."""
     return [
         Plan(workload, topology, algorithm, seed)
         for workload in workloads
@@ -65,7 +65,7 @@ def perform_one(plan: Plan) -> Row:
 
 
 def perform(wanted: Sequence[Plan], *, jobs: int, tell: Callable[[Row], None]) -> list[Row]:
-    """Perform the runs, *jobs* at a time; they share nothing, so that their order is no matter."""
+    """Perform the runs, *jobs* at a time. They are independent, so order does not matter."""
     rows = []
     with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
         for row in pool.map(perform_one, wanted):
@@ -75,7 +75,7 @@ def perform(wanted: Sequence[Plan], *, jobs: int, tell: Callable[[Row], None]) -
 
 
 def value_of(row: Row) -> dict[str, object]:
-    """A row as JSON has it, with what follows from its figures."""
+    """Return a row as JSON, including its derived metrics."""
     plan, figures = row.plan, row.figures
     value: dict[str, object] = {**asdict(plan), **asdict(figures), "ratio": figures.ratio}
     if isinstance(figures, OwnFigures):
@@ -160,7 +160,7 @@ def _memory(found: Found) -> str:
 
 
 def tables(rows: Iterable[Row]) -> str:
-    """Three tables in Markdown: payload, bytes, memory; each cell ours, in brackets theirs."""
+    """Return Markdown tables of payload, bytes and memory, with the paper's in brackets."""
     found: Found = {
         (row.plan.workload, row.plan.topology, row.plan.algorithm): row.figures for row in rows
     }

@@ -1,10 +1,10 @@
 """
-What the nodes write: six micro-benchmarks, one event of each node in each second.
+The workloads: six micro-benchmarks with one event per node and second.
 
-- `gset`: an element that nobody else adds.
-- `gcounter`: one increment.
-- `gmapK`: one delta that sets K % of this node's share of 1000 keys to a new value. The shares do
-  not overlap; which keys of it, the dice say anew each second.
+- `gset`: add a unique element.
+- `gcounter`: increment by one.
+- `gmapK`: set K % of this node's share of 1000 keys to a new value, in one delta. The shares do not
+  overlap, and the keys are drawn at random each second.
 
 Source: Enes et al., ICDE 2019, section V, table I; sizes, shares and rounding are those of the
     authors' `exp_simulations.erl`, https://github.com/vitorenesduarte/exp.
@@ -36,15 +36,15 @@ __all__ = [
 ]
 
 EVENTS: Final = 100
-"""How many each node performs."""
+"""The number of events per node."""
 GMAP_KEYS: Final = 1_000
 PERCENTAGES: Final = (10, 30, 60, 100)
-# A stamp of our clock on some day, so that its bytes are as many as they are in use.
+# A realistic timestamp, so that its encoding has a realistic size.
 _FIRST_STAMP: Final = 1_700_000_000_000 << 16
 
 
 class State(Protocol):
-    """A lattice that can say what another state lacks of it."""
+    """A lattice that can compute the delta that another state lacks."""
 
     def bottom(self) -> Self: ...
 
@@ -57,7 +57,7 @@ class State(Protocol):
 
 @frozen
 class Event:
-    """The *number*-th write of *node*, from 1 on; *random* is the workload's own."""
+    """The *number*-th write of *node*, counted from 1. *random* is the workload's generator."""
 
     node: int
     number: int
@@ -69,7 +69,7 @@ Mutate: TypeAlias = Callable[[Any, Event], Any]
 
 @frozen
 class Workload:
-    """A bottom, and the delta that an event makes of a state."""
+    """An initial state, and the function from a state and an event to a delta."""
 
     name: str
     bottom: State
@@ -77,7 +77,7 @@ class Workload:
 
 
 def replica_of(node: int) -> bytes:
-    """The name under which *node* counts and writes."""
+    """Return the replica id of *node*."""
     return b"node-%02d" % node
 
 
@@ -87,7 +87,7 @@ def element_of(event: Event) -> str:
 
 
 def _round_up(amount: float) -> int:
-    # The authors round so: a whole number, too, gains one.
+    # This follows the authors, who also round a whole number up.
     return int(amount) + 1
 
 
@@ -116,7 +116,7 @@ def _increment(state: PNCounter, event: Event) -> PNCounter:
 def _set_keys(percentage: int) -> Mutate:
     def mutate(state: GMap[LWWRegister], event: Event) -> GMap[LWWRegister]:
         change = state.bottom()
-        # One stamp for all: the shares do not overlap, so only a node's own order matters.
+        # One timestamp for all nodes: their shares do not overlap, so only local order matters.
         stamp = _FIRST_STAMP + (event.number * 1_000 << 16)
         written = LWWRegister().write(replica=replica_of(event.node), stamp=stamp, value=b"")
         for key in keys_of(event, percentage):

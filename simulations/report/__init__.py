@@ -1,1 +1,1 @@
-"""A report of one run, or of many: one HTML file that needs no network, and the same as JSON."""
+"""Reports of one run or many: a self-contained HTML file, and the same data as JSON."""

@@ -1,8 +1,8 @@
 """
-The pictures of a report, as SVG text, by matplotlib without a display.
+The charts of a report, rendered to SVG by matplotlib without a display.
 
-Colours are Okabe and Ito's, which people with any colour vision can tell apart; nothing is said by
-colour alone that the axes or the legend do not say, too.
+The colours are Okabe and Ito's colour-blind-safe palette, and the axes or legend repeat whatever a
+colour conveys.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ PAUSED_COLOUR: Final = "#DDDDDD"
 WIDTH_IN: Final = 9.0
 #: Longer runs are shown in minutes.
 MINUTES_FROM_S: Final = 600
-#: Characters of hosts' names that have room in a line.
+#: Characters of host names that fit on one line.
 NAMES_MAX: Final = 100
-#: Points of the width that marks may take.
+#: The horizontal resolution of marks.
 COLUMNS: Final = 400
 
 Figures = dict[str, Any]
@@ -47,7 +47,7 @@ Figures = dict[str, Any]
 
 def _svg(figure: Figure) -> str:
     buffer = io.StringIO()
-    # Without a date and with fixed ids the same run gives the same file.
+    # With no date and fixed ids, the same run produces the same file.
     with mpl.rc_context({"svg.hashsalt": "worknode-mesh", "svg.fonttype": "none"}):
         figure.savefig(buffer, format="svg", metadata={"Date": None, "Creator": None})
     text = buffer.getvalue()
@@ -68,12 +68,12 @@ def _axes(
 
 
 def _unit(data: Figures) -> int:
-    """Seconds of what the axis of time counts."""
+    """Return the unit of the time axis, in seconds."""
     return 60 if data["samples"]["at_s"][-1] >= MINUTES_FROM_S else 1
 
 
 def _over_time(data: Figures, height_in: float, *, title: str, y: str) -> tuple[Figure, Any]:
-    """Axes that stand at the same place in each picture: one instant is one vertical line."""
+    """Return axes at the same position in every chart, so that their times line up."""
     unit = "minutes" if _unit(data) == 60 else "seconds"
     figure, axes = _axes(height_in, title=title, x=f"virtual {unit}", y=y, is_fitted=False)
     figure.subplots_adjust(0.15, 0.5 / height_in, 0.78, 1 - 0.3 / height_in)
@@ -82,10 +82,10 @@ def _over_time(data: Figures, height_in: float, *, title: str, y: str) -> tuple[
 
 
 def reach(data: Figures) -> str:
-    """Who could talk to whom: one line a host, one colour a piece of the network."""
+    """Chart connectivity: one row per host, and one colour per network component."""
     samples, hosts = data["samples"], data["hosts"]
     height = 1.4 + 0.22 * len(hosts) if len(hosts) <= 40 else 6.0
-    figure, axes = _over_time(data, height, title="Who could talk to whom", y="host")
+    figure, axes = _over_time(data, height, title="Connectivity", y="host")
     rows, pieces = _coloured(samples["reach"])
     colours = [PAUSED_COLOUR, DOWN_COLOUR, *PIECES]
     shown = ListedColormap(colours)
@@ -114,7 +114,7 @@ def reach(data: Figures) -> str:
 
 
 def _coloured(samples: Sequence[Sequence[int]]) -> tuple[list[list[int]], int]:
-    """By host and time a colour: pieces by size, the largest first; down and paused below 0."""
+    """Return colours by host and time: components by size; negative for down and paused."""
     columns, most = [], 1
     for states in samples:
         sizes: dict[int, int] = {}
@@ -129,26 +129,26 @@ def _coloured(samples: Sequence[Sequence[int]]) -> tuple[list[list[int]], int]:
 
 
 def strikes(data: Figures) -> str:
-    """What struck, and when: a line for each kind, from beginning to end, with whom it befell."""
+    """Chart the faults: one row per kind, with each strike's duration and hosts."""
     result, last_s = data["result"], data["samples"]["at_s"][-1]
     counted: dict[str, int] = result["faults"]
     spans = _spans(data)
     kinds = list(dict.fromkeys([*(kind for kind, *_ in spans), *counted]))
     height = 1.2 + 0.24 * max(1, len(kinds))
-    figure, axes = _over_time(data, height, title="What struck, when and whom", y="")
+    figure, axes = _over_time(data, height, title="Injected faults", y="")
     free_s = dict.fromkeys(kinds, 0.0)
     for (kind, begin_s, end_s), hosts in sorted(spans.items(), key=lambda span: span[0][1]):
         row, left = kinds.index(kind), begin_s / _unit(data)
-        # What is over at once is still to be seen.
+        # Keep instantaneous faults visible.
         width = max(end_s - begin_s, last_s / COLUMNS) / _unit(data)
         axes.barh(row, width, left=left, height=0.7, color=SKY)
         whom = ", ".join(data["hosts"][number] for number in hosts)
-        # Beside the names before it, unless that is too far away to be understood.
+        # Place it after the previous label, unless that is too far from its bar.
         at_s = max(begin_s, free_s[kind])
         if at_s - begin_s < last_s / 20 and len(whom) <= NAMES_MAX:
             axes.text(at_s / _unit(data), row, f" {whom}", fontsize=7, va="center", clip_on=True)
             free_s[kind] = at_s + (len(whom) + 2) * last_s / NAMES_MAX
-    # One mark for each point of the width, however often it was.
+    # Draw at most one mark per column.
     marks = {(round(at_s / last_s * COLUMNS), kind) for at_s, kind in data["faults"]}
     for row, kind in enumerate(kinds):
         places = sorted(at * last_s / COLUMNS / _unit(data) for at, name in marks if name == kind)
@@ -159,14 +159,14 @@ def strikes(data: Figures) -> str:
 
 
 def _spans(data: Figures) -> dict[tuple[str, float, float], list[int]]:
-    """(kind, from, to) of the strikes, in seconds of the world, and whom all of these befall."""
+    """Map each strike's (kind, from, to), in world seconds, to the affected hosts."""
     began_s = data["result"]["began_s"] or 0.0
     healed_s = data["result"]["healed_s"] or data["result"]["virtual_s"]
     found: dict[tuple[str, float, float], list[int]] = {}
     for item in data["strikes"]:
         begin_s = began_s + item["at_us"] / 1e6
         if begin_s > healed_s:
-            # A promise was broken before it came to that.
+            # The run failed before this strike began.
             continue
         end_s = min(begin_s + item["for_us"] / 1e6, healed_s)
         found.setdefault((item["kind"], begin_s, end_s), []).extend(item["hosts"])
@@ -174,12 +174,12 @@ def _spans(data: Figures) -> dict[tuple[str, float, float], list[int]]:
 
 
 def divergence(data: Figures) -> str:
-    """Distinct states among the honest hosts that are up, over time."""
+    """Chart the number of distinct states among running honest hosts."""
     samples, unit_s = data["samples"], _unit(data)
-    title = "How many different states the hosts have"
+    title = "Distinct states among the hosts"
     figure, axes = _over_time(data, 2.8, title=title, y="states")
     times = [at_s / unit_s for at_s in samples["at_s"]]
-    # The wider line lies below, so that both are seen where they are equal.
+    # The wider line is drawn underneath, so that both are visible where they overlap.
     axes.step(times, samples["frontiers"], where="post", color=ORANGE, lw=3.2, label="entries held")
     axes.step(times, samples["states"], where="post", color=BLUE, lw=1.4, label="state")
     if data["result"]["healed_s"] is not None:
@@ -192,7 +192,7 @@ def divergence(data: Figures) -> str:
 
 
 def traffic(data: Figures) -> str:
-    """Messages and bytes that each host sent."""
+    """Chart the messages and bytes that each host sent."""
     hosts, sent = data["hosts"], data["sent"]
     figure = Figure(figsize=(WIDTH_IN, 2.6), layout="constrained")
     for axes, key, colour, scale, unit in zip(
@@ -212,9 +212,9 @@ def traffic(data: Figures) -> str:
 
 
 def queues(data: Figures) -> str:
-    """How full the fullest queue of each kind was, over time."""
+    """Chart the greatest depth of each kind of queue over time."""
     samples = data["samples"]
-    title = "Queues: the fullest over all hosts"
+    title = "Greatest queue depth over all hosts"
     figure, axes = _over_time(data, 2.8, title=title, y="depth + 1 (log)")
     colours = (BLUE, ORANGE, GREEN, RED, PURPLE, SKY, "#999999", "#000000")
     for colour, (name, depths) in zip(colours, samples["queues"].items(), strict=False):
@@ -233,7 +233,7 @@ def queues(data: Figures) -> str:
 
 
 def faults(data: Figures) -> str:
-    """How often each kind of fault took effect."""
+    """Chart how often each kind of fault took effect."""
     counted: dict[str, int] = data["faults"]
     height = 1.2 + 0.22 * max(1, len(counted))
     figure, axes = _axes(height, title="Faults that took effect", x="times", y="")
@@ -246,18 +246,16 @@ def faults(data: Figures) -> str:
 
 
 def convergence(data: Figures) -> str:
-    """How long after the heal all were equal, over all seeds."""
+    """Chart the time from healing to convergence, over all seeds."""
     took = [value for value in data["converged_after_s"] if value is not None]
-    figure, axes = _axes(
-        2.6, title="Equal again after the heal, over seeds", x="virtual seconds", y="runs"
-    )
+    figure, axes = _axes(2.6, title="Time to converge after healing", x="virtual seconds", y="runs")
     if took:
         axes.hist(took, bins=min(40, max(5, len(took) // 3)), color=GREEN, edgecolor="white")
     return _svg(figure)
 
 
 def sharing(runs: Sequence[Shared]) -> str:
-    """How long the work of one region takes when all help, and how many claims are lost."""
+    """Chart the completion time and lost claims when all regions help one."""
     figure = Figure(figsize=(WIDTH_IN, 3.4), layout="constrained")
     long, lost = figure.subplots(1, 2)
     for colour, work_s in zip((BLUE, ORANGE), sorted({run.work_s for run in runs}), strict=False):

@@ -1,7 +1,7 @@
 """
-The numbers of a report as plain JSON values, before anything is drawn.
+The data of a report as plain JSON values.
 
-What is drawn is made from these, so that the picture and the file never differ.
+The charts are drawn from these values, so they always match the JSON file.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ SCHEMA_VERSION: Final = 1
 
 
 def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
-    """One run in full."""
+    """Return the full data of one run."""
     hosts, least = meters.world.hosts, meters.received
     strikes = strikes_of(plan)
     chosen = range(len(strikes)) if plan.only is None else plan.only
@@ -55,7 +55,7 @@ def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
 
 
 def _struck(world: World, strike: Strike) -> dict[str, Any]:
-    """A strike with the hosts that it befell, not those that it would in a world of one region."""
+    """Return a strike with the hosts that it actually affected, after region selection."""
     whom = region_or(world, strike) if strike.kind in REGIONAL else strike.hosts
     return {**attrs.asdict(strike), "hosts": list(whom)}
 
@@ -66,7 +66,7 @@ def as_data(result: Result) -> dict[str, Any]:
 
 
 def of_all(results: Sequence[Result]) -> dict[str, Any]:
-    """Many runs in short, by seed."""
+    """Return a summary of many runs, by seed."""
     ordered = sorted(results, key=lambda result: result.seed)
     faults: dict[str, int] = {}
     for result in ordered:

@@ -1,4 +1,4 @@
-"""The page: pictures and tables in one HTML file, which opens anywhere and loads nothing."""
+"""The report page: charts and tables in one self-contained HTML file."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ p.note { color: #555; }
 """
 
 _BARS: Final = (
-    '<p class="note">Bars: from the beginning of a strike to its end. Red marks, and the counts: '
-    "it took effect.</p>"
+    '<p class="note">Bars show the duration of each fault. Red marks and counts show '
+    "when it took effect.</p>"
 )
 _STATES: Final = (
-    '<p class="note">1: all honest hosts that are up are equal. Those that hold the same entries '
-    "may still differ: an entry from a clock that is ahead waits until its time has come.</p>"
+    '<p class="note">1 means that all running honest hosts are equal. Hosts with the same entries '
+    "may still differ: an entry with a future timestamp is not applied until that time.</p>"
 )
 
 Figures = dict[str, Any]
 
 
 def page(run: Figures, total: Figures, machine: Figures) -> str:
-    """The report of one run in full, of all runs in short, and of what it took here."""
+    """Render one run in full, a summary of all runs, and the resources used."""
     parts = [_head(run, total), *_run(run)]
     if total["runs"] > 1:
         parts += _all(total)
@@ -52,21 +52,21 @@ def page(run: Figures, total: Figures, machine: Figures) -> str:
 def _head(run: Figures, total: Figures) -> str:
     result = run["result"]
     took = result["converged_after_s"]
-    # A page may be of many runs, and only one of them is shown in full.
+    # The page may cover many runs, although it shows only one in full.
     broken = [
         f"seed {item['seed']}: {text}" for item in total["results"] for text in item["violations"]
     ]
     if broken:
-        verdict = f'<p class="bad">Promises broken: {len(broken)}</p>{_list(broken[:20])}'
+        verdict = f'<p class="bad">Invariants violated: {len(broken)}</p>{_list(broken[:20])}'
     else:
-        verdict = '<p class="good">No promise was broken.</p>'
-    healed = "did not become equal" if took is None else f"{took:.1f} virtual seconds"
+        verdict = '<p class="good">No invariant was violated.</p>'
+    healed = "did not converge" if took is None else f"{took:.1f} virtual seconds"
     rows = [
         ("hosts", f"{len(run['hosts'])}"),
         ("virtual time", f"{result['virtual_s'] / 60:.1f} minutes"),
         ("entries written", f"{result['entries']:,}"),
-        ("not all equal under faults", _apart(result)),
-        ("equal after the last heal", healed),
+        ("diverged under faults", _apart(result)),
+        ("converged after healing", healed),
         ("messages, bytes", f"{result['messages']:,}, {result['bytes'] / 1e6:.2f} MB"),
         ("sent by one host: messages", _spread([item["messages"] for item in run["sent"]], 1, "")),
         ("sent by one host: bytes", _spread([item["bytes"] for item in run["sent"]], 1000, " kB")),
@@ -76,13 +76,13 @@ def _head(run: Figures, total: Figures) -> str:
     name = html.escape(str(result["scenario"]))
     return (
         f"<h1>{name}, seed {result['seed']}</h1>\n"
-        f"<p>The same again: <code>{html.escape(run['command'])}</code></p>\n{verdict}\n"
+        f"<p>To reproduce: <code>{html.escape(run['command'])}</code></p>\n{verdict}\n"
         + _table(rows)
     )
 
 
 def _machine(machine: Figures) -> str:
-    # The only line that another run of the same seed does not repeat.
+    # The only line that differs between runs of the same seed.
     return (
         f'<p class="note" id="machine">On this machine: {machine["cpu_s"]} s of CPU, '
         f"{machine['memory_mb']:,} MB, Python {html.escape(machine['python'])}.</p>"
@@ -92,7 +92,7 @@ def _machine(machine: Figures) -> str:
 def _spread(values: Sequence[int], scale: int, unit: str) -> str:
     least, middle, most = min(values), median(values), max(values)
     shown = [f"{value / scale:,.0f}{unit}" for value in (least, middle, most)]
-    return f"least {shown[0]}, median {shown[1]}, most {shown[2]}"
+    return f"min {shown[0]}, median {shown[1]}, max {shown[2]}"
 
 
 def _apart(result: Figures) -> str:
@@ -102,7 +102,7 @@ def _apart(result: Figures) -> str:
 def _carried(run: Figures) -> str:
     if run["redundancy"] is None:
         return "none"
-    return f"{run['entries_carried']:,}, {run['redundancy']:.2f} × the least possible"
+    return f"{run['entries_carried']:,}, {run['redundancy']:.2f} × the minimum"
 
 
 def _run(run: Figures) -> list[str]:
@@ -129,12 +129,12 @@ def _run(run: Figures) -> list[str]:
         _table(kinds, head=("message", "sent", "kB")),
         "<h2>Queues</h2>",
         drawing.queues(run),
-        _table(marks, head=("queue", "most, over all hosts")),
+        _table(marks, head=("queue", "maximum over all hosts")),
     ]
 
 
 def _work(result: Figures) -> list[str]:
-    """Who worked on what, where regions with agents had tasks."""
+    """Render which regions did whose tasks, if the scenario has regional work."""
     if not result["worked"]:
         return []
     pairs = {tuple(name.split(" for ")): count for name, count in result["worked"].items()}
@@ -142,12 +142,12 @@ def _work(result: Figures) -> list[str]:
     rows = [(at, *(f"{pairs.get((at, where), 0):,}" for where in places)) for at in places]
     times = [
         ("all tasks done", _done(result["makespan_s"])),
-        ("if everybody stays at home", _done(result["at_home_s"])),
-        ("begun although somebody had", f"{result['begun_again']:,}"),
-        ("claims lost to somebody faster", f"{result['lost_claims']:,}"),
+        ("without help between regions", _done(result["at_home_s"])),
+        ("tasks restarted", f"{result['begun_again']:,}"),
+        ("claims lost to a race", f"{result['lost_claims']:,}"),
     ]
     head = ("agents of", *(f"tasks of {where}" for where in places))
-    return ["<h2>Who worked on what</h2>", _table(rows, head=head), _table(times)]
+    return ["<h2>Work by region</h2>", _table(rows, head=head), _table(times)]
 
 
 def _done(seconds: float | None) -> str:
@@ -165,7 +165,7 @@ def _all(total: Figures) -> list[str]:
     minutes = f"{total['virtual_s'] / 60:,.0f} virtual minutes"
     return [
         f"<h2>All {total['runs']:,} runs</h2>",
-        f"<p>{total['violations']} with a broken promise; {minutes}.</p>",
+        f"<p>{total['violations']} with a violation; {minutes}.</p>",
         drawing.convergence(total),
         drawing.faults(total),
     ]

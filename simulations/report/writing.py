@@ -1,4 +1,4 @@
-"""Writing a report: one seed in full, with meters, and all seeds in short."""
+"""Report output: one seed in full, with meters, and a summary of all seeds."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from simulations.run import Plan, Result, attempt
 from simulations.watch import Watcher
 from simulations.world import SECOND_US, World
 
-#: Virtual seconds that a run takes beside its own minutes: until members are linked, and the heal.
+#: The virtual seconds that a run needs beyond its minutes, for connecting and healing.
 _AROUND_S: Final = 60.0
 
 
 class PicturesMissing(Exception):
-    """The library that draws is not installed."""
+    """matplotlib is not installed."""
 
     def __init__(self) -> None:
         super().__init__(
-            "no pictures here: pip install matplotlib "
-            "(after pipx: pipx inject worknode-mesh matplotlib)"
+            "the report needs matplotlib: pip install matplotlib "
+            "(with pipx: pipx inject worknode-mesh matplotlib)"
         )
 
 
 @frozen
 class Measured:
-    """A run with meters, and what it took here."""
+    """A metered run and the resources that it used."""
 
     plan: Plan
     result: Result
@@ -44,7 +44,7 @@ class Measured:
 
 
 def measure(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) -> Measured:
-    """Run *plan* with meters and other *watchers*, which change nothing of it."""
+    """Run *plan* with meters and other read-only *watchers*."""
     made: list[Meters] = []
     began_s = time.process_time()
     every_us = round((plan.minutes * 60 + _AROUND_S) * SECOND_US / SAMPLES_MAX)
@@ -64,13 +64,13 @@ def write(folder: Path, shown: Measured, results: Sequence[Result]) -> Path:
     Write `report.html` and `report.json`.
 
     Args:
-        folder: Made if it is not there.
-        shown: The run that is shown in full.
-        results: Of all runs.
+        folder: Created if it is missing.
+        shown: The run to show in full.
+        results: The results of all runs.
 
     Raises:
         PicturesMissing: matplotlib is not installed.
-        OSError: The folder cannot be written to.
+        OSError: The folder is not writable.
     """
     try:
         from simulations.report.page import page  # noqa: PLC0415 - an extra, and heavy

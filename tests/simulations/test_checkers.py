@@ -78,7 +78,7 @@ def test_what_comes_as_announcements_are_due_is_told_to_as_many_as_ever(told: in
     if told == HAVE_LINKS_MAX:
         checker.stepped(host, [Tick()], [])
         return
-    with pytest.raises(Violation, match="neither pushed nor told"):
+    with pytest.raises(Violation, match="neither pushed nor announced"):
         checker.stepped(host, [Tick()], [])
 
 
@@ -117,7 +117,7 @@ def test_what_the_clock_has_not_followed_is_objected_to() -> None:
     assert stored.entry.header.author == author.signer.public
     checker.recorded(host, [PutEntry(stored.n, stored.entry, (), own=False)])
     before = Row("", stored.entry.header.hlc - 1, Increment(bytes(16), 0, "progress", 1))
-    with pytest.raises(Violation, match="of others was folded"):
+    with pytest.raises(Violation, match="is not after the applied"):
         checker.recorded(host, [PutPending(1, before.encode())])
 
 
@@ -136,10 +136,10 @@ def test_each_change_is_told_and_a_creation_once_but_not_before_it_is_on_disk() 
     world.run(until_s=5.0)
     checker.quiesced()
     assert checker.checks > 0
-    with pytest.raises(Violation, match="nobody was told"):
+    with pytest.raises(Violation, match="no event for a change"):
         deaf.quiesced()
     events = host.disk.store.events(0, 1)
-    with pytest.raises(Violation, match="told twice"):
+    with pytest.raises(Violation, match="reported twice"):
         checker.emitted(host, events)
 
 

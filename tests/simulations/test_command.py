@@ -246,7 +246,7 @@ def test_a_folder_for_the_report_that_cannot_be_written_is_said_before_the_runs(
     out, err = capsys.readouterr()
     assert (ended.value.code, out, err.count("\n")) == (2, "", 1)
     assert err.startswith(f"mesh: --report {taken / below}: ")
-    assert "name a folder that you may write to" in err
+    assert "name a writable folder" in err
 
 
 def test_a_disk_that_is_full_when_the_report_is_written_is_named(
@@ -258,7 +258,9 @@ def test_a_disk_that_is_full_when_the_report_is_written_is_named(
     monkeypatch.setattr(command, "write", full)
     plan = plan_of("calm", seed=0, nodes=2, minutes=0.1)
     request = command.Request(*([None] * 12), report=str(tmp_path))  # type: ignore[arg-type]
-    with pytest.raises(click.ClickException, match="No space left on device; name a folder"):
+    with pytest.raises(
+        click.ClickException, match="No space left on device; name a writable folder"
+    ):
         command.write_report(request, [plan], [])
 
 
@@ -270,7 +272,7 @@ def test_the_module_has_the_exit_codes_of_the_command(
     with pytest.raises(SystemExit) as ended:
         module.run(["calm", "--report", str(tmp_path / "taken")])
     assert ended.value.code == 2
-    assert "name a folder that you may write to" in capsys.readouterr().err
+    assert "name a writable folder" in capsys.readouterr().err
 
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt

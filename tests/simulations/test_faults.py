@@ -37,7 +37,7 @@ def test_a_group_stands_for_its_kinds() -> None:
 
 
 def test_an_unknown_name_says_what_there_is() -> None:
-    with pytest.raises(ValueError, match=r"'gremlins'; there are partitions, .*halves"):
+    with pytest.raises(ValueError, match=r"'gremlins'; choose from partitions, .*halves"):
         kinds(["gremlins"])
 
 

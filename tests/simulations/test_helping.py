@@ -59,8 +59,8 @@ def test_all_take_part_when_idle_agents_want_the_tasks_of_one_region() -> None:
 
 def test_a_simulation_says_what_it_was_worth() -> None:
     said = in_words(attempt(small("eu_helps")))
-    assert "by whom: eu for us-east 5, us-east for us-east 10, us-west for us-west 10;" in said
-    helped, at_home = re.findall(r"all tasks done: ([\d.]+) s; .* at home: ([\d.]+) s", said)[0]
+    assert "by region: eu for us-east 5, us-east for us-east 10, us-west for us-west 10;" in said
+    helped, at_home = re.findall(r"all tasks done: ([\d.]+) s; .* regions: ([\d.]+) s", said)[0]
     assert float(helped) < 0.7 * float(at_home)
 
 

@@ -79,8 +79,8 @@ def test_the_page_says_what_one_host_sent(written: tuple[Path, list[Result]]) ->
     text = (written[0] / "report.html").read_text()
     sent = json.loads((written[0] / "report.json").read_text())["run"]["sent"]
     messages = sorted(item["messages"] for item in sent)
-    assert f"least {messages[0]:,}, median" in text
-    assert f"most {messages[-1]:,}<" in text
+    assert f"min {messages[0]:,}, median" in text
+    assert f"max {messages[-1]:,}<" in text
 
 
 def test_one_run_is_measured_as_it_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -162,5 +162,5 @@ def test_a_run_says_how_long_its_hosts_were_apart() -> None:
     assert 25 <= result.apart_longest_s <= 31
     assert result.apart_longest_s <= result.apart_s <= 45
     assert (result.began_s, result.healed_s) == (11.0, 71.0)
-    words = f"not all equal for {result.apart_s} s, {result.apart_longest_s} s at the longest"
+    words = f"diverged for {result.apart_s} s, at most {result.apart_longest_s} s in a row"
     assert words in command.in_words(result)

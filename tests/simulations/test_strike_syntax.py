@@ -58,14 +58,14 @@ def test_every_kind_can_be_asked_for(kind: str) -> None:
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        ("kill the founder", "is not like '2 kill at eu from 5m for 90s'"),
-        ("gremlin", "no kind of fault is called 'gremlin'; there are halves"),
-        ("kill at 6", "no '6' here: hosts 0 to 5, and eu, us-west"),
-        ("loss at eu", "loss befalls the whole network, not eu"),
-        ("3 kill at 1,2", "there are only 2 hosts for it"),
+        ("kill the founder", "is invalid; example: '2 kill at eu from 5m for 90s'"),
+        ("gremlin", "unknown fault kind 'gremlin'; choose from halves"),
+        ("kill at 6", "unknown target '6'; use hosts 0 to 5, or eu, us-west"),
+        ("loss at eu", "loss affects the whole network, not eu"),
+        ("3 kill at 1,2", "only 2 hosts are available"),
         ("kill for 3x", "'3x' is not a span of time"),
         ("kill from 30m for 31m", "is longer than the run of 60 minutes; see --minutes"),
-        ("2000 halves", "2000 strikes; 1000 is the most"),
+        ("2000 halves", "2000 strikes; the limit is 1000"),
     ],
 )
 def test_what_cannot_be_had_is_said(words: str, why: str) -> None:
@@ -83,9 +83,9 @@ def test_the_question_is_one_line_which_is_printed_again() -> None:
 
 
 def test_strikes_are_drawn_or_named() -> None:
-    with pytest.raises(click.BadParameter, match="give one of both"):
+    with pytest.raises(click.BadParameter, match="cannot be combined"):
         planned("--faults drift --strike kill")
-    with pytest.raises(click.BadParameter, match="no region is called 'mars'; there are us-east"):
+    with pytest.raises(click.BadParameter, match="unknown region 'mars'; choose from us-east"):
         planned("--regions eu,mars")
 
 

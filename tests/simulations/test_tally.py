@@ -52,7 +52,7 @@ def test_a_mistake_that_ends_a_run_is_kept_with_its_seed_and_ends_no_other(
 
 def test_what_is_no_tally_is_left_alone(tmp_path: Path) -> None:
     path = tmp_path / "seeds.json"
-    for text, why in (("{", "no tally"), ('{"schema_version": 99}', "another version")):
+    for text, why in (("{", "not a tally"), ('{"schema_version": 99}', "another version")):
         path.write_text(text)
         done = run(path, 1)
         assert done.exit_code == 1 and why in done.output and str(path) in done.output
