@@ -96,7 +96,7 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
             await mesh.anna.do("role", name="ghost", model="opus")
         with pytest.raises(UsageError, match="must allow `read`"):
             await mesh.anna.do("role", name="ghost", allow="write")
-        with pytest.raises(UsageError, match="no permission"):
+        with pytest.raises(UsageError, match="unknown permission"):
             await mesh.anna.do("role", name="ghost", allow="fly")
         with pytest.raises(UsageError, match="no role 'workr'") as refused:
             await mesh.anna.do("invite", role="workr")
