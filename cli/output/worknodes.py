@@ -221,8 +221,10 @@ def _word(name: str, value: Any) -> str:
     return known(_readable(name, value))
 
 
-def search(found: list[dict[str, Any]]) -> str:
+def search(found: list[dict[str, Any]] | dict[str, Any]) -> str:
     """Render every match, including the auxiliary items that `list` only counts."""
+    if isinstance(found, dict):
+        return brief(found)
     return _columns(found) if found and not found[0].keys() >= _LINE else rows(found)
 
 

@@ -29,8 +29,8 @@ _TOKENS: Final = (0.0, 1.0, 1.0, 1.5, 3.0)
 #: The command for each everyday job. A test does ten jobs with nothing else.
 COMMANDS: Final = """\
 Commands (ID: an id or its first characters; all take --json and work offline):
-- Find: `mesh ready --brief`, `mesh list --brief` (filters: --stage, --label, --type, --assignee, \
---parent, --mine), `mesh search WORDS --brief`, `mesh show ID`, `mesh why ID`, \
+- Find: `mesh ready --brief`, `mesh list --brief` (filters: --stage open, --label, --type, \
+--assignee, --parent, --mine), `mesh search WORDS --brief`, `mesh show ID`, `mesh why ID`, \
 `mesh log --since 1d`, `mesh backlog`. Without --brief, lists can be very long
 - Take: `mesh ready --claim` or `mesh claim ID`. Claims end with your session; \
 `mesh claim ID --offline 8h` survives going offline

@@ -56,6 +56,10 @@ ChosenFields = NewType("ChosenFields", dict[str, Json])
 Listed = WorknodeView | WorknodeLine | ChosenFields
 
 
+#: The filter for every stage but done and cancelled.
+_OPEN: Final = "open"
+#: Kinds that the mesh creates beside the work, which a brief list omits unless asked for.
+_AUXILIARY: Final = frozenset({"agent", "alert", "artefact", "folder", "message", "result"})
 #: Rows of a `--brief` listing, which must leave room in an agent's context.
 BRIEF_ROWS: Final = 20
 _BRIEF_TITLE_CHARACTERS: Final = 120
@@ -124,6 +128,8 @@ async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] |
         return await run_query(context, query)
     query = evolve(query, limit=WORKNODES_MAX, fields=None)
     found = await run_query(evolve(context, is_short=True), query)
+    if query.kind is None and query.text is None:
+        found = [one for one in found if one["kind"] not in _AUXILIARY]
     return brief(context, [id_bytes(one["id"]) for one in found], args["limit"])
 
 
@@ -272,9 +278,13 @@ def _conditions(query: Query, door: Door) -> list[Predicate]:
             texts.append(f"{name} = {quoted(value)}")
     if query.description is not None:
         texts.append(f"description ~ {quoted(query.description)}")
-    if query.stage is not None:
+    if query.stage == _OPEN:
+        texts.append(f"stage and stage != {Stage.DONE} and stage != {Stage.CANCELLED}")
+    elif query.stage is not None:
         if query.stage not in set(Stage):
-            raise UsageError(f"no stage {query.stage!r:.60}", hint=f"use {', '.join(Stage)}")
+            raise UsageError(
+                f"no stage {query.stage!r:.60}", hint=f"use {', '.join([_OPEN, *Stage])}"
+            )
         texts.append(f"stage = {query.stage}")
     if query.type is not None:
         # An item without a type goes by its kind, so `--type task` finds plain tasks.

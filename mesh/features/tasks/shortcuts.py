@@ -132,7 +132,10 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
     if is_archived(replica.store, item):
         raise Precondition(f"{short} is archived", hint=f"mesh unarchive {short}")
     if fields.register(*STATUS) not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
-        context.warn(f"{short} is already open")
+        if fields.register(NS_PLAIN, "not_before") is None:
+            context.warn(f"{short} is already open")
+        else:
+            await context.submit([SetRegister(item, NS_PLAIN, "not_before", None)])
         return context.response(item)
     writes = [_status_write(context, item, _OPEN), *note_writes(context, item, args["reason"])]
     if fields.register(NS_PLAIN, _REASON) is not None:
