@@ -11,4 +11,12 @@ EVENT_TYPES: Final = (
     "task.released",
     "task.completed",
     "task.failed",
+    # These are derived from the first two on delivery; see `mesh.features.events.derived`.
+    "task.created",
+    "task.progress",
+    "task.blocked",
+    "agent.connected",
+    "agent.disconnected",
+    "decision.made",
+    "security.violation",
 )

@@ -10,6 +10,7 @@ from attrs import evolve
 
 from capability.errors import CapabilityError
 from mesh.core.errors import DamagedRecord, MeshError
+from mesh.operations.access_log import log_access
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.envelope import as_mesh_error, failure, status_of
@@ -56,6 +57,7 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
         process=arguments.pop("process", None) or "",
         is_person=arguments.pop("person", False),
     )
+    log_access(context, operation.name, arguments)
     several = next((each.name for each in operation.arguments if each.is_several), "")
     if not isinstance(arguments.get(several), tuple):
         return await _perform_one(context, operation, arguments)

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from capability.ops import NS_CONFIG
 from crdt.cells import SET, CellKey, DotCell
 
 if TYPE_CHECKING:
     from mesh.worknode.reading import Readable
+
+_Document = TypeVar("_Document")
 
 #: The root's set of pointers.
 REDACTIONS: Final[CellKey] = (NS_CONFIG, "_redactions", SET)
@@ -50,10 +52,11 @@ def secrets_of(replica: Readable) -> list[str]:
     return sorted(redactions(replica).values(), key=len, reverse=True)
 
 
-def redacted(replica: Readable, value: Any) -> Any:
+def redacted(replica: Readable, value: _Document) -> _Document:
     """Return a JSON or field value with all redacted secrets replaced."""
     secrets = secrets_of(replica)
-    return replace_secrets(value, secrets) if secrets else value
+    result: _Document = replace_secrets(value, secrets) if secrets else value
+    return result
 
 
 def replace_secrets(value: Any, secrets: Sequence[str]) -> Any:

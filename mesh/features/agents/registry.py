@@ -20,6 +20,7 @@ from mesh.replica.write.grants import session_of
 from mesh.worknode.folders import folder_writes
 from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of
 from mesh.worknode.reading import Readable, look
+from mesh.worknode.store import STATUS
 from mesh.worknode.text import id_text
 
 #: The agent's fields for its session name, and for the process whose exit ends the session.
@@ -64,7 +65,8 @@ def agent_writes(
         if value and (known is None or known.register(NS_SELF, name) != value)
     ]
     if known is not None:
-        return about
+        is_back = known.register(*STATUS) == "disconnected"
+        return [*about, SetRegister(agent, *STATUS, None)] if is_back else about
     title = sessions.label(session) or node_name
     return [
         *folder_writes(replica.store, FOLDER),

@@ -38,7 +38,9 @@ FIELD: Final = "_membrane"
 #: Maximum number of rules of each kind per membrane. An estimate.
 RULES_MAX: Final = 64
 #: The events that leave a swarm that has no membrane of its own.
-_OF_SWARMS: Final = ("task.completed", "task.failed")
+_OF_SWARMS: Final = ("task.completed", "task.failed", "agent.disconnected")
+#: The keys that it removes from their data.
+_DROPPED: Final = ("internal_state",)
 
 
 MembraneRules = TypedDict(
@@ -112,7 +114,7 @@ def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
                 fields,
             )
     if kind_of(replica.store, place) == "swarm":
-        return Membrane(place, 0, _OF_SWARMS, "", {}, (), {})
+        return Membrane(place, 0, _OF_SWARMS, "", {}, _DROPPED, {})
     return None
 
 

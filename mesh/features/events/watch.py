@@ -16,13 +16,16 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
 from mesh.core.events import Event
 from mesh.features.agents.registry import called
+from mesh.features.events.derived import derived_type
 from mesh.features.events.documents import EventView, StreamNotice
 from mesh.features.events.membranes import seen_outside, subject_of
 from mesh.node.subscriptions import Reset, Subscription
+from mesh.operations.access_log import log_access
 from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.redaction import redacted
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
@@ -60,6 +63,9 @@ class Following:
                 "the node is not running, so there are no events to watch", hint="start it: mesh up"
             )
         under = resolve(context.node.replica, args["node"]) if args["node"] else None
+        if not context.operation:
+            # The HTTP event stream does not go through `perform`.
+            log_access(context, "watch", args)
         events = context.node.subscribe(args["cursor"])
         return cls(
             context,
@@ -82,6 +88,7 @@ class Following:
             with trio.move_on_after(MARK_S if self._has_marks else math.inf):
                 found = await self._next()
         self._is_begun = True
+        found = redacted(self._context.node.replica, found)
         return found or {"type": "mark", "cursor": self.cursor}
 
     async def _next(self) -> EventView | StreamNotice:
@@ -90,6 +97,8 @@ class Following:
             replica = self._context.node.replica
             if isinstance(event, Reset):
                 return {"type": "reset", "cursor": event.cursor}
+            if self._types and event.type not in self._types:
+                event = event._replace(type=derived_type(replica, event) or event.type)
             if self._types and event.type not in self._types:
                 continue
             if not self._context.can_see(event.node):

@@ -21,7 +21,7 @@ from crdt.hlc import milliseconds
 from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, Denied, MeshError, StorageError
 from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
-from mesh.core.writes import Move, Write
+from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, process_of, session_name
 from mesh.features.memory.index import recollection
@@ -37,6 +37,7 @@ from mesh.operations.timeslice import Turns, caught_up
 from mesh.storage import attempt_logs, spool, worker_registry
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import id_text
 
@@ -184,6 +185,8 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
         await end_unfinished(context, task, failure=failure)
         fields = (("session", context.session), ("task", task.hex()))
         node.log(Log("info", "session.ended", fields))
+        agent = agent_of(node.replica, node.node_key, claim.session)
+        await node.submit([SetRegister(agent, *STATUS, "disconnected")])
 
 
 async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:

@@ -12,6 +12,7 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, SetRegister, Write
 from mesh.features.agents.assignment import name_of
 from mesh.features.agents.claim_views import WorkView, in_words, work_view
+from mesh.features.agents.live_record import with_live_fields
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.quotas import refuse_full
 from mesh.features.query.durations import expected_s, took_s
@@ -141,7 +142,10 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
     _warn_of_conflicts(context, worknode_id)
     levels, costs = levels_of(context, worknode_id), costs_of(context, worknode_id)
     if kind_of(replica.store, worknode_id) not in CLAIMABLE:
-        details: WorknodeDetails = {**context.response(worknode_id), **levels, **costs}
+        view = context.response(worknode_id)
+        if view["kind"] == "agent" and not context.is_short:
+            view = with_live_fields(context, worknode_id, context.view(worknode_id))
+        details: WorknodeDetails = {**view, **levels, **costs}
         return details
     history = await history_of(context, worknode_id)
     waits = context.node.tasks.waits(worknode_id, context.node.now().wall_ms)

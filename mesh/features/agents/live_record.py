@@ -1,0 +1,37 @@
+"""The live fields of an agent, derived from claims and heartbeats so that they cost no writes."""
+
+from __future__ import annotations
+
+from capability.ids import NodeKey, WorknodeId
+from mesh.features.agents.claim_views import is_away
+from mesh.features.agents.registry import agent_of, folder, process_of
+from mesh.observe.processes import lives
+from mesh.operations.context import Context
+from mesh.worknode.names import above
+from mesh.worknode.text import Json, id_text
+from mesh.worknode.view import WorknodeView, kind_of
+
+
+def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) -> WorknodeView:
+    """Return the view of a session's agent, with its status and current work filled in."""
+    node, replica = context.node, context.node.replica
+    birth = replica.store.births.get(agent)
+    if birth is None or birth.parent != folder(replica):
+        return view
+    author = NodeKey(birth.key[:32])
+    held = [
+        task
+        for task in node.tasks.claimed([author])
+        if (claim := replica.store.course(task).holder)
+        and agent_of(replica, author, claim.session) == agent
+    ]
+    process = process_of(replica, agent) if author == node.node_key else None
+    is_gone = is_away(context, author) or (process is not None and not lives(process))
+    status = "disconnected" if is_gone else "active" if held else view["status"] or "idle"
+    live: dict[str, Json] = {"status": status, "session_start": view["created"]["at"]}
+    if held:
+        live["current_task"] = id_text(held[0])
+        for place in reversed(list(above(replica.store, held[0]))):
+            if kind_of(replica.store, place) == "project":
+                live["current_project"] = id_text(place)
+    return {**view, "status": status, "fields": dict(sorted((view["fields"] | live).items()))}
