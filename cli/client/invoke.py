@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from cli import interrupts
@@ -96,8 +96,13 @@ def _pair(argument: Argument, text: str) -> list[str]:
     return [name.strip(), value]
 
 
-def ask(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    """Run *operation*, print its result, and return the exit code."""
+def ask(
+    app: App,
+    operation: Operation,
+    args: dict[str, Any],
+    present: Callable[[Any], tuple[Any, str]] | None = None,
+) -> int:
+    """Run *operation*, print its result as *present* converts it, and return the exit code."""
     if operation.is_stream:
         return _follow(app, operation, args)
     if operation.acts or args.get("mine") or _names_caller(args):
@@ -121,7 +126,7 @@ def ask(app: App, operation: Operation, args: dict[str, Any]) -> int:
         for argument in operation.arguments
     ):
         return _show_each(app, operation, data)
-    app.done(data, renderer_of(operation)(data))
+    app.done(*present(data) if present else (data, renderer_of(operation)(data)))
     if operation.name == "claim" and args.get("person") and args.get("process"):
         app.note(
             "the claim lasts until the calling program exits; to keep it: export MESH_SESSION=NAME"

@@ -192,8 +192,11 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
     from mesh.features.tasks.claim_reaper import keep  # noqa: PLC0415 - as above
     from mesh.features.tasks.delegation import serve as delegate  # noqa: PLC0415 - as above
+    from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
     now = partial(settings.now, node.home.path)
+    if now().get("access_log"):
+        node.services.add(AccessLog(node.home.path))
     found: dict[str, Callable[[], Awaitable[None]]] = {
         "sessions": partial(keep, node),
         "state": partial(keep_saved, node),
@@ -204,7 +207,9 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
         "triggers": partial(control, node),
         "helpers": partial(delegate, node),
         "expiry": partial(watch_expiry, node),
-        "processes": partial(supervise, node, lambda: now().get("programs", ())),
+        "processes": partial(
+            supervise, node, lambda: now().get("programs", ()), partial(_setting, now, "spawn_user")
+        ),
         "alerts": partial(watch_over, node, now, options.backup_folder),
     }
     if options.backup_folder:

@@ -147,6 +147,16 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         is_of_up=False,
         is_live=True,
     ),
+    "spawn_user": Setting(
+        str,
+        "",
+        "The unprivileged user that spawned programs run as, if the node runs as root.",
+        is_of_up=False,
+        is_live=True,
+    ),
+    "access_log": Setting(
+        _yes_or_no, False, "Whether to record all calls in access.log.", is_of_up=False
+    ),
     "metrics": Setting(
         _own_address,
         None,

@@ -31,6 +31,10 @@ def role(data: dict[str, Any]) -> str:
     return f"✓ role {name}: {', '.join(data['allows'])}\n  next: mesh invite --role {name}"
 
 
+def restrict(data: dict[str, Any]) -> str:
+    return f"✓ the session has the role {one_line(data['name'])}: {', '.join(data['allows'])}"
+
+
 def grant(data: dict[str, Any]) -> str:
     where = f"{short(data['worknode'])}  {one_line(data['worknode']['title'])}"
     until = f"until {data['expires_at']}" if data["expires_at"] else "until revoked"

@@ -23,6 +23,7 @@ from mesh.operations.specs import GROUPS, OPERATIONS
 RUNS: Final = {
     "hook": "cli.coding_agents.hook:run",
     "edit": "cli.commands.edit:run",
+    "continue": "cli.commands.resume_work:run",
     "mcp": "cli.coding_agents.mcp_stdio:run",
     "gate_check": "cli.commands.gate_check:run",
     "artifacts": "cli.commands.files:artifacts",

@@ -488,6 +488,7 @@ class KindAddArgs(TypedDict):
     name: str
     fields: tuple[str, ...]
     status: str | None
+    rename: tuple[tuple[str, Any], ...]
     about: str | None
 
 
@@ -670,6 +671,7 @@ class PlanAddArgs(TypedDict):
     phase: tuple[str, ...]
     agent: tuple[str, ...]
     files: int | None
+    auto: bool
     on: str | None
 
 
@@ -790,6 +792,11 @@ class ReportArgs(TypedDict):
 
 class RestartArgs(TypedDict):
     name: str
+
+
+class RestrictArgs(TypedDict):
+    name: str
+    role: str
 
 
 class ResumeArgs(TypedDict):
@@ -1070,6 +1077,13 @@ class WatchArgs(TypedDict):
             "task.released",
             "task.completed",
             "task.failed",
+            "task.created",
+            "task.progress",
+            "task.blocked",
+            "agent.connected",
+            "agent.disconnected",
+            "decision.made",
+            "security.violation",
         ],
         ...,
     ]

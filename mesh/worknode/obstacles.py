@@ -58,6 +58,8 @@ class WaitReason(Enum):
     REPOSITORY = auto()
     #: A budget that covers it is used up.
     BUDGET = auto()
+    #: It belongs to a later phase of a plan that advances by itself.
+    PHASE = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.

@@ -64,7 +64,8 @@ class Field:
     One field of a kind.
 
     `least` and `most` limit integers. `help` explains values that are not obvious. `default` is
-    shown while the field is unset, and is never stored.
+    shown while the field is unset, and is never stored. A `renamed` field keeps its cell, so
+    no data is rewritten, and nodes that do not know of the new name still share the value.
     """
 
     name: str
@@ -76,6 +77,7 @@ class Field:
     most: int | None = None
     default: Value = None
     help: str = ""
+    renamed: str = ""
 
     @property
     def cell(self) -> CellKey:
@@ -92,6 +94,7 @@ class Field:
             "most": self.most,
             "name": self.name,
             "ns": NAMESPACE_NAMES.get(self.ns, self.ns),
+            "renamed": self.renamed or None,
             "type": self.type,
             "value": self.value,
         }
@@ -127,6 +130,7 @@ class Field:
             most=_bound(found.get("most"), where),
             default=found.get("default"),
             help=_text(found.get("help", ""), f"{where}: help", least=0),
+            renamed=_text(found.get("renamed", ""), f"{where}: its new name", least=0),
         )
 
 
@@ -145,8 +149,10 @@ class Kind:
     help: str = ""
 
     def field(self, name: str) -> Field | None:
-        """Return the declared field of that name, or None. Cost: O(fields)."""
-        return next((field for field in self.fields if field.name == name), None)
+        """Return the declared field with that old or new name, or None. Cost: O(fields)."""
+        return next(
+            (field for field in self.fields if name in (field.name, field.renamed or None)), None
+        )
 
     def to_value(self) -> Value:
         """Encode the definition as the value of a `kind:NAME` register."""

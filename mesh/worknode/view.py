@@ -126,6 +126,7 @@ class Views:
     _secrets: list[str] = field(init=False, repr=False)
     _who: dict[NodeKey, str] = field(factory=dict, init=False)
     _named: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
+    _renamed: dict[str, dict[CellKey, str]] = field(factory=dict, init=False)
     #: The paths of the Worknodes viewed so far, and of their ancestors.
     _places: dict[WorknodeId, Place] = field(factory=dict, init=False)
 
@@ -166,11 +167,17 @@ class Views:
     def fields(self, node: WorknodeId, sight: Sight, kind: Kind) -> dict[str, Json]:
         """Return all non-empty fields, by name."""
         found: dict[str, Json] = {}
+        renamed = self._renamed.get(kind.name)
+        if renamed is None:
+            renamed = self._renamed[kind.name] = {
+                one.cell: one.renamed for one in kind.fields if one.renamed
+            }
         for key in self._in_order(sight, kind):
             shown = self._cell(node, sight, key)
             if shown is None or shown == []:
                 continue
             ns, name, type_code = key
+            name = renamed.get(key, name)
             if name in found:
                 space = NAMESPACE_NAMES.get(ns, str(ns))
                 name = f"{space}:{TYPE_NAMES.get(type_code, type_code)}:{name}"

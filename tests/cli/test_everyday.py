@@ -2,6 +2,7 @@
 
 import pytest
 
+from cli.git.process import Git
 from cli.group import COMMANDS
 from cli.parsing.suggestions import no_command
 from tests.cli.machine import Machine
@@ -24,6 +25,29 @@ def test_commands_of_other_trackers(running):
     for words in ("close", "reopen", "defer --until friday", "cancel", "delete", "unarchive"):
         assert text(*words.split(), task).startswith("✓")
     assert "set to cancelled" in text("log", "--since", "1h")
+    assert "Login crashes" in text("search", "login", "crashes", "--brief")
+    assert task not in text("list", "--stage", "open", "--brief")
+    assert bug["short"] in text("list", "--stage", "open", "--brief")
+    text("reopen", task)
+    text("defer", task, "--until", "in 3 days")
+    text("reopen", task)
+    assert task in text("ready", "--brief")
+
+
+def test_continue_names_the_files_of_today(running, tmp_path):
+    git = Git(tmp_path / "code")
+    git.folder.mkdir()
+    git("init")
+    for name in ("committed.py", "open.py"):
+        (git.folder / name).touch()
+    git("add", "committed.py")
+    git("-c", "user.name=Test", "-c", "user.email=test@example.com", "commit", "-m", "Add")
+    task = running.ok("create", "Login")["short"]
+    assert running.ok("continue", cwd=tmp_path)["files"] == {"open": [], "today": []}
+    briefing = running.ok("continue", cwd=git.folder)
+    assert briefing["files"] == {"open": ["open.py"], "today": ["committed.py"]}
+    assert briefing["summary"] == f"Next: {task}. No blockers."
+    assert "Uncommitted files: open.py" in running.run("continue", cwd=git.folder).stdout
 
 
 @pytest.mark.parametrize("typo", ["revok", "reopn", "delte", "leav", "cancle", "forgt", "dwon"])

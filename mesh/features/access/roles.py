@@ -1,19 +1,23 @@
-"""Operations that list roles, define a role and issue a grant."""
+"""Operations that list and define roles, and issue grants to members and sessions."""
 
 from __future__ import annotations
 
 from typing import Final, TypedDict
 
+from attrs import evolve
+
 from capability import permissions
-from capability.bodies import MEMBER
+from capability.bodies import CAVEAT_SESSION, MEMBER, SESSION
+from capability.ids import session_id
 from capability.limits import CHAIN_DEPTH_MAX, LABEL_BYTES_MAX, NEVER_MS
 from capability.ops import NS_CONFIG
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.access.references import MemberRef, WorknodeRef, worknode_ref
 from mesh.features.agents.principals import node_of
-from mesh.operations.args import GrantArgs, RoleArgs, RolesArgs
+from mesh.operations.args import GrantArgs, RestrictArgs, RoleArgs, RolesArgs
 from mesh.operations.context import Context
+from mesh.replica.write.grants import LABEL_CHARACTERS
 from mesh.worknode.fuzzy_match import as_choice
 from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import ROLE_PREFIX, Role, role_of, roles_of
@@ -85,6 +89,31 @@ def _role_view(found: Role) -> RoleView:
         "shipped": found.is_shipped,
         "model": found.model or None,
     }
+
+
+async def restrict(context: Context, args: RestrictArgs) -> RoleView:
+    """Issue a narrower grant to one session of this node, which then uses no other."""
+    await context.node.settled()
+    node, store = context.node, context.node.replica.store
+    wanted, standing = role_of(store, args["role"]), node.replica.writer.standing
+    own = next(iter(standing.candidates(b"", node.now())), None)
+    available = own.perms & ~permissions.DELEGATE if own else 0
+    if own is None or not available & ~wanted.perms:
+        raise Precondition(
+            f"the role {wanted.name} allows all that this node may do",
+            hint="choose a narrower role; `mesh roles` lists them",
+        )
+    await node.issue_grant(
+        node.node_key,
+        akind=SESSION,
+        scopes=own.scopes,
+        perms=wanted.perms & available,
+        max_depth=CHAIN_DEPTH_MAX,
+        exp_ms=NEVER_MS,
+        caveats=((CAVEAT_SESSION, session_id(args["name"])),),
+        label=args["name"][:LABEL_CHARACTERS],
+    )
+    return _role_view(evolve(wanted, perms=wanted.perms & available))
 
 
 async def grant(context: Context, args: GrantArgs) -> GrantResult:

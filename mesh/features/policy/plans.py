@@ -7,8 +7,9 @@ a member without that permission cannot change, replace or archive them away.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from fnmatch import fnmatchcase
+from itertools import dropwhile
 from typing import Final, TypedDict
 
 from capability.ids import (
@@ -22,6 +23,7 @@ from capability.ids import (
 )
 from capability.ops import NS_PLAIN, NS_PLAN, NS_SELF, NS_WORK
 from capability.permissions import PLAN
+from crdt.cells import SET
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
@@ -39,8 +41,10 @@ from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.reading import Readable, look
+from mesh.worknode.record import CLAIMABLE, CLOSED
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, id_text, to_json
+from mesh.worknode.view import kind_of, walk
 
 KEY: Final = b"plan"
 #: The prefix of an alert's `about` field when the alert is a plan violation.
@@ -73,6 +77,7 @@ class PlanView(TypedDict):
     phases: list[ScopeView]
     agents: list[ScopeView]
     files_max: int | None
+    auto: bool
 
 
 class CheckedPath(TypedDict):
@@ -99,6 +104,14 @@ class Plan:
     phases: tuple[Scope, ...]
     agents: tuple[Scope, ...]
     files_max: int | None
+    #: Whether the phase advances by itself.
+    is_auto: bool = False
+
+    def postpones(self, labels: Collection[object]) -> bool:
+        """Return whether a task with these *labels* belongs only to phases that are yet to come."""
+        names = [one.name for one in self.phases]
+        own = [at for at, name in enumerate(names) if name in labels]
+        return self.is_auto and bool(own) and self.phase in names[: own[0]]
 
     def refuses(self, path: str, names: frozenset[str], *, is_over: bool) -> str:
         """
@@ -130,12 +143,30 @@ def plan_at(replica: Readable, place: WorknodeId, *, is_any: bool = False) -> Pl
     if not isinstance(rules, dict) or not (is_any or phase):
         return None
     most = rules.get("files_max")
+    phases, is_auto = _scopes(rules.get("phases")), rules.get("auto") is True
+    current = phase if isinstance(phase, str) else ""
     return Plan(
         plan_id,
-        phase if isinstance(phase, str) else "",
-        _scopes(rules.get("phases")),
+        _reached(replica, place, phases, current) if is_auto else current,
+        phases,
         _scopes(rules.get("agents")),
         most if type(most) is int else None,
+        is_auto,
+    )
+
+
+def _reached(replica: Readable, place: WorknodeId, phases: Sequence[Scope], start: str) -> str:
+    """Return the first phase from *start* that has open tasks, or none yet. Cost: O(subtree)."""
+    names = list(dropwhile(start.__ne__, (one.name for one in phases)))
+    is_finished: dict[object, bool] = {}
+    for _, item in walk(replica.store, place):
+        fields = look(replica, item)
+        for label in fields.members(NS_PLAIN, "labels", SET):
+            if label in names and kind_of(replica.store, item) in CLAIMABLE:
+                is_closed = fields.register(NS_WORK, "status") in CLOSED
+                is_finished[label] = is_finished.get(label, True) and is_closed
+    return next(
+        (name for name in names if not is_finished.get(name)), names[-1] if names else start
     )
 
 
@@ -292,7 +323,7 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
     for one in agents:
         one["name"] = searchable(one["name"])
     plan_id = worknode_id(place, CLASS_SHARED, KEY)
-    rules = {"phases": phases, "agents": agents, "files_max": args["files"]}
+    rules = {"phases": phases, "agents": agents, "files_max": args["files"], "auto": args["auto"]}
     if any(one["name"] == END for one in phases):
         raise UsageError(f"no phase can be called {END}", hint="that ends the plan")
     first = phases[0]["name"] if phases else "always"
@@ -337,6 +368,7 @@ def _plan_view(context: Context, place: WorknodeId) -> PlanView:
         "phases": [{"name": one.name, "files": list(one.files)} for one in plan.phases],
         "agents": [{"name": one.name, "files": list(one.files)} for one in plan.agents],
         "files_max": plan.files_max,
+        "auto": plan.is_auto,
     }
 
 

@@ -8,13 +8,14 @@ variable marks the process and its descendants, so that they can be found after 
 from __future__ import annotations
 
 import os
+import pwd
 import shutil
 import signal
 import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import trio
 
@@ -40,16 +41,17 @@ def log_of(node: Node, name: str) -> Path:
     return node.home.path / FOLDER / f"{name}.log"
 
 
-async def start(node: Node, plan: Plan) -> trio.Process:
+async def start(node: Node, plan: Plan, user: str = "") -> trio.Process:
     """
-    Start the process that *plan* describes.
+    Start the process that *plan* describes, as *user* if one is named.
 
     Raises:
         OSError: The program is missing, or the system refused to start it.
-        Precondition: A sandbox was requested, but this machine has none.
+        Precondition: A sandbox was requested, but this machine has none; or *user* cannot be used.
     """
     name, _, value = mark_of(node, plan.name).partition("=")
     environment = {"MESH_HOME": str(node.home.path), **plan.environment, name: value}
+    credentials = _credentials(user, environment) if user else {}
     command = (*_wrapped(node, plan), *plan.command)
     output = os.open(log_of(node, plan.name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     try:
@@ -61,9 +63,25 @@ async def start(node: Node, plan: Plan) -> trio.Process:
             cwd=plan.folder,
             env=environment,
             start_new_session=True,
+            **credentials,
         )
     finally:
         os.close(output)
+
+
+def _credentials(user: str, environment: dict[str, str]) -> dict[str, Any]:
+    """Return the `Popen` options that switch to *user*, and name it in *environment*."""
+    try:
+        account = pwd.getpwnam(user)
+    except KeyError:
+        raise Precondition(f"spawn_user {user!r:.80} is not a user of this machine") from None
+    if account.pw_uid == os.geteuid():
+        return {}
+    if os.geteuid() != 0:
+        raise Precondition(f"spawn_user is {user!r:.80}, but only root can switch users")
+    environment.update(HOME=account.pw_dir, USER=user, LOGNAME=user)
+    groups = os.getgrouplist(user, account.pw_gid)
+    return {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": groups}
 
 
 def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:

@@ -25,13 +25,15 @@ def keeper_of(node: Node) -> Keeper:
     return found
 
 
-async def supervise(node: Node, allowed: Callable[[], Sequence[str]]) -> None:
+async def supervise(
+    node: Node, allowed: Callable[[], Sequence[str]], user: Callable[[], str] = str
+) -> None:
     """Supervise the processes of *node* until it stops, and then stop them."""
     (node.home.path / FOLDER).mkdir(mode=0o700, exist_ok=True)
     keeper = None
     try:
         async with trio.open_nursery() as nursery:
-            keeper = Keeper(node, nursery, allowed)
+            keeper = Keeper(node, nursery, allowed, user)
             for plan, state in read_all(node):
                 _resume(keeper, plan, state)
             node.services.add(keeper)

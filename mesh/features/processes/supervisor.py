@@ -76,6 +76,8 @@ class Keeper:
     #: Returns the absolute paths of allowed programs; called each time, since the setting can
     #: change.
     allowed: Callable[[], Sequence[str]]
+    #: Returns the user that programs run as; empty for the node's own.
+    user: Callable[[], str] = str
     kept: dict[str, Kept] = field(factory=dict)
     #: Processes whose current state is not yet published.
     _unpublished: set[str] = field(factory=set)
@@ -205,7 +207,7 @@ class Keeper:
             # Save first, so that after a crash an unrecorded process can be found by its marker.
             self._save(kept)
             try:
-                kept.child = await launch.start(self.node, kept.plan)
+                kept.child = await launch.start(self.node, kept.plan, self.user())
             except (OSError, MeshError) as error:
                 # On a restart, the program may be missing only briefly, during an upgrade.
                 is_final = not state.restarts

@@ -13,11 +13,13 @@ from typing import Final
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE, CLAIM
+from crdt.cells import SET
 from crdt.classes import define, field, frozen
 from mesh.features.agents.assignment import assignees, mine
 from mesh.features.agents.authority import permitted
 from mesh.features.agents.claim_views import is_silent
 from mesh.features.policy.gates import is_own_delivery
+from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import spending_on
 from mesh.features.tasks.delegation import grant_lasts
 from mesh.operations.context import Context
@@ -87,6 +89,7 @@ class Eligibility:
     _skills: frozenset[str] | None = field(init=False)
     _may_claim: _Test = field(init=False)
     _grant_lasts: _Test = field(init=False)
+    _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
         under, skills = self.task_filter.under, self.task_filter.skills
@@ -140,8 +143,19 @@ class Eligibility:
             self._role(task_id)
             or self._repository(task_id)
             or self._assignment(task_id)
+            or self._phase(task_id)
             or over_budget(self.context, task_id)
         )
+
+    def _phase(self, task_id: WorknodeId) -> Waits | None:
+        replica = self.context.node.replica
+        labels = look(replica, task_id).members(NS_PLAIN, "labels", SET)
+        for place in above(replica.store, task_id) if labels else ():
+            if place not in self._plans:
+                self._plans[place] = plan_at(replica, place)
+            if (plan := self._plans[place]) is not None and plan.postpones(labels):
+                return Waits(WaitReason.PHASE, f"waits for the end of the phase {plan.phase}")
+        return None
 
     def _role(self, task_id: WorknodeId) -> Waits | None:
         context, only_checks = self.context, self.task_filter.checks

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final, TypedDict, get_args
 
+from attrs import evolve
+
 from capability.limits import NAME_BYTES_MAX
 from capability.ops import NS_CONFIG, NS_WORK
 from mesh.core.errors import Conflict, UsageError
@@ -57,7 +59,13 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
         raise UsageError(f"{args['name']!r:.80} cannot be the name of a kind", hint="give a word")
     known = registry.kinds.get(name)
     fields = {field.name: field for field in (known.fields if known else ())}
-    fields |= {field.name: field for field in map(_field, args["fields"])}
+    for field in map(_field, args["fields"]):
+        old = known and known.field(field.name)
+        name_, renamed = (old.name, old.renamed) if old else (field.name, "")
+        fields[name_] = evolve(field, name=name_, renamed=renamed)
+    for old_name, new_name in args["rename"]:
+        field = _renamed(Kind(name, fields=tuple(fields.values())), old_name, str(new_name))
+        fields[field.name] = field
     if args["status"]:
         choices = _choices(args["status"])
         fields["status"] = Field(
@@ -73,6 +81,18 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
         write = SetRegister(store.root, NS_CONFIG, KIND_PREFIX + name, kind.to_value())
         await context.submit([write])
     return _shown(kind)
+
+
+def _renamed(kind: Kind, old_name: str, new_name: str) -> Field:
+    field = kind.field(old_name)
+    if field is None or field.name in _COMMON:
+        raise UsageError(
+            f"the kind {kind.name!r} has no field of its own named {old_name!r:.80}",
+            hint="`mesh kind list` shows the fields",
+        )
+    if new_name in _COMMON or kind.field(new_name) not in {None, field}:
+        raise Conflict(f"the field {new_name!r} exists already", hint="choose another name")
+    return evolve(field, renamed=_field(new_name).name)
 
 
 def _field(text: str) -> Field:
@@ -118,7 +138,7 @@ def _shown(kind: Kind) -> KindView:
         "status": list(status.choices) if status else [],
         "fields": [
             {
-                "name": field.name,
+                "name": field.renamed or field.name,
                 "type": field.type,
                 "value": field.value,
                 "choices": list(field.choices),

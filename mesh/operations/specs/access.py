@@ -239,6 +239,21 @@ _GRANT: Final = Operation(
     ),
 )
 
+_RESTRICT: Final = Operation(
+    "restrict",
+    "mesh.features.access.roles:restrict",
+    (
+        Argument("name", required=True, place="SESSION", help="The name in MESH_SESSION."),
+        Argument("role", required=True, bytes_max=_LABEL_BYTES_MAX, help="See `mesh roles`."),
+    ),
+    effect="write",
+    help="Limit one session of this machine to a role.",
+    text="Example: `mesh restrict ada --role implementation`. A later call replaces the role.",
+    answer="the role, with the permissions that the session now has",
+    needs="DELEGATE",
+    errors=((5, "the role is no restriction"), (6, "permission denied")),
+)
+
 _AUDIT: Final = Operation(
     "audit",
     "mesh.features.access.audit:audit",
@@ -268,5 +283,7 @@ _AUDIT: Final = Operation(
 )
 
 FAMILY: Final = Family(
-    "access", "Permissions", (_APPROVE, _ROLES, _ROLE, _GRANT, _REVOKE, _RECOVER, _ADOPT, _AUDIT)
+    "access",
+    "Permissions",
+    (_APPROVE, _ROLES, _ROLE, _GRANT, _RESTRICT, _REVOKE, _RECOVER, _ADOPT, _AUDIT),
 )

@@ -40,6 +40,13 @@ FAMILY: Final = Family(
                     value="A,B,…",
                     help="The allowed statuses; the first is the initial one.",
                 ),
+                Argument(
+                    "rename",
+                    "pairs",
+                    default=(),
+                    value="OLD=NEW",
+                    help="Rename a field and keep its values. Repeatable.",
+                ),
                 Argument("about", value="TEXT", help="A short description."),
             ),
             effect="write",

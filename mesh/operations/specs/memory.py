@@ -31,9 +31,9 @@ _PRIME: Final = Operation(
 _CONTINUE: Final = _PRIME._replace(
     name="continue",
     sent_as="prime",
-    help="Print an agent's context, like `prime`.",
+    help="Print an agent's context, like `prime`, and the files it worked on.",
     text="",
-    answer="as `prime`",
+    answer="as `prime`; the command adds `summary` and `files: {open, today}`",
 )
 
 _UNDER: Final = Argument(

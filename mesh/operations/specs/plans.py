@@ -8,7 +8,7 @@ from mesh.operations.spec import Argument, Family, Operation
 
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
-_SHOWN: Final = "`id, short, title, of, phase, phases, agents, files_max`"
+_SHOWN: Final = "`id, short, title, of, phase, phases, agents, files_max, auto`"
 _ON: Final = Argument("on", value="ITEM", help="Apply to the tasks in this subtree. Default: all.")
 
 FAMILY: Final = Family(
@@ -36,6 +36,12 @@ FAMILY: Final = Family(
                 ),
                 Argument(
                     "files", "int", least=1, value="N", help="Maximum files changed per task."
+                ),
+                Argument(
+                    "auto",
+                    "flag",
+                    default=False,
+                    help="Advance when all tasks labelled with the phase's name are finished.",
                 ),
                 _ON,
             ),

@@ -16,7 +16,7 @@ from mesh.worknode.store import Store
 from mesh.worknode.text import iso
 
 #: A session grant's label is the session name, truncated to a length that fits in any script.
-_LABEL_CHARACTERS = 16
+LABEL_CHARACTERS = 16
 
 
 def may_issue(authority: Authority, perms: int) -> bool:
@@ -77,7 +77,7 @@ def session_grant(authority: Authority, audience: NodeKey, session: bytes, name:
         nbf_ms=authority.nbf_ms,
         exp_ms=authority.exp_ms,
         caveats=((CAVEAT_SESSION, session),),
-        label=name[:_LABEL_CHARACTERS],
+        label=name[:LABEL_CHARACTERS],
     )
 
 

@@ -18,7 +18,7 @@ from capability.ids import ZERO_ID, NodeKey
 from capability.keys import SeedSigner
 from capability.links import Act
 from capability.ops import Op
-from capability.permissions import READ
+from capability.permissions import DELEGATE, READ
 from capability.verdict import Verdict
 from crdt.classes import define, field
 from crdt.hlc import COUNTER_BITS, milliseconds
@@ -51,6 +51,13 @@ def _is_confined(act: Act) -> bool:
         and act.passes is not None
         and set(act.passes.scopes) != set(act.under.scopes)
     )
+
+
+def _has_role(act: Act) -> bool:
+    """Whether a session grant has fewer permissions than its node's."""
+    if act.under is None or act.passes is None:
+        return False
+    return bool(act.under.perms & ~act.passes.perms & ~DELEGATE)
 
 
 @define
@@ -105,8 +112,10 @@ class Standing:
         if any(self._is_revoked(act) for act in acts):
             return  # Falling back to the node's grant would defeat the revocation.
         narrow = [act for act in acts if _is_confined(act)]
+        # Of several roles, the latest counts.
+        narrow = narrow or [act for act in acts if _has_role(act)][-1:]
         own = self._counted(narrow or acts)
-        # A session confined to a subtree must not fall back to the node's permissions.
+        # A session limited to a subtree or a role must not fall back to the node's permissions.
         others = () if narrow else chain(() if root is None else (root,), self._of_node())
         for each in chain(own, others):
             if each.nbf_ms <= stamp_ms < each.exp_ms:

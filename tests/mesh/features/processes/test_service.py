@@ -43,9 +43,9 @@ async def test_the_first_look_shows_what_is_started_again_with_its_number(
 ) -> None:
     start = launch.start
 
-    async def slowly(node: Node, plan: Plan) -> trio.Process:
+    async def slowly(node: Node, plan: Plan, user: str) -> trio.Process:
         await trio.sleep(0.3)
-        return await start(node, plan)
+        return await start(node, plan, user)
 
     monkeypatch.setattr(launch, "start", slowly)
     async with started(tmp_path, Plan("one", "agent", SLEEP), State("stopped")) as anna:
