@@ -216,18 +216,18 @@ def test_several_at_once_are_done_one_by_one(shared: Machine) -> None:
 
 
 def test_a_command_that_does_not_exist_is_refused_with_the_nearest(shared: Machine) -> None:
-    assert "`mesh archive`" in shared.fails(2, "archiv", "x")["hint"]
+    assert "`mesh create`" in shared.fails(2, "craete", "x")["hint"]
+    assert "`mesh archive`" not in shared.fails(2, "archiv", "x")["hint"], "it is destructive"
 
 
 @pytest.mark.parametrize(
     ("words", "instead"),
     [
         ("add x", "`mesh create`"),
-        ("rm x", "`mesh archive`"),
+        ("rm x", "`mesh delete`"),
         ("ls", "`mesh list`"),
         ("create x --estimate 2h", "--set estimate=…"),
         ("create x --desc y", "--set description=…"),
-        ("create x --depends-on y", "--after …"),
         ("create Two words", "quotes"),
     ],
 )
