@@ -71,8 +71,8 @@ class Pins:
     def add(self, act: Act) -> None:
         """Index a pin's rows. Cost: O(rows)."""
         for key, seq, tip in lanes_named(act.pin):
-            said = self._rows.setdefault(key, {}).setdefault(act.header.author, [])
-            said.append(Statement(act, seq, tip))
+            statements = self._rows.setdefault(key, {}).setdefault(act.header.author, [])
+            statements.append(Statement(act, seq, tip))
             self._tips.setdefault(tip, []).append(act)
 
     def naming(self, entry_id: bytes) -> Sequence[Act]:
@@ -252,9 +252,9 @@ def choose(
     return choice
 
 
-def is_covered(act: Act, lane: Lane, said: Iterable[Statement]) -> bool:
+def is_covered(act: Act, lane: Lane, statements: Iterable[Statement]) -> bool:
     """Whether an effective pin names this entry or a later one on its branch of *lane*."""
-    for statement in said:
+    for statement in statements:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:
             continue
         path = lane.path(statement.seq, statement.tip)

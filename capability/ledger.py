@@ -311,8 +311,8 @@ class Ledger:
         is_cut = self._judging.ends_cut(entry, lane)
         if not resolved and lane.fork_seq is None and not is_cut:
             return NOTHING
-        said = self._pins.naming(entry.id) if lane.fork_seq is not None else ()
-        named = is_cut or (bool(said) and any_binds(said, self.links, header.author))
+        naming_pins = self._pins.naming(entry.id) if lane.fork_seq is not None else ()
+        named = is_cut or (bool(naming_pins) and any_binds(naming_pins, self.links, header.author))
         return self._settle(key, before, resolved=resolved, named=named)
 
     def _settle(

@@ -96,7 +96,7 @@ class Agents(Watcher):
         else:
             self._choose(agent, tasks)
 
-    # -- taking ---------------------------------------------------------------------------------
+    # -- claiming -------------------------------------------------------------------------------
 
     def _choose(self, agent: Agent, tasks: Sequence[WorknodeId]) -> None:
         free = [task for task in tasks if self._is_free(agent.host, task)][:CHOICE]

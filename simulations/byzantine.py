@@ -75,7 +75,7 @@ class Liar(Watcher):
     #: The number of messages that it injected.
     said: int = 0
 
-    # -- its life -------------------------------------------------------------------------------
+    # -- life cycle -----------------------------------------------------------------------------
 
     def turn(self) -> bool:
         """Turn Byzantine if that is possible yet; return whether the host now is."""
@@ -125,7 +125,7 @@ class Liar(Watcher):
             host.die()
             self.world.after(RESTART_US, host.restart, host.incarnation)
 
-    # -- what it hears and says -----------------------------------------------------------------
+    # -- messages -------------------------------------------------------------------------------
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         del effects
@@ -161,7 +161,7 @@ class Liar(Watcher):
         self.said += 1
         self.world.network.send(self.host, end.link, data)
 
-    # -- what it knows --------------------------------------------------------------------------
+    # -- keys and logs --------------------------------------------------------------------------
 
     @property
     def leaf(self) -> bytes:

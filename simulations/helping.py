@@ -158,7 +158,7 @@ class Helping(Watcher):
             for hand in idle.values():
                 self._plan(hand, self.random.uniform(0, WAKE_S))
 
-    # -- taking ---------------------------------------------------------------------------------
+    # -- claiming -------------------------------------------------------------------------------
 
     def _look(self, hand: Hand, turn: int) -> None:
         host = hand.host

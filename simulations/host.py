@@ -111,7 +111,7 @@ class Host:
     _has_rung: bool = False
     _ticked_ms: int = -TICK_MS_MIN
 
-    # -- what others ask of it ------------------------------------------------------------------
+    # -- state and inputs -----------------------------------------------------------------------
 
     @property
     def is_up(self) -> bool:
@@ -154,7 +154,7 @@ class Host:
         self.hints[address] = found = Found(address, "configuration")
         self.put(found)
 
-    # -- life -----------------------------------------------------------------------------------
+    # -- life cycle -----------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start the process from its disk."""
@@ -275,11 +275,11 @@ class Host:
             return
         self._finish_batch(inputs, effects)
 
-    def step(self, told: Sequence[tuple[Now, Input]], last: Now) -> list[Effect]:
+    def step(self, timed_inputs: Sequence[tuple[Now, Input]], last: Now) -> list[Effect]:
         """Run one batch through the engine and return its effects without executing them."""
         effects: list[Effect] = []
         engine = self.running
-        for now, item in told:
+        for now, item in timed_inputs:
             effects += _handle(engine, item, now)
         return effects + engine.flush(last)
 
@@ -379,9 +379,9 @@ class Host:
                     assert_never(effect)
 
     def _send(self, link: int, data: bytes) -> None:
-        said = data if self.liar is None else self.liar.outlet(link, data)
-        if said is not None:
-            self.world.network.send(self, link, said)
+        outgoing = data if self.liar is None else self.liar.outlet(link, data)
+        if outgoing is not None:
+            self.world.network.send(self, link, outgoing)
 
     def _run_file_job(self, incarnation: int, job: ReadRange | StoreRange) -> None:
         if incarnation == self.incarnation:

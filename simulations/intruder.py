@@ -116,7 +116,7 @@ class Intruder(Watcher):
     def _wall_ms(self) -> int:
         return WALL_MS_START + self.world.now_us // 1000
 
-    # -- being let in ---------------------------------------------------------------------------
+    # -- admission ------------------------------------------------------------------------------
 
     def _knock(self) -> None:
         if self.is_stopped or self.grant:
@@ -164,7 +164,7 @@ class Intruder(Watcher):
             self.grant = reply.value
             self._later()
 
-    # -- what it sees of others -----------------------------------------------------------------
+    # -- targets --------------------------------------------------------------------------------
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:  # noqa: ARG002 - anybody
         for record in records:
@@ -185,7 +185,7 @@ class Intruder(Watcher):
         if (parent == root or parent in self._nodes) and len(self._nodes) < SEEN_MAX:
             self._nodes[node] = None
 
-    # -- its deeds ------------------------------------------------------------------------------
+    # -- operations -----------------------------------------------------------------------------
 
     def _later(self) -> None:
         if not self.is_stopped and len(self.log) < ENTRIES_MAX:

@@ -247,7 +247,7 @@ class Network:
         if not end.is_closed:
             self.world.hosts[end.host].put(item)
 
-    # -- endings --------------------------------------------------------------------------------
+    # -- closing --------------------------------------------------------------------------------
 
     def disconnect(self, host: Host, link: int, reason: str) -> None:
         """Handle `Disconnect`: close this end now, and the other after the last message."""
@@ -288,7 +288,7 @@ class Network:
         end.waiting.clear()
         self._ends[end.host].pop(end.link, None)
 
-    # -- silence --------------------------------------------------------------------------------
+    # -- timeouts -------------------------------------------------------------------------------
 
     def paths_changed(self) -> None:
         """Stall or resume links, and start timeouts, after paths were cut or restored."""
@@ -351,7 +351,7 @@ class Network:
             end.arrives_us = max(end.arrives_us, self.world.now_us + RTO_US)
         self._pump(end)
 
-    # -- distances ------------------------------------------------------------------------------
+    # -- latency --------------------------------------------------------------------------------
 
     def _both_ways(self, one: Host, two: Host) -> bool:
         weather = self.weather

@@ -68,8 +68,8 @@ class Playback:
 
     def _flush(self, last: Now, expected: bytes) -> None:
         self.batches += 1
-        told, self._told = self._told, []
-        self._effects += self.host.step(told, last)
+        batch, self._told = self._told, []
+        self._effects += self.host.step(batch, last)
         if self.digest(self._effects) != expected:
             self.mismatch = (
                 f"batch {self.batches} (after input {self.inputs}) has different effects"

@@ -251,22 +251,22 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, default=1_000)
     parser.add_argument("--work", type=float, default=30.0, help="seconds per task")
     parser.add_argument("--log", type=Path, help="write progress to this file")
-    given = parser.parse_args()
+    args = parser.parse_args()
     gc.set_threshold(*COLLECT_AFTER)
-    if given.svg is not None:
-        _draw(series(), given.svg)
+    if args.svg is not None:
+        _draw(series(), args.svg)
         return
 
     def say(line: str) -> None:
-        if given.log is not None:
-            with given.log.open("a", encoding="utf-8") as log:
+        if args.log is not None:
+            with args.log.open("a", encoding="utf-8") as log:
                 log.write(f"{line}\n")
 
     run = share(
-        nodes=given.nodes,
-        agents=given.agents,
-        tasks=given.tasks,
-        work_s=given.work,
+        nodes=args.nodes,
+        agents=args.agents,
+        tasks=args.tasks,
+        work_s=args.work,
         say=say,
     )
     say("each task was done once, and all hosts are equal")

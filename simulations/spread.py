@@ -185,8 +185,8 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=200)
     parser.add_argument("--regions", type=int, default=8)
     parser.add_argument("--full", action="store_true", help="link every pair of hosts")
-    given = parser.parse_args()
-    world = large(given.nodes, given.regions, is_full=given.full)
+    args = parser.parse_args()
+    world = large(args.nodes, args.regions, is_full=args.full)
     print(measure(world), flush=True)
     loss = lose_half(world)
     print(

@@ -272,7 +272,7 @@ class World:
         self.network.add_host()
         return host
 
-    # -- what befalls it ------------------------------------------------------------------------
+    # -- inputs and faults ----------------------------------------------------------------------
 
     def submit(
         self, host: Host, *writes: Write, level: str = EVENTUAL, session: str = ""

@@ -57,9 +57,9 @@ def commitment(handshake_hash: bytes, nonce: bytes) -> bytes:
     return hashlib.blake2b(_COMMITMENT + handshake_hash + nonce, digest_size=32).digest()
 
 
-def check_commitment(said: bytes, handshake_hash: bytes, nonce: bytes) -> None:
+def check_commitment(committed: bytes, handshake_hash: bytes, nonce: bytes) -> None:
     """Raise HandshakeFailed unless the member's nonce matches its commitment."""
-    if not hmac.compare_digest(said, commitment(handshake_hash, nonce)):
+    if not hmac.compare_digest(committed, commitment(handshake_hash, nonce)):
         raise HandshakeFailed("the pairing was tampered with; do not trust this peer")
 
 

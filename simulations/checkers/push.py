@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 _Lane = tuple[NodeKey, int]
 #: (author, lane), and the highest seq mentioned.
-_Said = tuple[_Lane, int]
+_Mention = tuple[_Lane, int]
 #: By link and lane: the highest seq that the peer has.
 _Shown = dict[int, dict[_Lane, int]]
 _SPEAKING: Final = frozenset(TAGS[kind] for kind in (Push, Entries, Have, Rows, Graft))
@@ -56,12 +56,12 @@ class _Link:
     owed: dict[_Lane, tuple[int, int]] = field(factory=dict)
     #: The authors by their number in announcements, for received and sent messages.
     heard: list[NodeKey] = field(factory=list)
-    said: list[NodeKey] = field(factory=list)
+    mentioned: list[NodeKey] = field(factory=list)
 
-    def pay(self, said: Iterable[_Said]) -> int:
+    def pay(self, mentioned: Iterable[_Mention]) -> int:
         """Record that the peer knows these entries; return the number of debts settled."""
         paid = 0
-        for lane, seq in said if self.owed else ():
+        for lane, seq in mentioned if self.owed else ():
             debt = self.owed.get(lane)
             if debt is not None and debt[0] <= seq:
                 del self.owed[lane]
@@ -117,33 +117,33 @@ class Pushed(Checker):
                 self._hear(host, book, item, now_ms, shown)
             elif type(item) is not Tick:
                 _note(book, item, now_ms)
-        told, places = self._take_note(host, book, effects, shown)
+        announced, places = self._take_note(host, book, effects, shown)
         for item in inputs:
             if type(item) is LinkClosed:
                 # Only now, so that messages sent on the link in this step still count.
                 book.forget(item.link)
-        spread = {lane for lane, count in told.items() if count >= HAVE_LINKS_MAX}
+        spread = {lane for lane, count in announced.items() if count >= HAVE_LINKS_MAX}
         if any(type(item) is Tick for item in inputs):
             self._judge(host, book, spread, now_ms)
         if places:
-            _borrow(book, places, shown, spread, now_ms + HAVE_DELAY_MS)
+            _add_debts(book, places, shown, spread, now_ms + HAVE_DELAY_MS)
         if book.opened:
             _look_for_hellos(host, book)
 
     def _take_note(
         self, host: Host, book: _Host, effects: Sequence[Effect], shown: _Shown
-    ) -> tuple[dict[_Lane, int], list[_Said]]:
+    ) -> tuple[dict[_Lane, int], list[_Mention]]:
         """Return the number of links announced to per lane, and the newly stored entries."""
-        told: dict[_Lane, int] = {}
-        places: list[_Said] = []
+        announced: dict[_Lane, int] = {}
+        places: list[_Mention] = []
         for effect in effects:
             if type(effect) is Send:
-                self._tell(book, effect, told, shown)
+                self._tell(book, effect, announced, shown)
             elif type(effect) is Persist:
                 places += self._held(host, effect)
             elif type(effect) is Disconnect:
                 book.forget(effect.link)
-        return told, places
+        return announced, places
 
     def _hear(self, host: Host, book: _Host, item: Received, now_ms: int, shown: _Shown) -> None:
         link = book.link(item.link)
@@ -159,24 +159,24 @@ class Pushed(Checker):
                     # Entries newer than the request are owed anyway.
                     link.owe(lane, row(*lane).seq, now_ms + HAVE_DELAY_MS)
             return
-        said = list(self._said(message, link.heard))
-        self.checks += link.pay(said)
-        _show(shown, item.link, said)
-        for lane, seq in said:
+        mentioned = list(self._said(message, link.heard))
+        self.checks += link.pay(mentioned)
+        _show(shown, item.link, mentioned)
+        for lane, seq in mentioned:
             if lane[0] in self._honest and seq > row(*lane).seq:
                 link.shown[lane] = max(seq, link.shown.get(lane, 0))
 
-    def _tell(self, book: _Host, effect: Send, told: dict[_Lane, int], shown: _Shown) -> None:
+    def _tell(self, book: _Host, effect: Send, announced: dict[_Lane, int], shown: _Shown) -> None:
         """Record an outgoing message, and count the links announced to per lane."""
         link = book.link(effect.link)
         message = self._read(effect.data) if link is not None else None
         if link is not None and message is not None:
-            said = list(self._said(message, link.said))
+            mentioned = list(self._said(message, link.mentioned))
             if type(message) is Have:
-                for lane, _ in said:
-                    told[lane] = told.get(lane, 0) + 1
-            self.checks += link.pay(said)
-            _show(shown, effect.link, said)
+                for lane, _ in mentioned:
+                    announced[lane] = announced.get(lane, 0) + 1
+            self.checks += link.pay(mentioned)
+            _show(shown, effect.link, mentioned)
 
     def _judge(self, host: Host, book: _Host, spread: set[_Lane], now_ms: int) -> None:
         for number, link in book.ready.items():
@@ -191,7 +191,7 @@ class Pushed(Checker):
                         host, f"entry {name} was neither pushed nor announced on link {number}"
                     )
 
-    def _held(self, host: Host, effect: Persist) -> Iterator[_Said]:
+    def _held(self, host: Host, effect: Persist) -> Iterator[_Mention]:
         for record in effect.records:
             if type(record) is not PutEntry:
                 continue
@@ -201,7 +201,7 @@ class Pushed(Checker):
             if header.author in self._honest and not is_kept_back:
                 yield (header.author, header.lane), header.seq
 
-    def _said(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Said]:
+    def _said(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Mention]:
         """Return the entries that a message mentions."""
         if isinstance(message, Push | Entries):
             for data in message.entries:
@@ -242,14 +242,14 @@ def _note(book: _Host, item: Input, now_ms: int) -> None:
             link.owed = {lane: (seq, due_ms) for lane, (seq, _) in link.owed.items()}
 
 
-def _show(shown: _Shown, link: int, said: Iterable[_Said]) -> None:
+def _show(shown: _Shown, link: int, mentioned: Iterable[_Mention]) -> None:
     now_shown = shown.setdefault(link, {})
-    for lane, seq in said:
+    for lane, seq in mentioned:
         now_shown[lane] = max(seq, now_shown.get(lane, 0))
 
 
-def _borrow(
-    book: _Host, places: Sequence[_Said], shown: _Shown, spread: set[_Lane], due_ms: int
+def _add_debts(
+    book: _Host, places: Sequence[_Mention], shown: _Shown, spread: set[_Lane], due_ms: int
 ) -> None:
     """Owe this step's unannounced entries on each link that was ready."""
     for number, link in book.ready.items():

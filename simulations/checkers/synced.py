@@ -57,8 +57,8 @@ class InSync(Checker):
             return
         roots = (message.auth_root, message.data_root)
         if end.far is not None:
-            told = self._told.setdefault(end.far.link, deque(maxlen=TOLD_MAX))
-            told.append(roots)
+            received = self._told.setdefault(end.far.link, deque(maxlen=TOLD_MAX))
+            received.append(roots)
         if host.is_honest and self._plain.get(host.number):
             self.checks += 1
             if roots != host.running.replica.port.roots():

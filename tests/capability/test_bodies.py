@@ -199,7 +199,7 @@ def test_a_pin_names_each_author_once_and_no_seq_zero() -> None:
             Pin(bad, 0).encode()
 
 
-def test_a_scope_is_reached_by_its_birth_keys() -> None:
+def test_a_scope_is_reached_by_its_origin_keys() -> None:
     start = b"s" * 16
     target = worknode_id(worknode_id(start, 1, b"a"), 0, bytes(48))
     assert Scope(0, ((1, b"a"), (0, bytes(48))), target).reached_from(start)

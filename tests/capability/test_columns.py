@@ -38,7 +38,7 @@ def body(ops: object) -> bytes:
 
 
 @given(rows)
-def test_columns_say_what_each_op_says(ops: list[object]) -> None:
+def test_columns_agree_with_parse_op(ops: list[object]) -> None:
     data = decode_data(body(ops))
     assert data == Data(b"", (), 0, b"", NODES, NAMES, tuple(decode(encode(ops), size_max=9999)))
     if data.registers is None:
@@ -76,7 +76,7 @@ def nested(depth: int) -> object:
 
 
 @pytest.mark.parametrize("odd", [1.5, 1 << 63, nested(13)])
-def test_what_is_not_of_the_format_is_refused_beside_plain_registers(odd: object) -> None:
+def test_invalid_values_are_refused_next_to_plain_registers(odd: object) -> None:
     """Nothing of a body is believed because some of it was proved by columns."""
     good = (OP_REGISTER, 0, 0, (), 0, 0, "done")
     strange = (99, 0, 0, (), odd)

@@ -178,7 +178,7 @@ def create(*, key_class: int = 1, key: bytes = b"k", mode: int = 0, node: bytes 
     return parse_op(Data(b"", (), 0, b"", (born,), ("task",), (row,)), 0)
 
 
-def test_a_create_names_the_hash_of_its_birth() -> None:
+def test_a_create_names_the_hash_of_its_origin() -> None:
     made = create()
     assert made is not None
     assert made.payload == ops.Create(NODE, 1, b"k", "task", 1, 0, b"\x80")
@@ -242,7 +242,7 @@ def test_values_are_accepted_and_fit_a_body(value: Value) -> None:
         (5, bytes(32), 1),
     ],
 )
-def test_what_is_no_value_is_refused(value: Value) -> None:
+def test_invalid_values_are_refused(value: Value) -> None:
     with pytest.raises(FormError):
         check_value(value)
 
@@ -256,7 +256,7 @@ def test_a_decimal_in_its_one_spelling_is_a_value(digits: str) -> None:
     "digits",
     ["", "-", "-0", "+1", "01", "1.", "1.0", ".5", "1e3", "-0.0", "1\n", "٣", "1,5", "NaN"],
 )
-def test_a_decimal_in_another_spelling_is_refused(digits: str) -> None:
+def test_a_non_canonical_decimal_is_refused(digits: str) -> None:
     with pytest.raises(FormError):
         check_value((3, digits))
 

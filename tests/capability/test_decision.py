@@ -56,6 +56,6 @@ def test_another_worknode_has_another_field() -> None:
     assert checked(GROUP, b"m" * 16, decision(*SIGNERS[:2])) is None
 
 
-def test_what_is_no_value_is_refused() -> None:
+def test_invalid_values_are_refused() -> None:
     with pytest.raises(FormError, match="value"):
         Decision.decode(encode((0, "live", (9, 9), 7, ((SIGNERS[0].public, bytes(64)),))))

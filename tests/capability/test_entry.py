@@ -214,9 +214,7 @@ def test_a_genesis_is_accepted_in_its_own_mesh_only() -> None:
 @pytest.mark.parametrize(
     ("seq", "prev", "leaf"), [(2, ZERO_ID, b""), (1, MESH, b""), (1, ZERO_ID, MESH)]
 )
-def test_a_genesis_stands_at_the_beginning_and_cites_nothing(
-    seq: int, prev: bytes, leaf: bytes
-) -> None:
+def test_a_genesis_is_first_and_cites_nothing(seq: int, prev: bytes, leaf: bytes) -> None:
     header = (1, SIGNER.public, 0, seq, prev, 7, KIND_GENESIS, leaf, 0, body_hash(b""))
     with pytest.raises(FormError, match="genesis"):
         decode_header(encode(header))

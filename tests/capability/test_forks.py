@@ -65,9 +65,7 @@ def test_another_mesh_of_the_same_root_is_foreign_and_no_fork(mesh: Mesh) -> Non
 
 
 @pytest.mark.parametrize("change", [{"seq": 2}, {"prev": b"\1" * 32}])
-def test_a_genesis_stands_where_nothing_precedes_it(
-    mesh: Mesh, change: dict[str, int | bytes]
-) -> None:
+def test_a_genesis_needs_no_predecessor(mesh: Mesh, change: dict[str, int | bytes]) -> None:
     ledger = Ledger(mesh.id)
     assert ledger.place(mesh.genesis.header, mesh.id) is Place.NEXT
     elsewhere = evolve(mesh.genesis.header, **change)
@@ -131,7 +129,7 @@ def test_a_pin_selects_a_branch_and_others_extend_it_or_are_skipped(mesh: Mesh) 
     assert counting() == rights[:3]
 
 
-def test_a_pin_of_less_than_stands_hides_none_that_comes_after(mesh: Mesh) -> None:
+def test_a_pin_of_an_earlier_tip_does_not_hide_later_pins(mesh: Mesh) -> None:
     mid, ann = mesh.log("mid"), mesh.log("ann")
     mesh.root.grant(mid)
     mid.grant(ann)
@@ -146,7 +144,7 @@ def test_a_pin_of_less_than_stands_hides_none_that_comes_after(mesh: Mesh) -> No
     assert {judged(mesh, entry) for entry in lefts} == {COUNTS}
 
 
-def test_a_third_branch_that_changes_the_proof_is_told(mesh: Mesh) -> None:
+def test_a_third_branch_that_changes_the_proof_is_reported(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     rivals = sorted(forked(mesh, ann, 3), key=lambda entry: entry.id)
@@ -156,7 +154,7 @@ def test_a_third_branch_that_changes_the_proof_is_told(mesh: Mesh) -> None:
     assert deliver(ledger, rivals[:1]) == [Change(lanes=((ann.author, 1),))]
 
 
-def test_a_pin_before_the_fork_says_nothing(mesh: Mesh) -> None:
+def test_a_pin_before_the_fork_has_no_effect(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     mesh.root.pin(ann.data())
@@ -258,7 +256,7 @@ def test_a_proof_forks_without_either_entry(mesh: Mesh) -> None:
     assert lane.witness(left.id) is None
 
 
-def test_what_no_pin_binds_does_not_count_on_the_branch_that_stands(mesh: Mesh) -> None:
+def test_entries_that_no_pin_binds_are_invalid_on_the_selected_branch(mesh: Mesh) -> None:
     """At the very first seq, too, where a lane may fork."""
     mid, ann = mesh.log("mid"), mesh.log("ann")
     mesh.root.grant(mid)
@@ -273,7 +271,7 @@ def test_what_no_pin_binds_does_not_count_on_the_branch_that_stands(mesh: Mesh) 
     assert ledger.judge(bare.header, bare.id) == void(Reason.FORKED)
 
 
-def test_of_a_forked_lane_what_stands_is_required(mesh: Mesh) -> None:
+def test_the_selected_branch_of_a_forked_lane_is_required(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     before = ann.data()
@@ -288,7 +286,7 @@ def test_of_a_forked_lane_what_stands_is_required(mesh: Mesh) -> None:
     assert required() == [before, right]
 
 
-def test_nothing_is_required_of_whoever_is_introduced_no_more(mesh: Mesh) -> None:
+def test_nothing_is_required_of_an_author_that_is_no_longer_introduced(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)
     twin = ann.twin()
@@ -302,7 +300,7 @@ def test_nothing_is_required_of_whoever_is_introduced_no_more(mesh: Mesh) -> Non
     assert ledger.covered(ben.author, 1) is None
 
 
-def test_a_tip_is_awaited_that_a_pin_names_and_nobody_has_brought(mesh: Mesh) -> None:
+def test_a_missing_pinned_tip_is_awaited(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     twin = ann.twin()
@@ -325,7 +323,7 @@ def test_a_tip_is_awaited_that_a_pin_names_and_nobody_has_brought(mesh: Mesh) ->
     assert not ledger.awaits(ann.author, 1, 3, tip.id)
 
 
-def test_a_tip_is_not_awaited_for_a_pin_that_would_not_be_heard(mesh: Mesh) -> None:
+def test_a_tip_is_not_awaited_for_an_ineffective_pin(mesh: Mesh) -> None:
     ann, ben, late = mesh.log("ann"), mesh.log("ben"), mesh.log("late")
     mesh.root.grant(ann)
     mesh.root.grant(ben, perms=ALL & ~REVOKE)
@@ -342,7 +340,7 @@ def test_a_tip_is_not_awaited_for_a_pin_that_would_not_be_heard(mesh: Mesh) -> N
     assert ledger.awaits(ann.author, 1, 2, tip.id)
 
 
-def test_what_is_no_proof_is_refused(mesh: Mesh) -> None:
+def test_an_invalid_proof_is_refused(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     one, two = ann.data(), ann.data()
@@ -355,7 +353,7 @@ def test_what_is_no_proof_is_refused(mesh: Mesh) -> None:
     assert ledger.add_proof(left.signed_header, right.signed_header) is None
 
 
-def test_a_forked_lane_takes_so_many_entries_off_the_branch_that_stands(mesh: Mesh) -> None:
+def test_a_forked_lane_limits_entries_off_the_selected_branch(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     ledger = Ledger(mesh.id, branch_entries_max=3)

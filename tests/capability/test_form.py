@@ -72,17 +72,17 @@ BAD: list[tuple[Check, Any]] = [
 
 
 @pytest.mark.parametrize(("check", "value"), GOOD)
-def test_what_is_in_bounds_is_given_back(check: Check, value: Value) -> None:
+def test_values_within_limits_are_returned(check: Check, value: Value) -> None:
     assert check(value) == value
 
 
 @pytest.mark.parametrize(("check", "value"), BAD)
-def test_what_is_out_of_them_is_refused_by_name(check: Check, value: Value) -> None:
+def test_values_outside_limits_are_refused_by_name(check: Check, value: Value) -> None:
     with pytest.raises(FormError, match=r"^what: expected"):
         check(value)
 
 
-def test_rows_ascend_and_never_stand_still() -> None:
+def test_rows_must_ascend_strictly() -> None:
     for good in ([], [1], [1, 2, 9], [b"a", b"b"]):
         ascending(good, "what")  # type: ignore[type-var]
     for bad in ([1, 1], [2, 1], [1, 3, 2], [b"b", b"a"]):

@@ -84,7 +84,7 @@ def test_vectors() -> None:
         assert naive_root(rows).hex() == vector["root"], vector["name"]
 
 
-def test_rows_since_gives_what_moved_last_first() -> None:
+def test_rows_since_returns_the_latest_change_first() -> None:
     frontier = Frontier()
     one, two = (FrontierRow(key(name), 1, 1, key("head"), b"") for name in ("one", "two"))
     frontier.update(one)

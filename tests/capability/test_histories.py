@@ -182,7 +182,7 @@ def test_verdicts_of_a_fresh_history_follow_from_the_set(
     follows_from_the_set(seed, steps=20 + number * 5, is_calm=number % 2 == 0)
 
 
-def test_an_adoption_rests_on_no_grant_that_nobody_need_hold() -> None:
+def test_an_adoption_depends_only_on_required_grants() -> None:
     follows_from_the_set(100_292, steps=40, is_calm=True)
 
 

@@ -37,7 +37,7 @@ def test_hashes_of_two_uses_never_agree(data: bytes) -> None:
     st.tuples(st.binary(min_size=16, max_size=16), st.integers(0, 1), st.binary(max_size=64)),
     st.tuples(st.binary(min_size=16, max_size=16), st.integers(0, 1), st.binary(max_size=64)),
 )
-def test_a_worknode_id_is_one_birth(
+def test_a_worknode_id_identifies_one_origin(
     one: tuple[bytes, int, bytes], two: tuple[bytes, int, bytes]
 ) -> None:
     assert (worknode_id(*one) == worknode_id(*two)) == (one == two)

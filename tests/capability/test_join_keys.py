@@ -57,7 +57,7 @@ def test_a_ticket_that_nobody_used_hides_no_other(mesh: Mesh) -> None:
     assert mesh.ledger().join_keys.pins_wanted(ann.author) == (row,)
 
 
-def test_what_a_void_invitation_let_in_is_not_to_be_pinned(mesh: Mesh) -> None:
+def test_the_use_of_a_void_invitation_is_not_pinned(mesh: Mesh) -> None:
     ann, door = invited(mesh)
     twin = mesh.log("ann", ann.leaf)
     use(door, "guest")
@@ -86,7 +86,7 @@ def test_a_pin_is_made_by_the_grant_by_which_the_key_was_invited(mesh: Mesh) -> 
 # Who is provisional.
 
 
-def test_nobody_is_provisional_who_has_not_joined(mesh: Mesh) -> None:
+def test_a_key_that_has_not_joined_is_not_provisional(mesh: Mesh) -> None:
     assert not mesh.ledger().join_keys.provisional(key("stranger"))
 
 
@@ -109,7 +109,7 @@ def test_a_void_pin_confirms_nobody(mesh: Mesh) -> None:
     assert keys.confirmation(entry.id) is None
 
 
-def test_nobody_confirms_who_may_not_revoke_or_ranks_as_the_door_does(mesh: Mesh) -> None:
+def test_confirming_needs_revoke_and_a_lower_rank_than_the_join_key(mesh: Mesh) -> None:
     ann, door = invited(mesh)
     entry = use(door, "guest")
     clerk, beside, warden = mesh.log("clerk"), mesh.log("beside"), mesh.log("warden")
@@ -142,7 +142,7 @@ def test_a_use_is_confirmed_by_the_pin_that_names_it(mesh: Mesh) -> None:
     assert mesh.ledger().join_keys.confirmation(first.id) == earlier.id
 
 
-def test_a_pin_by_whom_it_does_not_bind_is_no_confirmation(mesh: Mesh) -> None:
+def test_an_ineffective_pin_is_not_a_confirmation(mesh: Mesh) -> None:
     _, door = invited(mesh)
     guest = mesh.log("guest")
     entry = door.grant(guest, exp_ms=EXPIRY_MS)

@@ -52,7 +52,7 @@ def test_what_precedes_a_lane_is_no_entry_of_it(mesh: Mesh) -> None:
     assert lane.path(0, mesh.id) is None
 
 
-def test_everything_held_is_told_from_the_first_entry_on(mesh: Mesh) -> None:
+def test_held_from_yields_every_entry_from_the_first(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     main, branch = chain(ann.twin(), "main", 2), chain(ann.twin(), "branch", 1)
     lane = fill(Lane(mesh.id), *main, *branch)
@@ -101,7 +101,7 @@ def test_the_height_is_that_of_the_longest_branch(mesh: Mesh) -> None:
         assert lane.height == 3
 
 
-def test_what_is_not_later_than_its_prev_is_stale(mesh: Mesh) -> None:
+def test_an_entry_not_later_than_its_prev_is_stale(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     one = ann.data(ms=500)
     lane = fill(Lane(mesh.id), one)
@@ -112,7 +112,7 @@ def test_what_is_not_later_than_its_prev_is_stale(mesh: Mesh) -> None:
     assert place(lane, same) is Place.STALE
 
 
-def test_what_is_held_beyond_the_fork_and_off_the_branch_is_stray(mesh: Mesh) -> None:
+def test_entries_after_the_fork_and_off_the_branch_are_stray(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     main, branch = chain(ann.twin(), "main", 5), chain(ann.twin(), "branch", 3)
     lane = fill(Lane(mesh.id), *main)

@@ -120,7 +120,7 @@ def _unmade(mesh: Mesh) -> tuple[Log, list[Entry], Entry, Entry]:
     return ben, written, rival, mesh.root.pin(mesh.entries[2])
 
 
-def test_an_end_that_comes_later_voids_what_stands_beyond_and_a_pin_brings_it_back() -> None:
+def test_a_late_end_voids_the_entries_beyond_it_and_a_pin_restores_them() -> None:
     mesh = mesh_of()
     ben, written, rival, pin = _unmade(mesh)
     ledger = Ledger(mesh.id)
@@ -157,7 +157,7 @@ def test_which_side_an_entry_is_on_does_not_depend_on_the_order() -> None:
         assert len(found) == 1
 
 
-def test_a_fork_beyond_the_end_is_shown_to_nobody() -> None:
+def test_a_fork_beyond_the_end_is_not_reported() -> None:
     """Who holds no more than the lane could not even place its proof."""
     mesh = mesh_of()
     ann = mesh.log("ann")
@@ -197,7 +197,7 @@ def test_at_the_end_itself_a_lane_can_fork() -> None:
     )
 
 
-def test_of_branches_beyond_the_end_so_many_are_held() -> None:
+def test_branches_beyond_the_end_are_limited() -> None:
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -215,7 +215,7 @@ def test_of_branches_beyond_the_end_so_many_are_held() -> None:
 
 
 @pytest.mark.parametrize("is_main", [True, False])
-def test_a_pinned_tip_beyond_the_limit_is_not_heard(is_main: bool) -> None:
+def test_a_pinned_tip_beyond_the_limit_is_ignored(is_main: bool) -> None:
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)

@@ -24,12 +24,12 @@ def mesh() -> Mesh:
 # Chains.
 
 
-def test_a_root_counts_without_a_chain(mesh: Mesh) -> None:
+def test_a_root_is_valid_without_a_chain(mesh: Mesh) -> None:
     assert judged(mesh, mesh.genesis) == COUNTS
     assert judged(mesh, mesh.root.data()) == COUNTS
 
 
-def test_a_member_counts_by_its_chain(mesh: Mesh) -> None:
+def test_a_member_is_valid_through_its_chain(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     first = mesh.root.grant(ann)
     second = ann.grant(ben)
@@ -82,7 +82,7 @@ def test_a_broken_chain_leaves_undecided_until_it_is_mended(mesh: Mesh) -> None:
     assert ledger.judge(entry.header, entry.id) == COUNTS
 
 
-def test_another_ones_grant_is_of_no_use(mesh: Mesh) -> None:
+def test_a_grant_to_another_key_is_useless(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)
     mesh.root.grant(ben)
@@ -131,7 +131,7 @@ def test_without_a_leaf_only_a_root_has_authority(mesh: Mesh) -> None:
     assert ledger.authority(b"", key("stranger")) is None
 
 
-def test_a_held_grant_is_told_whether_or_not_it_counts(mesh: Mesh) -> None:
+def test_a_stored_grant_is_returned_even_if_invalid(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     good = mesh.root.grant(ann, label="good")
     wide = ann.grant(ben, max_depth=9, label="wide")
@@ -143,7 +143,7 @@ def test_a_held_grant_is_told_whether_or_not_it_counts(mesh: Mesh) -> None:
     assert ledger.grant(key("not held")) is None
 
 
-def test_grants_are_told_by_rank_and_then_by_id(mesh: Mesh) -> None:
+def test_grants_are_sorted_by_rank_and_then_by_id(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)
     lesser = [ann.grant(ben, label=str(n)) for n in range(4)]
@@ -153,7 +153,7 @@ def test_grants_are_told_by_rank_and_then_by_id(mesh: Mesh) -> None:
     assert told == [*by_id[0], *by_id[1]]
 
 
-def test_a_lane_is_told_once_something_of_it_is_held(mesh: Mesh) -> None:
+def test_a_lane_is_listed_once_it_is_not_empty(mesh: Mesh) -> None:
     ann, root = mesh.log("ann"), mesh.root.author
     mesh.root.grant(ann)
     ledger = mesh.ledger()
@@ -217,7 +217,7 @@ def test_a_child_wider_than_its_parent_is_void(
         ({"caveats": ((11, 1_005),)}, {}),
     ],
 )
-def test_a_child_at_its_limits_counts(
+def test_a_child_at_its_limits_is_valid(
     mesh: Mesh, given: dict[str, object], wanted: dict[str, object]
 ) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")

@@ -38,7 +38,7 @@ def test_a_majority_of_the_named_voters_is_enough() -> None:
         b"\x92\x07\x90",
     ],
 )
-def test_what_they_have_not_signed_allows_nothing(forged: bytes) -> None:
+def test_an_unsigned_permit_allows_nothing(forged: bytes) -> None:
     assert allowed(GROUP.encode(), forged, HOLDER, SESSION) is None
 
 

@@ -63,7 +63,7 @@ def tell(story: History, random: Random) -> Ledger:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_is_judged_anew_is_as_if_all_were(seed: int) -> None:
+def test_incremental_revalidation_equals_full_revalidation(seed: int) -> None:
     tell(history(seed, steps=60 + seed % 4 * 30), Random(f"anew {seed}"))
 
 
@@ -89,7 +89,7 @@ def test_a_pin_that_moves_a_branch_back_and_forth_is_followed() -> None:
             assert (above is Verdict.COUNTS) == (below is Verdict.COUNTS)
 
 
-def test_only_grants_of_which_the_verdict_is_another_one_are_named() -> None:
+def test_only_grants_whose_verdict_changed_are_reported() -> None:
     mesh = Mesh()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -122,7 +122,7 @@ def test_an_earlier_fork_voids_what_stood_before_the_later_one() -> None:
 
 
 @pytest.mark.parametrize("first", [0, 1])
-def test_who_is_introduced_by_either_branch_was_never_away(first: int) -> None:
+def test_an_author_introduced_by_both_branches_is_never_dropped(first: int) -> None:
     """Whichever of the two grants is judged first: one is lost and one gained in one step."""
     mesh = Mesh()
     mid, ann, ben = (mesh.log(name) for name in ("mid", "ann", "ben"))
@@ -176,7 +176,7 @@ def test_each_grant_of_an_author_reaches_as_far_as_its_own_pins(by: int) -> None
     assert found == [e for e in made if e.header.leaf == leaves[by]]
 
 
-def test_a_pin_that_counts_no_more_lets_go_of_what_it_selected() -> None:
+def test_an_invalidated_pin_no_longer_selects_its_branch() -> None:
     """And is heard again when it counts again: what rests on a pin follows it both ways."""
     mesh = Mesh()
     mid, ann = mesh.log("mid"), mesh.log("ann")
@@ -196,7 +196,7 @@ def test_a_pin_that_counts_no_more_lets_go_of_what_it_selected() -> None:
     assert ledger.judge(grant.header, grant.id) == COUNTS
 
 
-def test_a_pin_that_moves_no_branch_is_told_if_it_makes_more_of_it_count() -> None:
+def test_a_pin_that_only_validates_more_of_a_branch_is_reported() -> None:
     mesh = Mesh()
     mids, ann = [mesh.log("mid 0"), mesh.log("mid 1")], mesh.log("ann")
     for mid in mids:
@@ -217,7 +217,7 @@ def test_a_pin_that_moves_no_branch_is_told_if_it_makes_more_of_it_count() -> No
     assert counting() == [one, two, tip]
 
 
-def test_a_pin_that_is_not_heard_changes_nothing() -> None:
+def test_an_ineffective_pin_changes_nothing() -> None:
     mesh = Mesh()
     mid, ann = mesh.log("mid"), mesh.log("ann")
     mesh.root.grant(mid)

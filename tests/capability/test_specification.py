@@ -38,7 +38,7 @@ def agrees(seed: int) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("first", range(0, 300, EACH))
-def test_what_counts_is_what_the_specification_says(first: int) -> None:
+def test_verdicts_match_the_specification(first: int) -> None:
     found = [agrees(seed) for seed in range(first, first + EACH)]
     counting, written = map(sum, zip(*found, strict=True))
     assert written // 4 < counting < written
@@ -46,7 +46,7 @@ def test_what_counts_is_what_the_specification_says(first: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 10_000, 500))
-def test_ten_thousand_fresh_histories_count_as_the_specification_says(first: int) -> None:
+def test_ten_thousand_fresh_histories_match_the_specification(first: int) -> None:
     seed = int(os.environ["MESH_SIM_SEED"]) + 1_000
     for number in range(first, first + 500):
         agrees(seed + number)

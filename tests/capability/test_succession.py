@@ -36,7 +36,7 @@ def test_the_voters_change_again_and_again_and_come_back() -> None:
     assert third.lot != first.lot, "what they have decided before is not asked again"
 
 
-def test_only_most_of_those_who_decide_can_leave_it_to_others() -> None:
+def test_a_succession_needs_a_majority_of_the_voters() -> None:
     for signers in (KEYS[:1], KEYS[3:6], (KEYS[0], KEYS[4])):
         assert seats(FIRST, (signed(Seat(FIRST), 7, KEYS[3:6], *signers),)) == (Seat(FIRST),)
     other = Seat(Voters(b"m" * 16, KEYS[:3]).encode())
@@ -52,7 +52,7 @@ def test_attempts_count_on() -> None:
 
 
 @given(st.binary(max_size=200), st.binary(max_size=200))
-def test_whatever_stands_there_changes_nothing(voters: bytes, said: bytes) -> None:
+def test_arbitrary_succession_data_changes_nothing(voters: bytes, said: bytes) -> None:
     assert seats(voters, (said,)) == (Seat(voters),)
     with suppress(FormError):
         assert Succession.decode(said).encode() == said

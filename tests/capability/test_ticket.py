@@ -126,7 +126,7 @@ def test_blanks_line_breaks_and_capitals_do_not_matter() -> None:
     assert decode_ticket(f"\t{wrapped.upper()}\r\n") == TICKET
 
 
-def test_a_verified_ticket_says_what_its_chain_shows() -> None:
+def test_a_verified_ticket_reports_the_facts_of_its_chain() -> None:
     facts = verify_ticket(TICKET)
     assert facts.entries == (GENESIS, LINK, JOIN_LINK)
     assert facts.genesis.name == "garden"
@@ -202,7 +202,7 @@ def test_the_unused_bits_of_the_last_letter_are_checked() -> None:
         (text_of(((((1,),),),)), "contents are invalid"),
     ],
 )
-def test_what_is_wrong_is_said_with_a_remedy(words: str, says: str) -> None:
+def test_errors_give_the_cause_and_a_remedy(words: str, says: str) -> None:
     with pytest.raises(TicketError) as caught:
         decode_ticket(words)
     assert says in str(caught.value)
@@ -274,7 +274,7 @@ def test_an_entry_of_another_kind_begins_no_mesh() -> None:
         verify_ticket(ticket_of(first, link, mesh=first.id, inviter=ROOT.public))
 
 
-def test_signatures_are_checked_by_whoever_is_named() -> None:
+def test_signatures_are_checked_by_the_supplied_verifier() -> None:
     unsigned = [evolve(entry, signature=bytes(64)) for entry in (GENESIS, LINK, JOIN_LINK)]
     seen = []
 

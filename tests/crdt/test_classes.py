@@ -49,7 +49,7 @@ def test_it_is_compared_and_hashed_as_by_attrs(module: Any) -> None:
         hash(machine(1))
 
 
-def test_what_holds_itself_is_described() -> None:
+def test_a_recursive_object_has_a_repr() -> None:
     thing = made(classes.define)("a", b"", 1)
     thing.more = [thing]
     assert "[...]" in repr(thing)

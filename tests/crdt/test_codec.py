@@ -95,12 +95,12 @@ def test_the_first_item_comes_without_the_others(items: list[Value]) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\x90", b"\x01", b"\x92", b"\x91\xc1"])
-def test_what_has_no_first_item_is_refused(data: bytes) -> None:
+def test_data_without_a_first_item_is_refused(data: bytes) -> None:
     with pytest.raises(CodecError):
         first(data)
 
 
-def test_what_stands_below_a_named_thing_is_looked_at_too() -> None:
+def test_the_contents_of_a_named_tuple_are_checked_too() -> None:
     for wrapped in ((Kind.DATA, (1.5,)), (Pair(b"", ""), ((1.5,),))):
         with pytest.raises(CodecError):
             encode(wrapped)
@@ -324,7 +324,7 @@ def test_the_table_of_first_bytes_is_what_the_packer_writes() -> None:
     assert set(seen) == set(dict(seen).items())
 
 
-def test_the_walk_over_the_headers_refuses_what_the_format_has_not() -> None:
+def test_the_header_walk_refuses_types_outside_the_format() -> None:
     # Maps, extensions, floats, and the byte that MessagePack never uses.
     foreign = {*range(0x80, 0x90), *range(0xC7, 0xCC), *range(0xD4, 0xD9), 0xC1, 0xDE, 0xDF}
     for head in range(256):

@@ -223,7 +223,7 @@ def test_births_are_idempotent_and_refuse_what_no_hash_allows() -> None:
     assert tree.children(b"f") == ()
 
 
-def test_a_move_that_says_what_is_so_changes_nothing() -> None:
+def test_a_move_to_the_current_position_changes_nothing() -> None:
     tree = small_tree()
     assert tree.apply([Move((1,), b"c", b"a", b"m")]) == (b"c",)
     assert tree.apply([Move((2,), b"c", b"a", b"m")]) == ()

@@ -44,7 +44,7 @@ def test_the_last_of_two_waits_longer_since_it_may_be_cut_off() -> None:
     assert 6 * MINUTE_S <= silent_after_s(world, world.hosts[1], within_s=400) <= 380
 
 
-def test_nobody_is_silent_to_who_was_cut_off_or_stopped_for_minutes() -> None:
+def test_a_host_back_from_a_long_outage_sees_no_expired_leases() -> None:
     world = beating(4)
     one, *others = world.hosts
     world.partition({0}, {1, 2, 3}, during=(world.now_s, world.now_s + 5 * MINUTE_S))
@@ -58,7 +58,7 @@ def test_nobody_is_silent_to_who_was_cut_off_or_stopped_for_minutes() -> None:
     assert not any(silent_to(other, one) for other in others)
 
 
-def test_whom_one_neighbour_alone_hears_is_alive_to_all() -> None:
+def test_a_host_heard_by_one_neighbour_is_alive_to_all() -> None:
     world = World(seed=7, beat_ms=BEAT_MS)
     world.spawn(4, edges=[(0, 1), (1, 2), (2, 3)])
     world.run(until_s=5 * MINUTE_S)

@@ -96,7 +96,7 @@ def test_the_honest_write_on_while_one_floods() -> None:
     assert result.entries > calm.entries / 2
 
 
-def test_a_liar_that_has_heard_the_noise_of_another_lies_on() -> None:
+def test_an_attacker_survives_the_garbage_of_another() -> None:
     _, world = lie("lies")
     liar = liar_of(world)
     twist(liar)
@@ -119,7 +119,7 @@ def test_a_fork_is_proved_to_all_and_the_authors_log_ends_there() -> None:
         assert (author, 1) in host.running.replica.forked()
 
 
-def test_what_a_host_promised_before_it_lied_is_kept() -> None:
+def test_writes_acknowledged_before_turning_byzantine_are_kept() -> None:
     _, world = lying("forks_data")
     liar = liar_of(world)
     fork = liar.branches["data"][0][0].header.seq
@@ -148,7 +148,7 @@ def test_neither_the_founder_nor_most_hosts_lie() -> None:
 
 
 @pytest.mark.parametrize("nodes", [3, 6])
-def test_the_scenario_tells_all_lies_whatever_its_size(nodes: int) -> None:
+def test_the_scenario_schedules_all_attacks_at_any_size(nodes: int) -> None:
     result = simulate(plan_of("byzantine", nodes=nodes, minutes=0.6))
     assert result.violations == ()
     assert set(result.faults) == set(KINDS)
@@ -164,14 +164,14 @@ def test_of_the_scenarios_hosts_at_most_a_third_lie() -> None:
 
 
 @pytest.mark.slow
-def test_all_lies_are_told_at_the_scenarios_defaults() -> None:
+def test_all_attacks_occur_with_the_scenario_defaults() -> None:
     for seed in range(3):
         result = simulate(plan_of("byzantine", seed=seed))
         assert result.violations == ()
         assert set(result.faults) == set(KINDS)
 
 
-def test_it_lies_on_while_those_whom_it_speaks_of_are_down() -> None:
+def test_attacks_continue_while_their_victims_are_down() -> None:
     restless = tuple(
         Strike(at_s * SECOND_US, 8 * SECOND_US, "kill", (host,))
         for at_s in range(10, 50, 10)
@@ -187,7 +187,7 @@ def test_it_lies_on_while_those_whom_it_speaks_of_are_down() -> None:
 @pytest.mark.parametrize(
     ("group", "kind", "leaves"), [("processes", "double", [2, 4]), ("byzantine", "replays", [2])]
 )
-def test_nobody_lies_between_two_that_have_no_other_way(
+def test_the_only_link_between_two_hosts_stays_honest(
     group: str, kind: str, leaves: list[int]
 ) -> None:
     world = World(seed=5)
@@ -201,9 +201,7 @@ def test_nobody_lies_between_two_that_have_no_other_way(
 
 
 @pytest.mark.parametrize(("ahead_ms", "liars"), [(0, [2, 3]), (3_600_000, [])])
-def test_nobody_turns_while_one_behind_it_that_was_to_lie_has_not(
-    ahead_ms: int, liars: list[int]
-) -> None:
+def test_no_host_turns_before_a_recruit_that_depends_on_it(ahead_ms: int, liars: list[int]) -> None:
     """What is stamped ahead keeps a host from turning, maybe to the end."""
     world = World(seed=5)
     world.spawn(6, edges=[(0, 1), (0, 2), (0, 4), (0, 5), (2, 3)])

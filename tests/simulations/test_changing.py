@@ -81,7 +81,7 @@ def test_three_hundred_histories() -> None:
         suffer(seed, hosts=4, nodes=2, for_s=25)
 
 
-def test_a_mistake_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Voters that let everybody through: what another has written in between is lost."""
     apply = Registers.apply
 

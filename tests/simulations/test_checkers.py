@@ -25,7 +25,7 @@ from simulations.watch import Violation
 from simulations.world import World
 
 
-def test_roots_that_are_ones_own_no_more_are_told() -> None:
+def test_sending_outdated_roots_is_a_violation() -> None:
     world = World(seed=1)
     host = world.spawn(2)[0]
     world.run(until_s=5.0)
@@ -45,7 +45,7 @@ def test_roots_that_are_ones_own_no_more_are_told() -> None:
 
 
 @pytest.mark.parametrize("told", [HAVE_LINKS_MAX, HAVE_LINKS_MAX - 1])
-def test_what_comes_as_announcements_are_due_is_told_to_as_many_as_ever(told: int) -> None:
+def test_an_entry_arriving_when_announcements_are_due_is_fully_announced(told: int) -> None:
     world = World(seed=1)
     author, host, *_ = world.spawn(HAVE_LINKS_MAX + 4)
     world.run(until_s=5.0)
@@ -105,7 +105,7 @@ def test_after_a_start_no_stamp_comes_again() -> None:
         checker.recorded(host, [PutEntry(2, later, (), own=True)])
 
 
-def test_what_the_clock_has_not_followed_is_objected_to() -> None:
+def test_an_unobserved_timestamp_is_a_violation() -> None:
     world = World(seed=1)
     author, host = world.spawn(2)
     checker = Stamps(world)
@@ -121,7 +121,7 @@ def test_what_the_clock_has_not_followed_is_objected_to() -> None:
         checker.recorded(host, [PutPending(1, before.encode())])
 
 
-def test_each_change_is_told_and_a_creation_once_but_not_before_it_is_on_disk() -> None:
+def test_each_change_is_reported_after_its_commit_and_a_creation_only_once() -> None:
     world = World(seed=1)
     host = world.spawn(1)[0]
     checker, deaf = Told(world), Told(world)

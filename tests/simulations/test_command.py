@@ -91,7 +91,7 @@ def test_a_script_gets_the_lines_that_run_it_again(
 
 
 @pytest.mark.parametrize("report", [False, True])
-def test_a_mistake_of_the_program_is_a_finding_with_the_line_that_runs_it_again(
+def test_a_crash_is_a_violation_with_a_reproduction_command(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
@@ -125,7 +125,7 @@ def test_a_wrong_argument_is_named(
     assert given[-1] in capsys.readouterr().err
 
 
-def test_a_long_run_says_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_run_reports_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[str] = []
     request = command.Request(*([None] * 12), report="")  # type: ignore[arg-type]
     plan = plan_of("calm", nodes=2, minutes=0.5)
@@ -180,7 +180,7 @@ def test_the_command_of_a_plan_gives_the_plan_again(name: str) -> None:
     "given",
     ["", "--faults none", "--overlay full", "--overlay tree", "--minutes 1.2345678", "--only none"],
 )
-def test_the_command_says_what_was_given_in_place_of_the_scenario_s(name: str, given: str) -> None:
+def test_the_reproduction_command_includes_overridden_defaults(name: str, given: str) -> None:
     plans = parsed([name, *given.split()])
     again = parsed(command_of(plans[0]).split()[3:])
     assert [evolve(plan, faults=()) for plan in again] == [evolve(plans[0], faults=())]
@@ -231,7 +231,7 @@ def test_every_scenario_strikes_hosts_that_it_has(name: str) -> None:
 
 
 @pytest.mark.parametrize("below", ["", "below"])
-def test_a_folder_for_the_report_that_cannot_be_written_is_said_before_the_runs(
+def test_an_unwritable_report_folder_is_reported_before_the_runs(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,

@@ -106,7 +106,7 @@ def test_a_thousand_histories(first: int) -> None:
             raise
 
 
-def test_a_mistake_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader that takes every holder for gone."""
     monkeypatch.setattr("mesh.engine.machines._is_over", lambda _replica, _held: True)
     with pytest.raises(Violation, match="is held by host"):

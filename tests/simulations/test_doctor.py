@@ -42,7 +42,7 @@ def test_a_damaged_home_writes_again_though_some_members_never_come(intruders: i
 
 
 @pytest.mark.parametrize("which", [0, 1], ids=["the founder's", "a member's"])
-def test_what_a_session_wrote_counts_though_its_grant_is_lost(which: int) -> None:
+def test_a_session_write_stays_valid_although_its_grant_is_lost(which: int) -> None:
     world = World(5)
     world.spawn(3)
     host = world.hosts[which]

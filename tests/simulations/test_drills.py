@@ -24,16 +24,16 @@ def found(name: str) -> Finding:
 
 
 @pytest.mark.parametrize("name", DRILLS)
-def test_a_planted_mistake_is_found(name: str) -> None:
+def test_a_seeded_bug_is_found(name: str) -> None:
     assert found(name).checker in DRILLS[name].found_by
 
 
-def test_every_checker_is_the_first_to_find_some_mistake() -> None:
+def test_every_checker_is_the_first_to_find_some_bug() -> None:
     assert {found(name).checker for name in DRILLS} >= set(CHECKERS)
 
 
 @pytest.mark.parametrize("name", DRILLS)
-def test_without_the_mistake_nothing_is_found(name: str) -> None:
+def test_without_the_bug_nothing_is_found(name: str) -> None:
     drill = DRILLS[name]
     assert simulate(evolve(drill.plan, seed=drill.seed)).violations == ()
 
@@ -46,7 +46,7 @@ def test_a_drill_leaves_nothing_behind() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DRILLS)
-def test_a_planted_mistake_is_found_by_seeds_that_nobody_has_chosen(name: str) -> None:
+def test_a_seeded_bug_is_found_by_fresh_seeds(name: str) -> None:
     drill, begin_s = DRILLS[name], time.monotonic()
     first = 1_000_000 + int(time.time())
     for seed in range(first, first + 1_000):

@@ -36,7 +36,7 @@ def test_a_group_stands_for_its_kinds() -> None:
     assert set(kinds(GROUPS)) == set(FAULTS)
 
 
-def test_an_unknown_name_says_what_there_is() -> None:
+def test_an_unknown_name_lists_the_choices() -> None:
     with pytest.raises(ValueError, match=r"'gremlins'; choose from partitions, .*halves"):
         kinds(["gremlins"])
 
@@ -56,7 +56,7 @@ def test_it_can_be_drawn_for_any_number_of_hosts(kind: str, hosts: int) -> None:
         assert drawn.for_us >= 0
 
 
-def test_nobody_is_made_a_liar_through_whom_alone_others_are_linked() -> None:
+def test_a_host_that_others_depend_on_stays_honest() -> None:
     world = World(1)
     hosts = world.spawn(4, edges=[(0, 1), (1, 2), (2, 3)])
     assert [can_be_missed(world, host) for host in hosts] == [True, False, False, True]
@@ -69,7 +69,7 @@ def test_nobody_is_made_a_liar_through_whom_alone_others_are_linked() -> None:
     assert all(can_be_missed(whole, host) for host in whole.spawn(3))
 
 
-def test_nobody_loses_what_one_that_was_put_back_has_to_learn_from_it() -> None:
+def test_no_host_loses_entries_that_a_restored_host_needs() -> None:
     world = World(1)
     hosts = world.spawn(3)
     world.run(until_s=5.0)
@@ -92,7 +92,7 @@ def test_nobody_loses_what_one_that_was_put_back_has_to_learn_from_it() -> None:
     assert not hosts[1].is_up
 
 
-def test_nobody_joins_by_a_home_that_others_may_refuse() -> None:
+def test_no_host_joins_through_a_home_that_peers_may_refuse() -> None:
     world = World(1)
     world.spawn(4)
     world.run(until_s=5.0)

@@ -20,7 +20,7 @@ def small(name: str) -> Plan:
     return evolve(plan, load=evolve(plan.load, hands=10, tasks=tasks))
 
 
-def test_who_has_nothing_to_do_helps_and_all_is_done_sooner() -> None:
+def test_an_idle_region_helps_and_the_work_finishes_sooner() -> None:
     helps, stays = simulate(small("eu_helps")), simulate(small("eu_stays_home"))
     assert helps.violations == stays.violations == ()
     home = {"us-east for us-east": 10, "us-west for us-west": 10}
@@ -57,7 +57,7 @@ def test_all_take_part_when_idle_agents_want_the_tasks_of_one_region() -> None:
     assert result.makespan_s < 0.5 * result.at_home_s
 
 
-def test_a_simulation_says_what_it_was_worth() -> None:
+def test_a_simulation_reports_the_time_with_and_without_help() -> None:
     said = in_words(attempt(small("eu_helps")))
     assert "by region: eu for us-east 5, us-east for us-east 10, us-west for us-west 10;" in said
     helped, at_home = re.findall(r"all tasks done: ([\d.]+) s; .* regions: ([\d.]+) s", said)[0]

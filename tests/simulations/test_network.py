@@ -87,7 +87,7 @@ def test_messages_come_in_the_order_in_which_they_were_sent() -> None:
     assert {k: v for k, v in record.came_on.items() if v} == record.sent_on
 
 
-def test_what_a_short_cut_has_stalled_comes_later_on_the_same_link() -> None:
+def test_messages_stalled_by_a_brief_cut_arrive_on_the_same_link() -> None:
     world, record = pair()
     links = [end.link for host in world.hosts for end in world.network.links(host)]
     world.cut([(0, 1), (1, 0)], during=(13, 15))
@@ -100,7 +100,7 @@ def test_what_a_short_cut_has_stalled_comes_later_on_the_same_link() -> None:
     assert [end.link for host in world.hosts for end in world.network.links(host)] == links
 
 
-def test_a_silent_peer_is_given_up_when_the_heart_beats_patience_is_over() -> None:
+def test_an_unresponsive_peer_is_dropped_when_the_keepalive_times_out() -> None:
     world, record = pair()
     world.cut([(0, 1), (1, 0)], during=(13, 30))
     world.run(until_s=29)
@@ -138,7 +138,7 @@ def test_a_full_send_buffer_refuses_and_repair_brings_the_rest() -> None:
     assert world.watch.faults["bandwidth"] > 0
 
 
-def test_a_faster_wire_is_faster_for_what_waits_already() -> None:
+def test_more_bandwidth_speeds_up_queued_messages() -> None:
     world, record = pair()
     world.network.weather.worsen("bandwidth", 1_000)
     write(world, record, 0, "x" * 60_000)

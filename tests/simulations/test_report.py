@@ -43,7 +43,7 @@ def test_meters_change_nothing(written: tuple[Path, list[Result]]) -> None:
     assert data["run"]["result"]["trace_hash"] == written[1][0].trace_hash
 
 
-def test_the_figures_tell_what_happened(written: tuple[Path, list[Result]]) -> None:
+def test_the_metrics_match_the_run(written: tuple[Path, list[Result]]) -> None:
     run = json.loads((written[0] / "report.json").read_text())["run"]
     samples = run["samples"]
     seen = dict(zip(samples["at_s"], samples["reach"], strict=True))
@@ -67,7 +67,7 @@ def test_the_same_run_gives_the_same_page(
         assert machine.sub("", one) == machine.sub("", two)
 
 
-def test_what_a_member_begins_with_need_not_be_carried() -> None:
+def test_initial_entries_are_not_counted_as_transmitted() -> None:
     run = measure(Plan(nodes=6, minutes=0.3, strikes=()))
     entries, founding = run.result.entries, 1 + 5
     # The founder's grants are there from the start; all else five take in.
@@ -126,7 +126,7 @@ def test_a_link_that_flaps_between_two_samples_does_not_look_whole() -> None:
     assert run.meters.samples[-1].reach == [0, 0]
 
 
-def test_what_a_liar_holds_is_nobody_s_measure() -> None:
+def test_byzantine_hosts_are_excluded_from_the_metrics() -> None:
     strike = Strike(SECOND_US, 50 * SECOND_US, "withholds", (1,))
     run = measure(Plan(nodes=4, minutes=1, strikes=(strike,)))
     assert run.result.violations == ()
@@ -141,7 +141,7 @@ def test_a_strike_at_a_region_names_its_hosts(tmp_path: Path) -> None:
     assert "n2, n5" in (tmp_path / "report.html").read_text()
 
 
-def test_what_was_broken_has_its_seed_and_what_had_not_struck_yet_is_not_drawn(
+def test_a_violation_shows_its_seed_and_later_faults_are_not_charted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def begin(*_: object) -> None:

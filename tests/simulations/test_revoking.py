@@ -40,7 +40,7 @@ def check(result: Result, revocations: Revocations) -> None:
         assert honest <= members and not out & members, host.name
 
 
-def test_liars_are_put_out_and_put_nobody_out() -> None:
+def test_attackers_are_revoked_and_cannot_revoke_others() -> None:
     check(*run(plan_of("byzantine", seed=1, nodes=6, minutes=1)))
 
 

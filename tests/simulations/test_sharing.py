@@ -18,7 +18,7 @@ def test_eight_regions_work_off_the_tasks_of_one_within_the_bound(work_s: float)
     assert run.begun_again == 0
 
 
-def test_a_run_says_how_far_it_is() -> None:
+def test_a_run_reports_progress() -> None:
     said: list[str] = []
     share(nodes=2, agents=2, tasks=4, work_s=3.0, say=said.append)
     assert said[0].startswith("0 s: 0 tasks begun")

@@ -26,13 +26,13 @@ def planned(words: str) -> Plan:
     return command.plans_of(parse.main(shlex.split(words), standalone_mode=False))[0]
 
 
-def test_what_is_said_is_kept() -> None:
+def test_specified_parts_are_kept() -> None:
     (strike,) = strikes_asked(["flapping (5000) at eu,us-west from 5m for 50m"], HOUR)
     hosts = (0, 2, 4, 1, 3, 5)
     assert strike == Strike(300 * SECOND_US, 3_000 * SECOND_US, "flapping", hosts, 5_000)
 
 
-def test_what_is_not_said_is_drawn_within_the_run() -> None:
+def test_omitted_parts_are_drawn_within_the_run() -> None:
     strikes = strikes_asked(["4 drift", "2 power_loss for 10m"], HOUR)
     assert [strike.kind for strike in strikes] == ["drift"] * 4 + ["power_loss"] * 2
     assert len({strike.hosts for strike in strikes[:4]}) == 4
@@ -41,7 +41,7 @@ def test_what_is_not_said_is_drawn_within_the_run() -> None:
     assert strikes[4:] == strikes_asked(["drift", "2 power_loss for 10m"], HOUR)[1:]
 
 
-def test_each_named_host_has_a_strike_of_a_kind_that_befalls_one() -> None:
+def test_a_single_host_kind_gets_one_strike_per_named_host() -> None:
     assert [s.hosts for s in strikes_asked(["kill at us-west"], HOUR)] == [(1,), (3,), (5,)]
     assert {s.hosts for s in strikes_asked(["2 kill at us-west"], HOUR)} < {(1,), (3,), (5,)}
     assert [s.hosts for s in strikes_asked(["crash_storm at us-west"], HOUR)] == [(1, 3, 5)]
@@ -68,7 +68,7 @@ def test_every_kind_can_be_asked_for(kind: str) -> None:
         ("2000 halves", "2000 strikes; the limit is 1000"),
     ],
 )
-def test_what_cannot_be_had_is_said(words: str, why: str) -> None:
+def test_invalid_strikes_are_explained(words: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         strikes_asked([words], HOUR)
 

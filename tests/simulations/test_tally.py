@@ -28,7 +28,7 @@ def test_it_goes_on_where_it_stopped(tmp_path: Path) -> None:
         assert tally.runs(kept) == tally.runs(kept, tally.source_digest()) == seeds
 
 
-def test_a_mistake_that_ends_a_run_is_kept_with_its_seed_and_ends_no_other(
+def test_a_crash_is_recorded_with_its_seed_and_stops_no_other_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = simulations.run.recover
@@ -50,7 +50,7 @@ def test_a_mistake_that_ends_a_run_is_kept_with_its_seed_and_ends_no_other(
     assert "--seed 0 " in found["command"] and "not this one" in found["said"][0]
 
 
-def test_what_is_no_tally_is_left_alone(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_tally_is_left_alone(tmp_path: Path) -> None:
     path = tmp_path / "seeds.json"
     for text, why in (("{", "not a tally"), ('{"schema_version": 99}', "another version")):
         path.write_text(text)

@@ -52,7 +52,7 @@ def test_handshake_tells_each_side_the_other() -> None:
     assert left.can_send and right.can_send
 
 
-def test_initiator_speaks_first_and_says_nothing_but_its_key() -> None:
+def test_initiator_starts_and_sends_only_its_key() -> None:
     left, right = make_initiator(), make_responder()
     assert right.take_output() == b""
     first = left.take_output()
@@ -67,7 +67,7 @@ def test_payload_up_to_its_limit_arrives(size: int) -> None:
         assert isinstance(event, HandshakeDone) and event.payload == bytes(size)
 
 
-def test_payload_over_its_limit_is_our_mistake() -> None:
+def test_payload_over_its_limit_fails_an_assertion() -> None:
     with pytest.raises(AssertionError, match="513"):
         make_initiator(payload=bytes(PAYLOAD_BYTES_MAX + 1))
 
@@ -273,7 +273,7 @@ def test_nothing_is_sent_before_the_handshake_is_done(act: Callable[[Channel], N
     assert [len(events) for events in exchange(left, right)] == [1, 1]
 
 
-def test_ping_token_of_another_size_is_our_mistake() -> None:
+def test_ping_token_of_the_wrong_size_fails_an_assertion() -> None:
     left, _ = open_pair()
     with pytest.raises(AssertionError, match="7 bytes"):
         left.ping(bytes(7))

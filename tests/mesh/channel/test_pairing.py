@@ -24,7 +24,7 @@ def test_both_see_one_code_of_six_digits() -> None:
     assert code not in others
 
 
-def test_who_has_committed_cannot_choose_another_number_afterwards() -> None:
+def test_a_committed_nonce_cannot_be_changed() -> None:
     said = p.commitment(ONE, b"m" * 32)
     p.check_commitment(said, ONE, b"m" * 32)
     for handshake, nonce in ((ONE, b"x" * 32), (OTHER, b"m" * 32)):
@@ -32,7 +32,7 @@ def test_who_has_committed_cannot_choose_another_number_afterwards() -> None:
             p.check_commitment(said, handshake, nonce)
 
 
-def test_what_is_said_is_heard() -> None:
+def test_messages_round_trip() -> None:
     said = p.say(p.OFFER, ONE, "acme", "anna")
     assert p.hear(said, p.OFFER) == (ONE, "acme", "anna")
     assert p.hear(p.say(p.WELCOME), p.WELCOME) == ()

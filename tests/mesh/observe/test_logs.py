@@ -37,7 +37,7 @@ def test_a_field_cannot_pass_itself_off_as_an_event(tmp_path: Path) -> None:
     assert line["at"] != "y"
 
 
-def test_each_line_says_whose_it_is(tmp_path: Path) -> None:
+def test_each_line_identifies_its_node(tmp_path: Path) -> None:
     log = NodeLog.at(tmp_path / "node.log", ids={"mesh": b"m" * 32, "node": b"n" * 32})
     log(Log("info", "x", (("node", "somebody else"),)))
     (line,) = lines_of(tmp_path / "node.log")

@@ -178,7 +178,7 @@ async def test_found_addresses_are_bounded() -> None:
         ((("10.0.0.5", 1), ("127.0.0.1", 1)), ("10.0.0.5",)),
     ],
 )
-def test_loopback_is_spoken_on_only_by_who_listens_there_alone(
+def test_loopback_is_announced_only_by_a_loopback_only_node(
     bound: tuple[Address, ...], spoken: tuple[str, ...]
 ) -> None:
     announcement = Announcement(MESH, b"a" * 32, bound)
@@ -193,7 +193,7 @@ def test_ipv6_is_spoken_where_there_is_no_other_network() -> None:
     assert info is not None and info.parsed_addresses() == ["fd00::5"]
 
 
-def test_nobody_is_told_an_address_that_this_machine_lost() -> None:
+def test_a_lost_address_is_not_announced() -> None:
     assert OURS.info(("10.9.9.9",)) is None
     info = OURS.info(("10.0.0.1",))
     assert info is not None

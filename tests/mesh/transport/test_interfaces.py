@@ -34,7 +34,7 @@ def test_a_wildcard_is_reachable_at_the_own_addresses() -> None:
     )
 
 
-def test_nobody_is_told_an_address_of_a_family_in_which_nothing_listens() -> None:
+def test_addresses_of_a_family_without_a_listener_are_omitted() -> None:
     own = ("10.0.0.5", "fd00::5", "127.0.0.1", "::1")
     assert reachable_at(BOTH, own) == (("10.0.0.5", 7), ("fd00::5", 7))
     assert reachable_at(BOTH[:1], own) == (("10.0.0.5", 7),)

@@ -100,7 +100,7 @@ def test_a_flood_from_one_address_costs_nobody_else_a_token() -> None:
         clock.s += 0.5
 
 
-def test_many_nodes_behind_one_address_are_all_let_in_before_the_second_longest_pause() -> None:
+def test_many_nodes_behind_one_address_are_admitted_before_the_second_longest_pause() -> None:
     """Sixty nodes behind a router, each of which dials again after the longest pause."""
     clock = Clock()
     pace = HandshakePace(clock)
@@ -123,7 +123,7 @@ def test_the_table_of_addresses_is_bounded() -> None:
     assert len(pace) == HANDSHAKE_HOSTS_MAX
 
 
-def test_who_is_refused_takes_no_room_in_the_table() -> None:
+def test_a_refused_host_takes_no_room_in_the_table() -> None:
     pace = HandshakePace(Clock())
     for n in range(10 * HANDSHAKE_HOSTS_MAX):
         pace.admits(host(n))

@@ -78,9 +78,7 @@ async def test_a_dial_that_fails_says_why(address: tcp.Address) -> None:
     assert "attempt" not in str(caught.value)
 
 
-async def test_a_dial_is_given_up_in_time(
-    autojump_clock: object, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_dial_times_out(autojump_clock: object, monkeypatch: pytest.MonkeyPatch) -> None:
     async def nobody(*_: object) -> None:
         await trio.sleep_forever()
 
