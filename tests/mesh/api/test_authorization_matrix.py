@@ -212,7 +212,7 @@ async def test_no_call_breaks_a_protection(tmp_path: Path, caller: str, kind: st
     assert statuses[400] < statuses.total() / 3, statuses
 
 
-async def test_no_operation_shows_a_confined_token_what_is_outside(tmp_path: Path) -> None:
+async def test_no_operation_leaks_outside_data_to_a_confined_token(tmp_path: Path) -> None:
     async with scene_of(tmp_path, "confined token") as scene:
         anna, site = scene.anna, scene.interfaces.site
         secrets = {"description": "SECRET", "branch": "SECRET"}

@@ -1,4 +1,4 @@
-"""A mistake in what a node does by itself ends neither the node nor the rest of it."""
+"""An error in a background task stops neither the node nor its other tasks."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from mesh.api.background import AGAIN_S, lasting
 from tests.mesh.features.tasks.test_lifecycle import desk
 
 
-async def test_it_is_told_and_begun_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_task_is_logged_and_restarted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ran: list[float] = []
 
     async def run() -> None:

@@ -1,4 +1,4 @@
-"""What the bridge does in one step, with either side in whatever state it may find it."""
+"""One synchronization step of the bridge, from any state of either side."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def river(path: Path, count: int = 4) -> AsyncIterator[River]:
         yield River(path / "lamp", home, mesh)
 
 
-async def test_each_side_is_offered_its_part_and_hears_of_the_other(tmp_path: Path) -> None:
+async def test_each_side_gets_its_share_and_the_others_updates(tmp_path: Path) -> None:
     async with river(tmp_path) as both:
         await both.carry()
         taken = {row for row, (_, agent, _) in both.rows().items() if agent == "mesh"}
@@ -82,7 +82,7 @@ async def test_each_side_is_offered_its_part_and_hears_of_the_other(tmp_path: Pa
         assert both.said == []
 
 
-async def test_the_share_is_kept_in_the_mesh_and_can_be_changed_there(tmp_path: Path) -> None:
+async def test_share_is_stored_and_editable_in_the_mesh(tmp_path: Path) -> None:
     async with river(tmp_path) as both:
         await both.carry(100)
         assert len(await both.mesh.ready()) == 4
@@ -94,7 +94,7 @@ async def test_the_share_is_kept_in_the_mesh_and_can_be_changed_there(tmp_path: 
         assert {status for status, _, _ in both.rows().values()} == {"pending"}
 
 
-async def test_what_an_agent_there_holds_nobody_here_can_take(tmp_path: Path) -> None:
+async def test_externally_claimed_task_cannot_be_claimed_in_the_mesh(tmp_path: Path) -> None:
     async with river(tmp_path, 1) as both:
         both.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
         await both.carry(100)
@@ -117,7 +117,7 @@ async def test_what_an_agent_there_holds_nobody_here_can_take(tmp_path: Path) ->
         assert (await both.mesh.show(task)).status == "completed"
 
 
-async def test_a_new_start_leaves_those_alone_who_work(
+async def test_restart_preserves_active_claims(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bridge, "_PAGE", 1)
@@ -131,7 +131,7 @@ async def test_a_new_start_leaves_those_alone_who_work(
         assert {agent for _, agent, _ in both.rows().values()} == {"mesh"}
 
 
-async def test_a_file_that_is_being_written_is_waited_for(tmp_path: Path) -> None:
+async def test_bridge_waits_for_a_file_being_written(tmp_path: Path) -> None:
     async with river(tmp_path, 0) as both:
         path = store(both.project, 1)
         whole, counts = path.read_text(), {"there": 0, "here": 0}
@@ -153,7 +153,7 @@ async def test_a_file_that_is_being_written_is_waited_for(tmp_path: Path) -> Non
         assert both.said[0].startswith("waiting: ")
 
 
-async def test_a_task_that_was_made_here_is_seen_there_and_can_be_done_there(
+async def test_mesh_task_is_visible_and_completable_externally(
     tmp_path: Path,
 ) -> None:
     async with river(tmp_path, 1) as both:
@@ -180,7 +180,7 @@ async def test_a_task_that_was_made_here_is_seen_there_and_can_be_done_there(
         assert (await both.mesh.show(made))["result"]["text"] == "x"
 
 
-async def test_a_task_that_failed_or_was_cancelled_here_has_failed_there(tmp_path: Path) -> None:
+async def test_failed_or_cancelled_mesh_task_is_failed_externally(tmp_path: Path) -> None:
     async with river(tmp_path, 2) as both:
         await both.carry(100)
         one, other = await both.mesh.ready()
@@ -192,7 +192,7 @@ async def test_a_task_that_failed_or_was_cancelled_here_has_failed_there(tmp_pat
         assert {status for status, _, _ in both.rows().values()} == {"failed"}
 
 
-async def test_tasks_that_agents_take_by_other_means_stay_with_them(tmp_path: Path) -> None:
+async def test_tasks_claimed_by_other_means_keep_their_holder(tmp_path: Path) -> None:
     async with river(tmp_path, 1) as both:
         queue = both.project / ".claude-flow/tasks/queue.json"
         queue.parent.mkdir(parents=True)
@@ -203,7 +203,7 @@ async def test_tasks_that_agents_take_by_other_means_stay_with_them(tmp_path: Pa
         assert json.loads(queue.read_text())[0]["status"] == "queued"
 
 
-async def test_a_store_in_json_is_kept_in_step(tmp_path: Path) -> None:
+async def test_json_store_is_synchronized(tmp_path: Path) -> None:
     async with river(tmp_path, 0) as both:
         path = store(both.project, 2)
         await both.carry(100)
@@ -266,7 +266,7 @@ def test_a_table_without_a_holder_is_not_shared(tmp_path: Path) -> None:
     assert HiveDatabase.open(path) is None
 
 
-def test_a_stale_lock_is_taken_away_and_a_fresh_one_waited_for(tmp_path: Path) -> None:
+def test_stale_lock_is_removed_and_fresh_lock_is_awaited(tmp_path: Path) -> None:
     path, lock = tmp_path / "store.json", tmp_path / "store.json.lock"
     lock.write_text("{}")
     old = time.time() - 2 * STALE_S
@@ -276,7 +276,7 @@ def test_a_stale_lock_is_taken_away_and_a_fresh_one_waited_for(tmp_path: Path) -
     assert [file.name for file in tmp_path.iterdir()] == []
 
 
-def test_nobody_has_none_while_there_are_two_and_the_last_goes_round() -> None:
+def test_each_side_gets_a_task_and_the_last_one_alternates() -> None:
     turns = Turns()
     assert [turns.part(50, total, 0, 0) for total in (0, 2, 3, 100)] == [0, 1, 2, 50]
     assert turns.part(1, 10, 0, 0) == 1 and turns.part(99, 10, 10, 0) == 9
@@ -291,7 +291,7 @@ def test_nobody_has_none_while_there_are_two_and_the_last_goes_round() -> None:
     assert set(seen) == {0, 1} and len(changes) < 12, "each turn is longer"
 
 
-async def test_a_task_claimed_while_the_bridge_starts_is_not_offered_there(
+async def test_task_claimed_during_bridge_startup_is_not_offered_externally(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     list_tasks = Session.list

@@ -1,4 +1,4 @@
-"""What a voter refuses, from whom, and that nothing has changed then."""
+"""Input validation and limits of a Raft voter; refused input changes nothing."""
 
 from __future__ import annotations
 
@@ -43,14 +43,14 @@ def said(*log: Entry, after: tuple[int, int] = (0, 0)) -> Append:
         Install(2, 1, Snapshot(1, 1, (A, B, C), b"x"), STATE_BYTES_MAX, True),
     ],
 )
-def test_what_no_voter_says_changes_nothing(message: Append | Install) -> None:
+def test_invalid_messages_change_nothing(message: Append | Install) -> None:
     raft = voter(1)
     with pytest.raises(ProtocolViolation):
         raft.handle(B, message, LATE)
     assert (raft.term, raft.leader, raft._log.last) == (1, None, 1)
 
 
-def test_what_is_decided_cannot_be_replaced() -> None:
+def test_committed_entries_cannot_be_replaced() -> None:
     raft = voter()
     raft.handle(B, append(1, 1, 1, commit=2), 0)
     with pytest.raises(ProtocolViolation):
@@ -58,7 +58,7 @@ def test_what_is_decided_cannot_be_replaced() -> None:
     assert raft.leader == B and raft.term == 1
 
 
-def test_commands_have_a_size() -> None:
+def test_command_size_is_limited() -> None:
     raft, _ = leader()
     for size in (0, COMMAND_BYTES_MAX + 1):
         with pytest.raises(UsageError):
@@ -66,7 +66,7 @@ def test_commands_have_a_size() -> None:
     assert raft.propose(bytes(COMMAND_BYTES_MAX), LATE)[0] == 2
 
 
-def test_a_leader_without_answers_takes_so_many_proposals() -> None:
+def test_unacknowledged_proposals_are_limited() -> None:
     raft, _ = leader()
     for _ in range(UNDECIDED_MAX - 1):
         raft.propose(b"x", LATE)
@@ -76,7 +76,7 @@ def test_a_leader_without_answers_takes_so_many_proposals() -> None:
     raft.propose(b"x", LATE)
 
 
-def test_a_log_that_nobody_compacts_is_full_one_day() -> None:
+def test_uncompacted_log_has_a_limit() -> None:
     raft, _ = leader()
     for _ in range(LOG_BYTES_MAX // (COMMAND_BYTES_MAX + ENTRY_BYTES)):
         index, _ = raft.propose(bytes(COMMAND_BYTES_MAX), LATE)
@@ -87,7 +87,7 @@ def test_a_log_that_nobody_compacts_is_full_one_day() -> None:
     raft.propose(b"x", LATE)
 
 
-def test_a_slow_follower_is_told_in_large_pieces_and_few_at_once() -> None:
+def test_slow_follower_gets_large_batches_with_few_in_flight() -> None:
     raft, _ = leader()
     raft.handle(B, matching(1, 1), LATE)
     raft.handle(C, matching(1, 1), LATE)
@@ -100,7 +100,7 @@ def test_a_slow_follower_is_told_in_large_pieces_and_few_at_once() -> None:
     assert sum(len(batch.entries) for batch in batches) == 200 - FLIGHTS_MAX
 
 
-def test_only_what_is_decided_can_be_compacted() -> None:
+def test_only_committed_entries_can_be_compacted() -> None:
     raft, _ = leader()
     with pytest.raises(UsageError):
         raft.compact(1, b"")
@@ -111,13 +111,13 @@ def test_only_what_is_decided_can_be_compacted() -> None:
     assert raft.compact(1, b"") == [], "it is already"
 
 
-def test_a_disk_that_lacks_an_entry_is_damaged() -> None:
+def test_missing_entry_on_disk_is_corruption() -> None:
     first, _, third = entries(1, 1, 1)
     with pytest.raises(StorageError):
         Log(Snapshot(0, 0, (A,), b""), (first, third))
 
 
-def test_what_a_stopped_installation_left_behind_is_not_taken_up() -> None:
+def test_leftovers_of_an_interrupted_snapshot_install_are_ignored() -> None:
     log = Log(Snapshot(0, 0, (A,), b""), (*entries(1, 1), Entry(3, 0, b"")))
     assert log.last == 2
     old = Log(Snapshot(3, 2, (A,), b""), entries(1, 1, 1, 2))
@@ -131,7 +131,7 @@ def test_what_comes_from_who_is_told_nothing_has_no_effect() -> None:
     assert raft.handle(B, Installed(1, 1, 7, 5), LATE) == [], "no such snapshot is on its way"
 
 
-def test_only_another_voter_can_be_handed_the_leadership() -> None:
+def test_leadership_transfers_only_to_another_voter() -> None:
     raft, _ = leader()
     for node in (A, b"stranger"):
         with pytest.raises(UsageError):

@@ -1,4 +1,4 @@
-"""What Ongaro's dissertation adds to the paper, section by section."""
+"""The extensions to Raft in Ongaro's dissertation, section by section."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.mesh.consensus.group import A, B, C, D, E, Group
 # 9.6: a trial before each election (PreVote).
 
 
-def test_a_trial_changes_nobodys_term() -> None:
+def test_prevote_changes_no_term() -> None:
     raft = voter(1)
     asked = AskVote(2, 1, 1, True, False)
     assert raft.tick(LATE) == [Tell(B, asked), Tell(C, asked)]
@@ -36,7 +36,7 @@ def test_a_trial_changes_nobodys_term() -> None:
     assert voter(1).handle(B, asked, LATE) == [Tell(B, Vote(2, True, True))]
 
 
-def test_nobody_who_hears_a_leader_grants_a_trial() -> None:
+def test_prevote_is_denied_while_a_leader_is_active() -> None:
     raft = voter()
     raft.handle(B, append(1), 0)
     wish = ask(9, (9, 1), trial=True)
@@ -44,11 +44,11 @@ def test_nobody_who_hears_a_leader_grants_a_trial() -> None:
     assert answer(raft.handle(C, wish, ELECTION_MS_MIN)) == Vote(9, True, True)
 
 
-def test_no_trial_is_granted_to_a_log_that_is_behind() -> None:
+def test_prevote_is_denied_to_an_outdated_log() -> None:
     assert answer(voter(1, 2).handle(B, ask(5, (9, 1), trial=True), 0)) == Vote(2, False, True)
 
 
-def test_a_voter_that_was_cut_off_causes_no_election() -> None:
+def test_partitioned_voter_causes_no_election() -> None:
     group = Group(A, B, C)
     group.lead(A)
     group.parted = {C}
@@ -62,7 +62,7 @@ def test_a_voter_that_was_cut_off_causes_no_election() -> None:
 # 4.2.3: not even a real candidate disturbs a leader that is heard.
 
 
-def test_a_candidate_gets_no_vote_and_no_attention_while_there_is_a_leader() -> None:
+def test_vote_requests_are_ignored_while_a_leader_is_active() -> None:
     raft = voter()
     raft.handle(B, append(1), 0)
     assert raft.handle(C, ask(5, (9, 1)), 10) == [Tell(C, Vote(1, False, False))]
@@ -72,7 +72,7 @@ def test_a_candidate_gets_no_vote_and_no_attention_while_there_is_a_leader() -> 
 # 6.2: a leader without a majority steps down (CheckQuorum).
 
 
-def test_a_leader_that_hears_no_majority_steps_down() -> None:
+def test_leader_without_a_quorum_steps_down() -> None:
     raft, _ = leader(voters=(A, B, C, D, E))
     now_ms = LATE
     while raft.is_leader:
@@ -86,7 +86,7 @@ def test_a_leader_that_hears_no_majority_steps_down() -> None:
     assert raft.leader is None and raft.term == 1
 
 
-def test_who_is_missing_is_named() -> None:
+def test_unreachable_voters_are_reported() -> None:
     group = Group(A, B, C)
     group.lead(A)
     group.parted = {C}
@@ -100,14 +100,14 @@ def test_who_is_missing_is_named() -> None:
 # 3.10: handing over.
 
 
-def test_the_heir_first_gets_the_whole_log() -> None:
+def test_transfer_target_first_gets_the_whole_log() -> None:
     raft, _ = leader()
     raft.handle(C, matching(1, 1), LATE)
     assert TakeOver(1) not in told(raft.hand_over(B, LATE)).values()
     assert told(raft.handle(B, matching(1, 1), LATE))[B] == TakeOver(1)
 
 
-def test_nothing_is_proposed_meanwhile_and_it_ends_after_an_election_time() -> None:
+def test_transfer_blocks_proposals_and_times_out() -> None:
     raft, _ = leader()
     raft.hand_over(B, LATE)
     with pytest.raises(NotLeader):
@@ -118,7 +118,7 @@ def test_nothing_is_proposed_meanwhile_and_it_ends_after_an_election_time() -> N
     assert raft.propose(b"x", now_ms)[0] == 2
 
 
-def test_the_heir_is_elected_at_once_in_spite_of_the_leader() -> None:
+def test_transfer_target_is_elected_despite_an_active_leader() -> None:
     raft = voter()
     raft.handle(B, append(1), 0)
     asked = AskVote(2, 0, 0, False, True)
@@ -128,7 +128,7 @@ def test_the_heir_is_elected_at_once_in_spite_of_the_leader() -> None:
     assert answer(other.handle(C, asked, 1)) == Vote(2, True, False)
 
 
-def test_handing_over_takes_some_messages() -> None:
+def test_leadership_transfer_takes_few_messages() -> None:
     group = Group(A, B, C)
     group.lead(A)
     group.propose(A, b"x")

@@ -1,7 +1,6 @@
-"""
-Mistakes planted on purpose: what agents are told then has no explanation, and the checker says so.
+"""Seeded bugs produce non-linearizable histories, which the checker must detect.
 
-Each story is told twice, with the mistake and without; the second time nothing is found.
+Each scenario runs with and without the bug; without it, the checker finds nothing.
 """
 
 from __future__ import annotations
@@ -112,14 +111,14 @@ DRILLS = {
 
 
 @pytest.mark.parametrize("name", DRILLS)
-def test_a_planted_mistake_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_seeded_bug_is_detected(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plant, story, voters = DRILLS[name]
     plant(monkeypatch)
     assert not is_linear(tell(story, voters))
 
 
 @pytest.mark.parametrize("name", DRILLS)
-def test_without_it_the_same_story_ends_well(name: str) -> None:
+def test_same_scenario_passes_without_the_bug(name: str) -> None:
     _, story, voters = DRILLS[name]
     assert is_linear(tell(story, voters))
 

@@ -1,4 +1,4 @@
-"""Raft's paper, figure 2, clause by clause, and figure 13 of snapshots."""
+"""Figure 2 of the Raft paper, clause by clause, and figure 13 (snapshots)."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ from tests.mesh.consensus.group import A, B, C, D, E
 # State: term, vote and log are kept before anything is answered.
 
 
-def test_a_vote_is_kept_before_it_is_told() -> None:
+def test_vote_is_persisted_before_it_is_sent() -> None:
     effects = voter().handle(B, ask(1, (0, 0)), 0)
     assert effects == [KeepVote(1, B), Tell(B, Vote(1, True, False))]
 
 
-def test_entries_are_kept_before_they_are_acknowledged() -> None:
+def test_entries_are_persisted_before_they_are_acknowledged() -> None:
     effects = voter(term=1).handle(B, append(1, 1), 0)
     assert effects == [KeepLog(entries(1)), Tell(B, matching(1, 1))]
 
@@ -59,33 +59,33 @@ def test_1_entries_of_an_earlier_term_are_refused() -> None:
     assert raft.leader is None
 
 
-def test_1_what_an_earlier_leader_said_late_is_no_lie() -> None:
+def test_1_late_message_from_an_earlier_leader_is_no_violation() -> None:
     raft = voter(1, 2)
     raft.handle(B, append(2, after=(2, 2), commit=2), 0)
     assert kept(raft.handle(C, append(1, 1, after=(1, 1)), 0)) == []
 
 
-def test_2_entries_are_refused_without_the_one_before_them() -> None:
+def test_2_entries_are_refused_without_their_predecessor() -> None:
     raft = voter(1, 1)
     assert answer(raft.handle(B, append(2, 2, after=(5, 2)), 0)) == Appended(2, 1, False, 2, 1)
     assert answer(raft.handle(B, append(2, 2, after=(2, 2)), 0)) == Appended(2, 1, False, 2, 1)
 
 
-def test_3_what_conflicts_is_dropped_with_all_that_follows() -> None:
+def test_3_conflicting_entry_and_its_successors_are_dropped() -> None:
     raft = voter(1, 2, 2, 2)
     effects = raft.handle(B, append(3, 3, after=(1, 1)), 0)
     assert kept(effects) == [(2, 3)]
     assert raft._log.last == 2
 
 
-def test_4_only_what_is_new_is_appended() -> None:
+def test_4_only_new_entries_are_appended() -> None:
     raft = voter(1, 1)
     assert kept(raft.handle(B, append(1, 1, 1, 1), 0)) == [(3, 1)]
     late = raft.handle(B, append(1, 1), 0)
     assert kept(late) == [] and raft._log.last == 3, "a late message drops nothing"
 
 
-def test_5_no_more_is_decided_than_was_compared() -> None:
+def test_5_commit_index_does_not_pass_the_matched_entries() -> None:
     raft = voter(1, 1, 1)
     assert decided(raft.handle(B, append(2, after=(1, 1), commit=3), 0)) == [1]
     assert decided(raft.handle(B, append(2, 2, after=(2, 1), commit=9), 0)) == [2, 3]
@@ -109,21 +109,21 @@ def test_2_one_vote_in_each_term_also_after_a_restart() -> None:
     ("last", "is_granted"),
     [((3, 1), False), ((1, 2), False), ((2, 2), True), ((3, 2), True), ((1, 3), True)],
 )
-def test_2_no_vote_for_a_log_that_is_behind(last: tuple[int, int], is_granted: bool) -> None:
+def test_2_no_vote_for_an_outdated_log(last: tuple[int, int], is_granted: bool) -> None:
     assert answer(voter(1, 2).handle(B, ask(4, last), 0)) == Vote(4, is_granted, False)
 
 
 # All servers.
 
 
-def test_decided_entries_come_once_and_in_order() -> None:
+def test_committed_entries_are_delivered_once_and_in_order() -> None:
     raft = voter()
     assert decided(raft.handle(B, append(1, 1, 1, 1, commit=2), 0)) == [1, 2]
     assert decided(raft.handle(B, append(1, after=(3, 1), commit=3), 0)) == [3]
     assert decided(raft.handle(B, append(1, after=(3, 1), commit=2), 0)) == []
 
 
-def test_whoever_hears_of_a_later_term_follows() -> None:
+def test_later_term_makes_a_voter_a_follower() -> None:
     raft, _ = leader()
     assert raft.handle(B, Appended(7, 1, False, 0, 0), LATE) == [KeepVote(7, b"")]
     assert not raft.is_leader and raft.term == 7
@@ -132,7 +132,7 @@ def test_whoever_hears_of_a_later_term_follows() -> None:
 # Followers.
 
 
-def test_a_follower_waits_as_long_as_it_hears_the_leader() -> None:
+def test_heartbeats_reset_the_election_timer() -> None:
     raft = voter()
     for now_ms in range(0, 3000, ELECTION_MS_MIN - 1):
         assert raft.tick(now_ms) == []
@@ -141,7 +141,7 @@ def test_a_follower_waits_as_long_as_it_hears_the_leader() -> None:
     assert last + ELECTION_MS_MIN <= raft.deadline <= last + ELECTION_MS_MAX
 
 
-def test_a_vote_gives_the_candidate_time() -> None:
+def test_granting_a_vote_resets_the_election_timer() -> None:
     raft = voter()
     raft.handle(B, ask(1, (0, 0)), 299)
     assert raft.deadline >= 299 + ELECTION_MS_MIN
@@ -150,14 +150,14 @@ def test_a_vote_gives_the_candidate_time() -> None:
 # Candidates.
 
 
-def test_a_candidate_votes_for_itself_and_asks_everybody() -> None:
+def test_candidate_votes_for_itself_and_requests_all_votes() -> None:
     raft, effects = candidate(1)
     assert raft.term == 2 and not raft.is_leader
     wish = AskVote(2, 1, 1, False, False)
     assert effects == [KeepVote(2, A), Tell(B, wish), Tell(C, wish)]
 
 
-def test_a_majority_makes_it_the_leader() -> None:
+def test_majority_elects_the_candidate() -> None:
     raft, _ = candidate(voters=(A, B, C, D, E))
     raft.handle(B, Vote(1, True, False), LATE)
     raft.handle(B, Vote(1, True, False), LATE)
@@ -170,14 +170,14 @@ def test_a_majority_makes_it_the_leader() -> None:
     assert raft.is_leader
 
 
-def test_it_follows_whoever_was_elected_in_its_term() -> None:
+def test_candidate_follows_the_leader_of_its_term() -> None:
     raft, _ = candidate()
     raft.handle(C, append(1, 1), LATE)
     assert raft.leader == C
     assert raft.handle(B, Vote(1, True, False), LATE) == [] and not raft.is_leader
 
 
-def test_without_a_majority_it_asks_again_later() -> None:
+def test_candidate_retries_without_a_majority() -> None:
     raft, _ = candidate()
     again = raft.tick(raft.deadline)
     assert told(again)[C] == AskVote(2, 0, 0, True, False)
@@ -186,21 +186,21 @@ def test_without_a_majority_it_asks_again_later() -> None:
 # Leaders.
 
 
-def test_a_new_leader_speaks_at_once_with_an_entry_of_its_term() -> None:
+def test_new_leader_immediately_appends_an_entry_of_its_term() -> None:
     _, effects = leader(1)
     first = Entry(2, 2, b"")
     said = Append(2, 0, 1, 1, (first,), 0)
     assert effects == [Tell(B, said), Tell(C, said), KeepLog((first,))]
 
 
-def test_it_beats_when_nothing_happens() -> None:
+def test_idle_leader_sends_heartbeats() -> None:
     raft, _ = leader()
     raft.handle(B, matching(1, 1), LATE)
     assert raft.deadline == LATE + BEAT_MS
     assert told(raft.tick(LATE + BEAT_MS))[B] == Append(1, 1, 1, 1, (), 1)
 
 
-def test_a_command_is_decided_when_a_majority_has_it() -> None:
+def test_command_commits_when_a_majority_has_it() -> None:
     raft, _ = leader(voters=(A, B, C, D, E))
     index, effects = raft.propose(b"x", LATE)
     assert kept(effects) == [(index, 1)] and decided(effects) == []
@@ -209,7 +209,7 @@ def test_a_command_is_decided_when_a_majority_has_it() -> None:
     assert decided(raft.handle(C, matching(1, index), LATE)) == [1, index]
 
 
-def test_it_goes_back_to_where_a_follower_agrees() -> None:
+def test_leader_backtracks_to_the_matching_index() -> None:
     raft, _ = leader(1, 1, 2, 2, 3)
     # B has 1 1 1 1: one answer for each term, not for each entry.
     said = told(raft.handle(B, Appended(4, 0, False, 4, 1), LATE))[B]
@@ -239,7 +239,7 @@ def test_1_a_snapshot_of_an_earlier_term_is_refused() -> None:
     assert answer(voter(term=5).handle(B, install(4, b"state"), 0)) == Appended(5, 1, False, 0, 0)
 
 
-def test_2_to_5_pieces_are_put_together_in_their_order() -> None:
+def test_2_to_5_chunks_are_assembled_in_order() -> None:
     raft = voter()
     assert answer(raft.handle(B, install(2, b"ate", offset=2), 0)) == Installed(2, 1, 3, 0)
     first = install(2, b"st", last=False)
@@ -249,14 +249,14 @@ def test_2_to_5_pieces_are_put_together_in_their_order() -> None:
     assert whole == [KeepSnapshot(STATE), Restored(STATE), Tell(B, matching(2, 3))]
 
 
-def test_6_a_log_that_has_its_last_entry_is_kept() -> None:
+def test_6_log_with_the_snapshots_last_entry_is_kept() -> None:
     raft = voter(1, 1, 2, 2)
     effects = raft.handle(B, install(2, b"state"), 0)
     assert decided(effects) == [1, 2, 3] and raft._log.last == 4
     assert answer(effects) == matching(2, 3)
 
 
-def test_7_and_8_a_log_that_differs_goes_and_the_state_comes_anew() -> None:
+def test_7_and_8_conflicting_log_is_discarded_and_state_is_reset() -> None:
     raft = voter(1, 1, 1, 1)
     effects = raft.handle(B, install(2, b"state"), 0)
     # Also if the machine stops in between, nothing false is left on disk.
@@ -265,7 +265,7 @@ def test_7_and_8_a_log_that_differs_goes_and_the_state_comes_anew() -> None:
     assert (raft._log.last, raft.commit) == (3, 3)
 
 
-def test_a_follower_that_differs_before_the_snapshot_gets_it(
+def test_follower_diverging_before_the_snapshot_receives_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(log, "BEHIND_BYTES_MAX", 0)
@@ -277,7 +277,7 @@ def test_a_follower_that_differs_before_the_snapshot_gets_it(
     assert said == Install(3, 1, Snapshot(3, 2, (A, B, C), b"state"), 0, True)
 
 
-def test_a_voter_goes_on_from_its_disk() -> None:
+def test_voter_resumes_from_disk() -> None:
     raft = voter(2, 3, snapshot=STATE)
     assert (raft.commit, raft.term, raft.voters) == (3, 3, (A, B, C))
     effects = raft.handle(B, append(3, after=(5, 3), commit=5), 0)

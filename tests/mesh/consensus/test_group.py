@@ -1,4 +1,4 @@
-"""A group of voters from the outside: it decides, and goes on when some are gone."""
+"""A Raft group as a black box: it commits commands and survives failures."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mesh.consensus.timing import BEAT_MS
 from tests.mesh.consensus.group import A, B, C, Group
 
 
-def test_three_voters_elect_one_and_decide_the_same() -> None:
+def test_three_voters_elect_a_leader_and_agree() -> None:
     group = Group(A, B, C)
     group.run(1000)
     (leader,) = group.leaders
@@ -19,14 +19,14 @@ def test_three_voters_elect_one_and_decide_the_same() -> None:
     assert [node.decided for node in group.nodes.values()] == [[b"", b"one", b"two"]] * 3
 
 
-def test_a_single_voter_decides_at_once() -> None:
+def test_single_voter_commits_immediately() -> None:
     group = Group(A)
     group.run(600)
     group.propose(A, b"one")
     assert group.nodes[A].decided == [b"", b"one"]
 
 
-def test_only_the_leader_takes_proposals_and_others_name_it() -> None:
+def test_only_the_leader_accepts_proposals_and_others_redirect() -> None:
     group = Group(A, B, C)
     with pytest.raises(NotLeader) as unknown:
         group[B].propose(b"one", group.now)
@@ -37,7 +37,7 @@ def test_only_the_leader_takes_proposals_and_others_name_it() -> None:
     assert known.value.leader == A
 
 
-def test_a_leader_that_is_gone_is_replaced_and_nothing_decided_is_lost() -> None:
+def test_failed_leader_is_replaced_without_losing_commits() -> None:
     group = Group(A, B, C)
     group.lead(A)
     group.propose(A, b"one")
@@ -66,7 +66,7 @@ def away(group: Group) -> None:
     group.run(700)
 
 
-def test_a_follower_that_was_away_for_long_gets_the_state(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_absent_follower_gets_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "BEHIND_BYTES_MAX", 0)
     group = Group(A, B, C)
     away(group)
@@ -74,14 +74,14 @@ def test_a_follower_that_was_away_for_long_gets_the_state(monkeypatch: pytest.Mo
     assert group.nodes[C].decided == [b"", b"7", b"8", b"9"]
 
 
-def test_one_that_was_away_for_a_moment_gets_what_it_missed() -> None:
+def test_briefly_absent_follower_gets_the_missed_entries() -> None:
     group = Group(A, B, C)
     away(group)
     assert group.nodes[C].restored == []
     assert group.nodes[C].decided == [b"", *(b"%d" % number for number in range(10))]
 
 
-def test_a_state_that_is_on_its_way_arrives_though_there_is_a_newer_one(
+def test_snapshot_in_transit_completes_despite_a_newer_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(log, "BEHIND_BYTES_MAX", 2_000)

@@ -1,4 +1,4 @@
-"""Histories with fresh seeds on every run; what fails names the seed that repeats it."""
+"""Random histories with new seeds on every run; a failure reports its seed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def first() -> int:
 
 
 @pytest.mark.parametrize("number", range(SEEDS))
-def test_a_fresh_history_keeps_every_promise(number: int) -> None:
+def test_random_history_satisfies_all_invariants(number: int) -> None:
     result = run(first() + number)
     # At rest alone more than that is asked.
     assert result.decided > 50 and result.answered > 50
@@ -28,6 +28,6 @@ def test_a_fresh_history_keeps_every_promise(number: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("part", range(10))
-def test_a_thousand_histories_keep_every_promise(part: int) -> None:
+def test_thousand_histories_satisfy_all_invariants(part: int) -> None:
     results = [run(first() + 100 * part + number) for number in range(100)]
     assert len({kind for result in results for kind in result.strikes}) == KINDS

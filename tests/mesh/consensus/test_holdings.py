@@ -1,4 +1,4 @@
-"""What a group's decisions amount to: one holder, whatever is asked twice or comes late."""
+"""The exclusive claim state machine: one holder despite duplicate or late requests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def claim(who: str, number: int, **more: Any) -> Claim:
     return Claim(LOT, TASK, node.encode() * 32, session.encode(), number, **more)
 
 
-def test_the_first_has_it_until_it_is_over() -> None:
+def test_first_claimant_holds_until_the_claim_ends() -> None:
     group = Holdings()
     first = group.apply(1, claim("a", 10))
     assert first is not None and first.index == 1
@@ -29,7 +29,7 @@ def test_the_first_has_it_until_it_is_over() -> None:
     assert second is not None and (second.index, second.holder) == (3, b"b" * 32)
 
 
-def test_who_asks_again_has_the_same_and_his_old_regret_takes_nothing() -> None:
+def test_repeated_claim_is_idempotent_and_stale_release_is_ignored() -> None:
     group = Holdings()
     group.apply(1, claim("a", 10))
     again = group.apply(2, claim("a", 11))
@@ -44,7 +44,7 @@ def test_who_asks_again_has_the_same_and_his_old_regret_takes_nothing() -> None:
     assert free is not None and free.index == 7
 
 
-def test_an_echo_does_not_take_again_what_was_given_back() -> None:
+def test_duplicate_request_does_not_reacquire_a_released_claim() -> None:
     group = Holdings()
     group.apply(1, claim("a", 10))
     found = group.apply(2, claim("a", 10, over=1))
@@ -63,7 +63,7 @@ def test_sessions_of_a_node_take_turns() -> None:
     assert late is not None and late.session == b"y", "it was sent before the other got it"
 
 
-def test_what_has_ended_is_forgotten() -> None:
+def test_ended_claims_are_forgotten() -> None:
     group = Holdings()
     group.apply(1, claim("a", 10))
     other = Claim(b"m" * 16, TASK, b"b" * 32, b"", 1, ended=(Ended(LOT, 1), Ended(LOT, 7)))
@@ -74,7 +74,7 @@ def test_what_has_ended_is_forgotten() -> None:
 @given(
     st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 4), st.booleans(), st.integers(0, 6)))
 )
-def test_all_voters_come_to_the_same_state(asked: list[tuple[str, int, bool, int]]) -> None:
+def test_all_voters_reach_the_same_state(asked: list[tuple[str, int, bool, int]]) -> None:
     one, other = Holdings(), Holdings()
     for index, (who, number, wants, over) in enumerate(asked, 1):
         command = claim(who, number, wants=wants, over=over)

@@ -1,4 +1,4 @@
-"""Whether a voter's log shows that a holder has let go, while others know more than it does."""
+"""Detecting a released claim from a voter's log when that log is out of date."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ LOT = b"l" * 16
 
 
 @pytest.mark.parametrize(("opened", "is_over"), [(5, False), (12, True)])
-def test_who_claims_what_seems_to_have_ended_may_have_seen_it_opened_again(
+def test_claimant_of_a_seemingly_finished_task_may_have_seen_it_reopened(
     opened: int, is_over: bool
 ) -> None:
     stage, voter = Stage(), SeedSigner(b"v" * 32)

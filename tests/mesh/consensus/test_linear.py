@@ -1,4 +1,4 @@
-"""The checker of histories finds what no order explains, and nothing else."""
+"""The linearizability checker rejects exactly the non-linearizable histories."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ IMPOSSIBLE = {
 
 
 @pytest.mark.parametrize("name", POSSIBLE)
-def test_what_one_place_could_have_answered_passes(name: str) -> None:
+def test_linearizable_history_passes(name: str) -> None:
     assert is_linear(told(*POSSIBLE[name]))
 
 
 @pytest.mark.parametrize("name", IMPOSSIBLE)
-def test_what_it_could_not_is_found(name: str) -> None:
+def test_non_linearizable_history_is_detected(name: str) -> None:
     calls = told(*IMPOSSIBLE[name])
     assert impossible(calls) == [calls]
 

@@ -1,4 +1,4 @@
-"""A group that rests and wakes has forgotten no vote, whether the disk has it yet or not."""
+"""Raft persistence: an idle group that resumes has lost no vote, flushed or not."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mesh.consensus.persistence import SLOTS, Kept
 VOTERS = (b"a" * 32, b"b" * 32, b"c" * 32)
 
 
-def test_what_was_said_to_be_kept_is_read_again() -> None:
+def test_persisted_state_is_reloaded() -> None:
     kept, disk = Kept("voting:x"), {}
     entries = tuple(Entry(index, 1, bytes([index])) for index in range(1, 6))
     snapshot = Snapshot(2, 1, VOTERS, b"state")
@@ -24,7 +24,7 @@ def test_what_was_said_to_be_kept_is_read_again() -> None:
     assert Kept("voting:x").load(disk.get, VOTERS) == saved
 
 
-def test_a_shorter_log_takes_the_place_of_a_longer() -> None:
+def test_shorter_log_replaces_a_longer_one() -> None:
     kept = Kept("voting:x")
     kept.records(KeepLog(tuple(Entry(index, 1, b"") for index in range(1, 9))))
     kept.records(KeepLog((Entry(4, 2, b"new"),)))
@@ -32,7 +32,7 @@ def test_a_shorter_log_takes_the_place_of_a_longer() -> None:
     assert [(one.index, one.term) for one in found] == [(1, 1), (2, 1), (3, 1), (4, 2)]
 
 
-def test_a_hole_is_no_log() -> None:
+def test_log_with_a_gap_is_rejected() -> None:
     kept = Kept("voting:x")
     kept.records(KeepLog((Entry(SLOTS + 1, 1, b""),)))
     with pytest.raises(FormError):

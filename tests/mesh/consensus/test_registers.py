@@ -1,4 +1,4 @@
-"""What a group's changes amount to: one writer after each decision, however often he asks."""
+"""The register state machine: one writer wins each decision, despite retries."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def change(
     return Change(who.encode() * 32, ask, **{"is_last": True, **more})
 
 
-def test_of_two_who_saw_the_same_the_first_is_let_through() -> None:
+def test_first_of_two_concurrent_writers_wins() -> None:
     fields = Registers()
     first, late = fields.apply(4, change("a", 1, 0)), fields.apply(5, change("b", 1, 0))
     assert first is not None and first.is_made
@@ -48,7 +48,7 @@ def test_of_two_who_saw_the_same_the_first_is_let_through() -> None:
     assert then is not None and then.is_made
 
 
-def test_who_asks_again_is_told_the_same_also_when_others_came_after_him() -> None:
+def test_retry_gets_the_same_result_after_later_writes() -> None:
     fields = Registers()
     fields.apply(1, change("a", 1, 0))
     for index in range(2, MARKS_MAX + 1):
@@ -62,7 +62,7 @@ def test_who_asks_again_is_told_the_same_also_when_others_came_after_him() -> No
     assert late is not None and not late.is_made
 
 
-def test_what_is_in_the_log_makes_room_and_is_still_compared() -> None:
+def test_logged_value_frees_capacity_and_is_still_compared() -> None:
     fields = Registers()
     fields.apply(7, change("a", 1, 0))
     (key,) = fields.known
@@ -78,7 +78,7 @@ def test_what_is_in_the_log_makes_room_and_is_still_compared() -> None:
     assert fields.apply(12, change("a", 1, 3)) is not None
 
 
-def test_there_is_room_for_so_many_fields() -> None:
+def test_field_count_is_limited() -> None:
     fields = Registers()
     for number in range(REGISTERS_MAX):
         fields.apply(1, change("a", 1, 0, node=number.to_bytes(16, "big")))
@@ -109,7 +109,7 @@ def test_a_full_group_fits_into_one_snapshot() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 4), st.integers(0, 6))))
-def test_all_voters_come_to_the_same_state(asked: list[tuple[str, int, int]]) -> None:
+def test_all_voters_reach_the_same_state(asked: list[tuple[str, int, int]]) -> None:
     one, other = State(), State()
     for index, (who, number, after) in enumerate(asked, 1):
         wanted = change(who, number, after)
@@ -122,7 +122,7 @@ def test_all_voters_come_to_the_same_state(asked: list[tuple[str, int, int]]) ->
     assert one == other
 
 
-def test_what_no_field_can_hold_is_nothing() -> None:
+def test_invalid_field_value_is_ignored() -> None:
     state = State()
     assert state.apply(1, command_of(change("a", 1, 0, "x" * VALUE_BYTES_MAX))) is None
     bad = Change(b"a" * 32, AskChange(1, LOT, NODE, 0, b"\xff", 0, encode("x")), is_last=True)

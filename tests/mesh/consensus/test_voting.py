@@ -1,4 +1,4 @@
-"""Nodes that ask voters: how long they wait, and what they are given."""
+"""Requests from nodes to voters: latency and results."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def lose(room: Room, kind: type) -> None:
         room.flying[at] = sender, to, Ballot(ballot.voters, heard)
 
 
-def test_a_decision_takes_one_round_and_a_way_to_the_leader_and_back() -> None:
+def test_decision_takes_one_round_plus_a_round_trip_to_the_leader() -> None:
     room = Room.of(4)
     voters = room.voters(0, 1, 2)
     room.answer(3, voters)
@@ -28,12 +28,12 @@ def test_a_decision_takes_one_round_and_a_way_to_the_leader_and_back() -> None:
     assert room.answer(3, voters, b"o" * 16) == 4
 
 
-def test_voters_that_rested_decide_in_a_moment() -> None:
+def test_idle_voters_decide_quickly() -> None:
     room = Room.of(4)
     assert room.answer(3, room.voters(0, 1, 2)) <= 30
 
 
-def test_a_permit_is_good_and_was_handed_out_when_it_was_decided() -> None:
+def test_permit_is_valid_and_issued_on_commit() -> None:
     room = Room.of(3)
     voters = room.voters(0, 1, 2)
     room.answer(0, voters)
@@ -54,7 +54,7 @@ def test_a_permit_is_good_and_was_handed_out_when_it_was_decided() -> None:
     assert allowed(group, permit, room.key(leader), b"") == Permit.decode(permit).index
 
 
-def test_what_is_asked_again_while_it_is_under_way_is_decided_once() -> None:
+def test_request_repeated_in_flight_is_decided_once() -> None:
     room = Room.of(3)
     voters = room.voters(0, 1, 2)
     room.answer(0, voters)
@@ -78,7 +78,7 @@ def test_what_is_asked_again_while_it_is_under_way_is_decided_once() -> None:
     assert len(set(entries)) == 1
 
 
-def test_who_has_no_link_with_the_leader_opens_one() -> None:
+def test_requester_connects_to_the_leader() -> None:
     # Each of four askers is linked with one voter, or with none.
     apart = frozenset({(0, 3), (1, 3), (2, 3), (0, 4), (1, 4), (0, 5), (2, 5), (1, 6), (2, 6)})
     room = Room.of(7, apart=apart)
@@ -87,12 +87,12 @@ def test_who_has_no_link_with_the_leader_opens_one() -> None:
         assert room.answer(asker, voters, bytes([asker]) * 16) < 150
 
 
-def test_voters_that_have_no_links_with_each_other_open_them() -> None:
+def test_unconnected_voters_connect_to_each_other() -> None:
     room = Room.of(4, apart=frozenset({(0, 1), (1, 2), (0, 2)}))
     assert room.answer(3, room.voters(0, 1, 2)) < 900
 
 
-def test_another_leads_soon_when_the_leader_is_cut_off_and_a_minority_is_told_so() -> None:
+def test_partitioned_leader_is_replaced_and_the_minority_gets_an_error() -> None:
     room = Room.of(4)
     voters = room.voters(0, 1, 2)
     room.answer(3, voters)
@@ -104,7 +104,7 @@ def test_another_leads_soon_when_the_leader_is_cut_off_and_a_minority_is_told_so
     assert isinstance(room.nodes[leader].replies[alone].error, Unavailable)
 
 
-def test_who_stops_hands_over_first() -> None:
+def test_stopping_leader_transfers_leadership_first() -> None:
     room = Room.of(4)
     voters = room.voters(0, 1, 2)
     room.answer(3, voters)
@@ -134,7 +134,7 @@ def test_a_voter_that_comes_back_causes_no_election() -> None:
     }
 
 
-def test_a_voter_passes_on_what_cannot_be_said_directly() -> None:
+def test_voter_relays_when_there_is_no_direct_link() -> None:
     room = Room.of(4)
     voters = room.voters(0, 1, 2)
     room.answer(0, voters)
@@ -147,7 +147,7 @@ def test_a_voter_passes_on_what_cannot_be_said_directly() -> None:
     assert room.answer(3, voters, OTHER) <= 10
 
 
-def test_nobody_but_voters_speaks_for_others() -> None:
+def test_only_voters_may_relay_for_others() -> None:
     room = Room.of(5)
     voters = room.voters(0, 1, 2)
     room.answer(0, voters)

@@ -1,7 +1,6 @@
-"""
-Two members who were apart for days, and both worked: what it takes to bring them together.
+"""Resynchronization of two members that both wrote during days of partition.
 
-Bounds on bytes, round trips, memory, and on what is sent twice when the line breaks.
+Checks limits on bytes, round trips, memory, and retransmission after a disconnect.
 """
 
 from __future__ import annotations
@@ -134,12 +133,12 @@ def _reunion(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert meter.most_deferred == 0
 
 
-def test_reunion_after_days(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resync_after_days(monkeypatch: pytest.MonkeyPatch) -> None:
     _reunion(FEW, monkeypatch)
 
 
 @pytest.mark.slow
-def test_reunion_after_days_and_ten_thousand_writes_each(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resync_after_days_and_ten_thousand_writes_each(monkeypatch: pytest.MonkeyPatch) -> None:
     _reunion(MANY, monkeypatch)
 
 
@@ -171,10 +170,10 @@ def _held(world: World) -> int:
     return sum(host.engine.replica.table.last for host in world.hosts.values())
 
 
-def test_reunion_that_is_interrupted_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_resync_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     _broken_reunion(FEW, WINDOW_BYTES // 16, monkeypatch)
 
 
 @pytest.mark.slow
-def test_long_reunion_that_is_interrupted_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_long_resync_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     _broken_reunion(MANY, WINDOW_BYTES, monkeypatch)

@@ -1,4 +1,4 @@
-"""Who is told that a claim is over stops, and its node gives the claim back, once."""
+"""Lost claims: the holder is notified and its node releases the claim exactly once."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def apart() -> tuple[World, Host, Host, bytes]:
     return world, ann, bob, node
 
 
-def test_of_two_who_claim_apart_one_holds_and_the_other_gives_back() -> None:
+def test_one_concurrent_claim_wins_and_the_other_is_released() -> None:
     world, ann, bob, node = apart()
     assert ann.write(ClaimTask(node, LEASE_MS), session="reviewer").error is None
     assert bob.write(ClaimTask(node, LEASE_MS)).error is None
@@ -72,7 +72,7 @@ def test_of_two_who_claim_apart_one_holds_and_the_other_gives_back() -> None:
 
 
 @pytest.mark.parametrize("status", ["cancelled", "pending", "completed"])
-def test_who_is_told_by_hand_gives_back_at_once(status: str) -> None:
+def test_manually_ended_claim_is_released_immediately(status: str) -> None:
     world, ann, bob, node = pair()
     ann.write(ClaimTask(node, LEASE_MS), session="agent")
     check.converges(world)
@@ -84,7 +84,7 @@ def test_who_is_told_by_hand_gives_back_at_once(status: str) -> None:
     assert len(releases(ann, node)) == 1
 
 
-def test_also_if_it_was_told_on_its_own_machine_and_off_line() -> None:
+def test_locally_ended_claim_is_released_while_offline() -> None:
     world, ann, _, node = apart()
     ann.write(ClaimTask(node, LEASE_MS), session="agent")
     ann.write(set_status(node, "cancelled"))
@@ -96,7 +96,7 @@ def test_also_if_it_was_told_on_its_own_machine_and_off_line() -> None:
 @pytest.mark.parametrize(
     "end", [ReleaseTask, lambda node: FinishTask(node, ok=True), lambda n: FinishTask(n, ok=False)]
 )
-def test_what_has_ended_by_itself_is_not_given_back(end: Callable[[bytes], Write]) -> None:
+def test_claim_that_ended_by_itself_is_not_released(end: Callable[[bytes], Write]) -> None:
     world, ann, bob, node = pair()
     ann.write(ClaimTask(node, LEASE_MS))
     ann.write(end(node))
@@ -107,7 +107,7 @@ def test_what_has_ended_by_itself_is_not_given_back(end: Callable[[bytes], Write
     assert releases(ann, node) == before
 
 
-def test_who_was_told_to_stop_never_holds_again() -> None:
+def test_lost_claim_never_becomes_valid_again() -> None:
     """An earlier release that comes later would give the task back to who was taken over."""
     world, ann, bob, node = pair()
     ann.write(ClaimTask(node, LEASE_MS))
@@ -122,7 +122,7 @@ def test_who_was_told_to_stop_never_holds_again() -> None:
     assert bob.engine.replica.held.claims.open == {node}
 
 
-def test_open_claims_are_found_again_at_a_start() -> None:
+def test_open_claims_are_recovered_at_startup() -> None:
     world, ann, bob, node = pair()
     ann.write(ClaimTask(node, LEASE_MS), session="agent")
     check.converges(world)
@@ -136,7 +136,7 @@ def test_open_claims_are_found_again_at_a_start() -> None:
 
 
 @pytest.mark.parametrize("least", [1, 10**6], ids=["from its snapshot", "from the log"])
-def test_a_course_is_the_same_after_a_start(least: int) -> None:
+def test_task_state_survives_a_restart(least: int) -> None:
     world, ann, bob, node = apart()
     ann.write(ClaimTask(node, LEASE_MS), session="agent")
     bob.write(ClaimTask(node, LEASE_MS))
@@ -156,7 +156,7 @@ def test_a_course_is_the_same_after_a_start(least: int) -> None:
     assert before.status == "completed"
 
 
-def test_a_home_writes_nothing_before_its_log_has_gone_on() -> None:
+def test_home_writes_nothing_until_its_log_is_writable() -> None:
     """A copy that was put back would fork its log."""
     _, ann, _, node = apart()
     ann.write(ClaimTask(node, LEASE_MS))
@@ -170,7 +170,7 @@ def test_a_home_writes_nothing_before_its_log_has_gone_on() -> None:
 
 
 @pytest.mark.parametrize("number", range(12))
-def test_whatever_happens_only_who_holds_has_an_open_claim(number: int) -> None:
+def test_only_the_holder_ever_has_an_open_claim(number: int) -> None:
     random = Random(number)
     world, ann, bob, node = pair(number)
     for _ in range(25):
@@ -203,7 +203,7 @@ def test_whatever_happens_only_who_holds_has_an_open_claim(number: int) -> None:
     assert found == ([] if holder is None else [(order(holder.at >> 16)[0], holder.attempt)])
 
 
-def test_a_status_set_by_hand_shows_at_once_also_if_it_may_wait() -> None:
+def test_manual_status_shows_immediately_even_as_a_local_write() -> None:
     _, ann, _, node = pair()
     ann.write(ClaimTask(node, LEASE_MS))
     ann.write(ReleaseTask(node))
@@ -211,7 +211,7 @@ def test_a_status_set_by_hand_shows_at_once_also_if_it_may_wait() -> None:
     assert register(ann.engine.replica, node, NS_WORK, "status") == "blocked"
 
 
-def test_a_mark_shows_also_on_a_task_that_was_given_up() -> None:
+def test_manual_status_shows_on_a_permanently_failed_task() -> None:
     _, ann, _, node = pair()
     for _ in range(5):
         ann.write(ClaimTask(node, LEASE_MS), FinishTask(node, ok=False))

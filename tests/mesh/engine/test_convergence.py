@@ -1,4 +1,4 @@
-"""Engines that write, lose each other, crash and come back agree in the end, and lose nothing."""
+"""Engines converge without data loss through writes, partitions, crashes and restarts."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_a_line_converges_although_its_ends_never_meet() -> None:
     assert {end.far[0] for (name, _), end in world.pipes.items() if name == "ann"} == {"bob"}
 
 
-def test_two_that_dial_each_other_at_once_keep_one_link() -> None:
+def test_simultaneous_dials_leave_one_link() -> None:
     world = World()
     world.join("bob", by="ann", meets=False)
     ann, bob = world.hosts["ann"], world.hosts["bob"]
@@ -110,7 +110,7 @@ def test_two_that_dial_each_other_at_once_keep_one_link() -> None:
 @pytest.mark.parametrize(
     ("hosts", "topology"), [(2, "line"), (3, "line"), (4, "ring"), (5, "full")]
 )
-def test_hosts_left_alone_only_compare(hosts: int, topology: str) -> None:
+def test_idle_hosts_only_compare_roots(hosts: int, topology: str) -> None:
     story = Story(1, hosts, topology)
     for _ in range(20):
         story.write()

@@ -1,4 +1,4 @@
-"""One engine: the order of its effects, and what it makes of nonsense."""
+"""A single engine: the order of its effects, and its handling of invalid input."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_a_write_is_persisted_then_answered_then_pushed() -> None:
     assert kinds(ann.effects) == ["Persist", "Reply", "Persist", "Emit", "Persist", "Send"]
 
 
-def test_writes_of_one_batch_are_one_entry_and_no_answer_comes_before_it() -> None:
+def test_batch_is_one_entry_and_precedes_its_replies() -> None:
     _, ann, bob, node = pair()
     before = ann.store.last_n()
     asked = [Submit(ann.next_request(), (SetRegister(node, 0, "a", i),)) for i in range(3)]
@@ -112,7 +112,7 @@ def test_a_submit_that_fails_leaves_no_effects(
         ({"caveats": ((1, object()),)}, UsageError),
     ],
 )
-def test_a_grant_that_cannot_be_is_refused_to_its_asker(
+def test_invalid_grant_request_is_refused(
     changes: dict[str, object], error: type[LocalError]
 ) -> None:
     _, ann, bob, _ = pair()
@@ -152,7 +152,7 @@ def test_a_full_outbox_stops_pushes_and_repair_brings_them_later() -> None:
     assert register(bob.engine.replica, node, 0, "a") == 1
 
 
-def test_inputs_of_links_that_are_gone_mean_nothing() -> None:
+def test_inputs_from_closed_links_are_ignored() -> None:
     _, ann, _, _ = pair()
     gone = 77_777
     for item in (
@@ -204,7 +204,7 @@ def check_bounded(ann: Host, link: int) -> None:
 
 @settings(max_examples=60)
 @given(data=st.data())
-def test_nonsense_from_a_member_ends_its_link_at_most(data: st.DataObject) -> None:
+def test_invalid_member_input_at_most_closes_its_link(data: st.DataObject) -> None:
     world, ann, caller = member_by_hand()
     before = check.situation(ann)
     messages = [encode_message(message) for message in questions(ann)]
@@ -256,7 +256,7 @@ def test_noise_from_a_stranger_never_raises() -> None:
     assert check.situation(ann) == before
 
 
-def test_an_entry_with_a_wrong_signature_ends_the_link_and_names_the_offence() -> None:
+def test_bad_signature_closes_the_link_and_reports_the_violation() -> None:
     world, ann, caller = member_by_hand()
     entry = bytearray(ann.engine.replica.port.chain_of(b"")[0])
     forged = encode_message(Push((bytes(entry[:-1]) + bytes([entry[-1] ^ 1]),)))

@@ -1,4 +1,4 @@
-"""An author who equivocates: whatever each side was shown, all end with one proof and one state."""
+"""Equivocation: all nodes end with the same fork proof and state, whichever branch they saw."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def test_a_pin_by_the_root_restores_its_branch_everywhere(pinned: int) -> None:
     scene.agree_on_the_fork(f"{'xyz'[pinned]} 2")
 
 
-def test_a_fork_below_a_known_fork_moves_the_proof_down() -> None:
+def test_earlier_fork_replaces_the_proof() -> None:
     scene = Scene()
     first, second = scene.branch("x", 6), scene.branch("y", 6)
     later = scene.hand.twin()
@@ -134,7 +134,7 @@ def test_a_fork_below_a_known_fork_moves_the_proof_down() -> None:
     scene.agree_on_the_fork("trunk")
 
 
-def test_an_author_who_is_void_stays_linked_and_quiet() -> None:
+def test_void_author_stays_connected_without_traffic() -> None:
     scene = Scene()
     for word, host in zip("xy", scene.hosts, strict=False):
         scene.show(host, scene.branch(word))

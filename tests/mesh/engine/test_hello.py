@@ -1,4 +1,4 @@
-"""Who is let in, and what everybody else is told: one hello after the other, said by hand."""
+"""The hello exchange: which peers are admitted, and the reasons for refusal."""
 
 from __future__ import annotations
 
@@ -192,7 +192,7 @@ def a_head_that_this_node_did_not_sign(world: World, caller: Caller, ticket: Tic
 
 
 @pytest.mark.parametrize("name", sorted(CASES))
-def test_a_hello_out_of_order_is_refused_and_changes_nothing(world: World, name: str) -> None:
+def test_invalid_hello_is_refused_and_changes_nothing(world: World, name: str) -> None:
     make, code, text = CASES[name]
     ann = world.hosts["ann"]
     ticket = invite(ann)
@@ -238,7 +238,7 @@ def test_a_ticket_is_used_once(world: World) -> None:
     assert check.situation(ann) == before
 
 
-def test_the_bearer_may_try_again_with_the_same_bytes(world: World) -> None:
+def test_bearer_may_retry_with_the_same_bytes(world: World) -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann)
     grant = grant_of(world, ticket)
@@ -249,7 +249,7 @@ def test_the_bearer_may_try_again_with_the_same_bytes(world: World) -> None:
         caller.close()
 
 
-def test_an_expired_ticket_is_refused_by_the_clock_of_who_admits(world: World) -> None:
+def test_ticket_expiry_uses_the_admitting_nodes_clock(world: World) -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann, ttl_ms=HOUR_MS)
     # Stamped in time: the bearer's clock is not asked.
@@ -264,7 +264,7 @@ def test_an_expired_ticket_is_refused_by_the_clock_of_who_admits(world: World) -
     world.skew_ms["ann"] = 0
 
 
-def test_the_key_of_a_ticket_is_no_member(world: World) -> None:
+def test_ticket_key_is_not_a_member(world: World) -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann)
     caller = Caller(ann, ticket.signer())
@@ -272,7 +272,7 @@ def test_the_key_of_a_ticket_is_no_member(world: World) -> None:
     assert found[0] == GoodbyeCode.NOT_A_MEMBER
 
 
-def test_a_pin_that_is_malformed_is_no_confirmation(world: World) -> None:
+def test_malformed_pin_does_not_confirm_a_join(world: World) -> None:
     # Only the inviter can sign it, and the inviter may be the one who means harm.
     bob = world.hosts["bob"]
     ticket = invite(bob)
@@ -287,7 +287,7 @@ def test_a_pin_that_is_malformed_is_no_confirmation(world: World) -> None:
     world.skew_ms["ann"] = 0
 
 
-def test_a_grant_to_join_is_not_taken_for_one_to_a_member(world: World) -> None:
+def test_join_grant_is_not_accepted_as_a_member_grant(world: World) -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann)
     caller = Caller(ann, NEW)
@@ -300,7 +300,9 @@ def test_a_grant_to_join_is_not_taken_for_one_to_a_member(world: World) -> None:
 @pytest.mark.parametrize(
     "first", [b"", b"\xff" * 40, Roots(bytes(32), bytes(32), 1), Rows(0, b"", 0, True, ())]
 )
-def test_what_is_no_hello_ends_the_link(world: World, first: bytes | Roots | Rows) -> None:
+def test_message_other_than_hello_closes_the_link(
+    world: World, first: bytes | Roots | Rows
+) -> None:
     caller = Caller(world.hosts["ann"], NEW)
     assert caller.refusal(first)[0] == GoodbyeCode.PROTOCOL_VIOLATION
 
@@ -319,7 +321,7 @@ def test_an_unknown_message_before_the_hello_is_ignored(world: World) -> None:
     assert caller.tell(b"\x92\xcc\xc8\x01") == []
 
 
-def test_a_goodbye_is_shown_and_believed(world: World) -> None:
+def test_goodbye_is_reported_and_trusted(world: World) -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann)
     caller = Caller(ann, NEW)
@@ -331,7 +333,7 @@ def test_a_goodbye_is_shown_and_believed(world: World) -> None:
     assert not caller.is_in
 
 
-def test_a_goodbye_of_nobody_known_ends_its_link_and_is_not_shown(world: World) -> None:
+def test_goodbye_from_an_unknown_peer_closes_the_link_unreported(world: World) -> None:
     """It would push out what members say, and end a join: anybody may know the mesh's id."""
     ann = world.hosts["ann"]
     caller = Caller(ann, NEW)
@@ -353,9 +355,7 @@ def test_the_last_goodbyes_are_shown(world: World) -> None:
 
 
 @pytest.mark.parametrize("late_ms", [0, HELLO_MS_MAX, HELLO_MS_MAX + 10])
-def test_a_hello_that_comes_before_anybody_has_looked_is_in_time(
-    world: World, late_ms: int
-) -> None:
+def test_hello_processed_before_the_timeout_check_is_accepted(world: World, late_ms: int) -> None:
     """Its chain is news, by which all links are looked at again; and a slow disk is no fault."""
     ann = world.hosts["ann"]
     ticket = invite(ann)
@@ -368,7 +368,7 @@ def test_a_hello_that_comes_before_anybody_has_looked_is_in_time(
     assert not any(isinstance(effect, Disconnect) for effect in caller.here())
 
 
-def test_whoever_says_no_hello_is_let_go_in_time_and_told_of_no_ticket(world: World) -> None:
+def test_missing_hello_times_out_without_mentioning_a_ticket(world: World) -> None:
     """Nor does the node need another reason to look: the alarm is set."""
     ann = world.hosts["ann"]
     caller = Caller(ann, NEW)

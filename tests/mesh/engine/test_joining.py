@@ -1,4 +1,4 @@
-"""Joining among engines: at the inviter, at others, twice, late; and what becomes of the pin."""
+"""Joining and pinning: at the inviter, at other members, twice, and too late."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def is_linked(host: Host, to: Host) -> bool:
     return peers.get(to.signer.public.hex()) == "connected"
 
 
-def test_who_joins_at_the_inviter_is_pinned_at_once(world: World) -> None:
+def test_join_at_the_inviter_is_pinned_immediately(world: World) -> None:
     dan = enter(world, invite(world.hosts["ann"]), "dan", at="ann")
     assert (dan.status()["member"], dan.status()["provisional"]) == (False, None)
     assert create(dan) is None, "nobody's yet"
@@ -70,7 +70,7 @@ def test_who_joins_at_the_inviter_is_pinned_at_once(world: World) -> None:
     assert len(nodes_of(world.hosts["bob"])) == 1
 
 
-def test_who_joins_elsewhere_is_provisional_until_the_inviter_hears_of_it(world: World) -> None:
+def test_join_elsewhere_is_provisional_until_the_inviter_sees_it(world: World) -> None:
     ticket = invite(world.hosts["ann"])
     check.converges(world)
     world.partition(["ann"], ["bob", "cec", "dan"])
@@ -90,7 +90,7 @@ def test_who_joins_elsewhere_is_provisional_until_the_inviter_hears_of_it(world:
 
 
 @pytest.mark.parametrize("first", ["ann", "cec"])
-def test_of_two_uses_in_a_partition_the_pinned_one_counts(world: World, first: str) -> None:
+def test_pinned_ticket_use_wins_after_a_partition(world: World, first: str) -> None:
     """At the inviter's side and another's; or both out of its sight, so that one is pinned late."""
     ticket = invite(world.hosts["ann"])
     check.converges(world)
@@ -132,7 +132,7 @@ def test_of_two_uses_in_a_partition_the_pinned_one_counts(world: World, first: s
     assert [check.situation(host) for host in (*members, won)] == before
 
 
-def test_a_second_use_at_the_same_place_is_told_so(world: World) -> None:
+def test_second_use_at_the_same_node_is_refused(world: World) -> None:
     ticket = invite(world.hosts["ann"])
     enter(world, ticket, "dan", at="ann")
     check.converges(world)
@@ -158,7 +158,7 @@ def test_an_expired_ticket_admits_nobody(world: World) -> None:
     assert codes(dan) == {GoodbyeCode.TICKET_EXPIRED}
 
 
-def test_a_ticket_of_many_uses_admits_as_many(world: World) -> None:
+def test_multi_use_ticket_admits_up_to_its_limit(world: World) -> None:
     ticket = invite(world.hosts["ann"], uses=2)
     dan = enter(world, ticket, "dan", at="ann")
     check.converges(world)
@@ -169,7 +169,7 @@ def test_a_ticket_of_many_uses_admits_as_many(world: World) -> None:
     assert codes(eve) == {GoodbyeCode.TICKET_USED}
 
 
-def test_a_member_whom_nobody_here_has_heard_of_is_believed_by_its_chain(world: World) -> None:
+def test_unknown_member_is_admitted_by_its_chain(world: World) -> None:
     """Even when its ticket has expired since, for it shows the pin."""
     ticket = invite(world.hosts["ann"], ttl_ms=HOUR_MS)
     check.converges(world)
@@ -188,7 +188,7 @@ def test_a_member_whom_nobody_here_has_heard_of_is_believed_by_its_chain(world: 
     assert not is_provisional(cec, dan)
 
 
-def test_a_member_without_a_pin_is_a_stranger_once_its_ticket_has_expired(world: World) -> None:
+def test_unpinned_member_is_refused_after_its_ticket_expires(world: World) -> None:
     ticket = invite(world.hosts["ann"], ttl_ms=HOUR_MS)
     check.converges(world)
     world.partition(["ann"], ["bob", "dan"], ["cec"])
@@ -206,7 +206,7 @@ def test_a_member_without_a_pin_is_a_stranger_once_its_ticket_has_expired(world:
     assert not is_provisional(world.hosts["cec"], dan), "the inviter has pinned it after all"
 
 
-def test_whose_grant_ends_is_sent_away_and_is_told_nothing_more(world: World) -> None:
+def test_peer_with_an_expired_grant_is_disconnected_and_gets_no_data(world: World) -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann, exp_ms=ann.now.wall_ms + HOUR_MS)
     dan = enter(world, ticket, "dan", at="ann")
@@ -239,7 +239,7 @@ def test_a_joiner_that_dies_before_it_is_admitted_tries_again(world: World) -> N
     assert not any(host.engine.replica.forked() for host in world.up)
 
 
-def test_whom_a_member_invites_may_invite(world: World) -> None:
+def test_invited_member_may_invite(world: World) -> None:
     for name, by in (("dan", "bob"), ("eve", "dan"), ("fay", "eve")):
         world.join(name, by=by)
         check.converges(world)
@@ -248,7 +248,7 @@ def test_whom_a_member_invites_may_invite(world: World) -> None:
     check.nothing_lost(world)
 
 
-def test_two_who_joined_by_the_same_member_meet_while_it_is_away() -> None:
+def test_members_connect_while_their_common_inviter_is_offline() -> None:
     world = World()
     for name in ("bob", "cec"):
         world.join(name, by="ann")

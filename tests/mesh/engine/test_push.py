@@ -1,4 +1,4 @@
-"""The push inside an engine: what has to be on disk before it, and what bad peers make of it."""
+"""Push within an engine: persistence before sending, and misbehaving peers."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def situated(host: Host) -> tuple[bytes, bytes]:
     return host.engine.replica.port.roots()
 
 
-def test_before_an_own_entry_is_announced_it_is_on_disk_how_far_it_may_have_left() -> None:
+def test_sent_mark_is_persisted_before_an_own_entry_is_announced() -> None:
     world, ann, caller = member_by_hand()
     caller.tell(Prune((ann.signer.public,)))
     seq = note(ann, 1)
@@ -88,7 +88,7 @@ def test_before_an_own_entry_is_announced_it_is_on_disk_how_far_it_may_have_left
     assert have == Have(0, (ann.signer.public,), (Held(0, 1, seq, 0),))
 
 
-def test_a_graft_brings_what_was_announced() -> None:
+def test_graft_fetches_the_announced_entries() -> None:
     world, ann, caller = member_by_hand()
     caller.tell(Prune((ann.signer.public,)))
     seq = note(ann, 1)
@@ -102,7 +102,7 @@ def test_a_graft_brings_what_was_announced() -> None:
     assert [type(message) for message in sent(ann, caller.link)] == [Push]
 
 
-def test_before_the_hello_no_message_of_the_tree_counts() -> None:
+def test_broadcast_messages_before_hello_are_ignored() -> None:
     _, ann, first = member_by_hand()
     first.close()
     caller = Caller(ann, first.signer, first.link + 1)
@@ -110,7 +110,7 @@ def test_before_the_hello_no_message_of_the_tree_counts() -> None:
     assert (code, text) == (9, "hello comes first, once")
 
 
-def test_a_relayed_entry_goes_on_with_its_hops_and_the_second_copy_is_pruned() -> None:
+def test_relayed_entry_keeps_its_hop_count_and_the_duplicate_is_pruned() -> None:
     world, ann, caller = member_by_hand()
     (link,) = {end[1] for end in world.links_of("ann")}
     mine = hand_of(world, ann, caller)
@@ -121,7 +121,7 @@ def test_a_relayed_entry_goes_on_with_its_hops_and_the_second_copy_is_pruned() -
     assert sent(ann, link) == [Prune((caller.signer.public,))]
 
 
-def test_a_pushed_entry_without_its_predecessor_makes_the_receiver_ask_at_once() -> None:
+def test_gap_in_pushed_entries_triggers_an_immediate_request() -> None:
     world, ann, caller = member_by_hand()
     mine = hand_of(world, ann, caller)
     made = create(ann.engine.replica.store.root, shared=b"mine")
@@ -131,7 +131,7 @@ def test_a_pushed_entry_without_its_predecessor_makes_the_receiver_ask_at_once()
     assert [type(message).__name__ for message in answers] == ["Get"]
 
 
-def test_what_waited_is_not_sent_to_who_brought_it() -> None:
+def test_buffered_entry_is_not_sent_back_to_its_source() -> None:
     world, ann, caller = member_by_hand()
     (link,) = {end[1] for end in world.links_of("ann")}
     other = hand(world.mesh, "other")
@@ -145,7 +145,7 @@ def test_what_waited_is_not_sent_to_who_brought_it() -> None:
     assert sent(ann, caller.link) == []
 
 
-def test_what_a_full_buffer_held_up_is_announced_and_grafted() -> None:
+def test_entries_blocked_by_a_full_buffer_are_announced_and_grafted() -> None:
     world, ann, bob, node = pair()
     (end,) = world.links_of("ann")
     ann.batch([OutboxFull(end[1])])
@@ -160,7 +160,7 @@ def test_what_a_full_buffer_held_up_is_announced_and_grafted() -> None:
 # -- bad peers
 
 
-def test_who_announces_what_nobody_has_is_asked_so_many_times_and_no_more() -> None:
+def test_requests_for_a_false_announcement_are_limited() -> None:
     world, ann, caller = member_by_hand()
     asked = 0
     for turn in range(UNANSWERED_MAX + 20):
@@ -190,7 +190,7 @@ def test_a_flood_of_announcements_is_bounded_and_ends_with_the_link() -> None:
     check.converges(world)
 
 
-def test_who_lies_about_a_lane_does_not_delay_what_others_announce_of_it() -> None:
+def test_false_announcement_does_not_delay_honest_ones() -> None:
     world, ann, caller = member_by_hand()
     bob = world.hosts["bob"]
     (end,) = world.links_of("bob")
@@ -207,7 +207,7 @@ def test_who_lies_about_a_lane_does_not_delay_what_others_announce_of_it() -> No
     assert ann.engine.broadcast.deadline is None
 
 
-def test_who_prunes_everything_is_told_of_it_and_served() -> None:
+def test_peer_that_prunes_everything_gets_announcements_and_is_served() -> None:
     world, ann, bob, node = pair()
     (end,) = world.links_of("ann")
     authors = tuple(sorted((ann.signer.public, bob.signer.public)))
@@ -217,7 +217,7 @@ def test_who_prunes_everything_is_told_of_it_and_served() -> None:
     assert register(bob.engine.replica, node, 0, "a") == 5
 
 
-def test_who_grafts_again_and_again_gets_a_bounded_answer_each_time() -> None:
+def test_repeated_grafts_get_bounded_responses() -> None:
     _, ann, caller = member_by_hand()
     graft = Graft((Missed(ann.signer.public, 0, 0), Missed(ann.signer.public, 1, 0)))
     answers = caller.answers(*[graft] * 5)

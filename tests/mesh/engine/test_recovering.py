@@ -1,4 +1,4 @@
-"""A founder's key is lost or stolen, and a member takes over: apart, forked, and after restarts."""
+"""Recovery from a lost or stolen founder key, across partitions, forks and restarts."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def shows(host: Host, node: bytes) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_what_a_stolen_founders_key_wrote_later_counts_nowhere(seed: int) -> None:
+def test_later_writes_of_a_stolen_founder_key_are_invalid_everywhere(seed: int) -> None:
     world, ann, bob, cec = mesh_of_three(seed)
     before = create(ann, b"before")
     check.converges(world)
@@ -73,7 +73,7 @@ def test_what_a_stolen_founders_key_wrote_later_counts_nowhere(seed: int) -> Non
         assert check.situation(host) == known
 
 
-def test_whom_the_thief_had_let_in_since_a_moment_is_out_with_the_key() -> None:
+def test_members_admitted_after_the_cutoff_are_revoked_with_the_key() -> None:
     world, ann, bob, cec = mesh_of_three()
     world.run(5_000)
     since_ms = ann.now.wall_ms
@@ -95,7 +95,7 @@ def test_whom_the_thief_had_let_in_since_a_moment_is_out_with_the_key() -> None:
         assert list(host.engine.replica.held.ledger.members()) == both
 
 
-def test_who_took_over_leads_and_gives_way_to_the_next() -> None:
+def test_successor_leads_and_can_be_succeeded() -> None:
     world, _, bob, cec = mesh_of_three()
     assert take_over(bob) is None
     world.run(1_000)
@@ -116,7 +116,7 @@ def test_who_took_over_leads_and_gives_way_to_the_next() -> None:
 
 
 @pytest.mark.parametrize("apart_ms", [0, 5])
-def test_two_who_take_over_without_knowing_of_each_other_do_not_lead(apart_ms: int) -> None:
+def test_concurrent_successors_do_not_lead(apart_ms: int) -> None:
     world, ann, bob, cec = mesh_of_three()
     world.partition(["ann", "bob"], ["cec"])
     world.skew_ms["cec"] = apart_ms

@@ -1,4 +1,4 @@
-"""A home that was restored from a copy, or runs twice: it stops writing before its log forks."""
+"""A restored or duplicated home stops writing before its log forks."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def own_entries(host: Host) -> list[Entry]:
     return [entry for entry in stored if entry.header.author == host.signer.public]
 
 
-def test_a_home_behind_its_peers_stops_writing_and_says_so(world: World) -> None:
+def test_home_behind_its_peers_stops_writing_and_reports_it(world: World) -> None:
     ann, bob = world.hosts["ann"], world.hosts["bob"]
     backup = copy.deepcopy(bob.store)
     assert write(bob, 1) is None
@@ -82,7 +82,7 @@ def test_a_home_behind_its_peers_stops_writing_and_says_so(world: World) -> None
     assert "restored from a copy" in bob.status()["blocked"]
 
 
-def test_nothing_of_ones_own_is_sent_to_a_peer_that_knows_better(world: World) -> None:
+def test_own_entries_are_not_sent_to_a_peer_that_is_ahead(world: World) -> None:
     bob = world.hosts["bob"]
     backup = copy.deepcopy(bob.store)
     assert write(bob, 1) is None
@@ -99,7 +99,7 @@ def test_nothing_of_ones_own_is_sent_to_a_peer_that_knows_better(world: World) -
         assert fork not in [item.entry.encode() for item in host.store.entries()]
 
 
-def test_a_home_that_knows_it_is_behind_tells_those_nothing_who_know_less(world: World) -> None:
+def test_home_known_to_be_behind_sends_nothing_to_peers_further_behind(world: World) -> None:
     bob, cec = world.hosts["bob"], world.hosts["cec"]
     backup = copy.deepcopy(bob.store)
     world.partition(["ann", "bob"], ["cec"])
@@ -118,7 +118,7 @@ def test_a_home_that_knows_it_is_behind_tells_those_nothing_who_know_less(world:
     assert "restored from a copy" in str(cec.status()["goodbyes"])
 
 
-def test_a_home_that_is_equal_or_ahead_goes_on(world: World) -> None:
+def test_home_that_is_equal_or_ahead_keeps_writing(world: World) -> None:
     bob = world.hosts["bob"]
     restore(bob, copy.deepcopy(bob.store))
     assert write(bob, 1) is None
@@ -133,7 +133,7 @@ def test_a_home_that_is_equal_or_ahead_goes_on(world: World) -> None:
 
 
 @pytest.mark.parametrize("continues", [True, False])
-def test_own_entries_from_elsewhere_stop_the_pen(world: World, continues: bool) -> None:
+def test_own_entries_from_elsewhere_stop_the_writer(world: World, continues: bool) -> None:
     """A doubled home: the other one goes on from the same place, or has parted earlier."""
     bob = world.hosts["bob"]
     tip = own_entries(bob)[-1]
@@ -155,7 +155,7 @@ def test_own_entries_from_elsewhere_stop_the_pen(world: World, continues: bool) 
     assert bob.engine.replica.forked() == []
 
 
-def test_what_waits_to_be_sealed_is_kept_while_the_pen_is_stopped(world: World) -> None:
+def test_pending_writes_are_kept_while_the_writer_is_stopped(world: World) -> None:
     bob = world.hosts["bob"]
     assert bob.write(Append(node(bob), 0, "notes", "kept"), level=LOCAL).error is None
     bob.engine.replica.writer.blocked = "because"
@@ -164,7 +164,7 @@ def test_what_waits_to_be_sealed_is_kept_while_the_pen_is_stopped(world: World) 
     assert bob.status()["pending"] == 1
 
 
-def test_sent_is_on_disk_before_own_entries_leave(world: World) -> None:
+def test_sent_mark_is_persisted_before_own_entries_are_sent(world: World) -> None:
     bob = world.hosts["bob"]
     write(bob, 1)
     kinds = [
@@ -179,7 +179,7 @@ def test_sent_is_on_disk_before_own_entries_leave(world: World) -> None:
     assert last < at[Send]
 
 
-def test_sent_is_marked_before_an_answer_that_shows_what_was_just_sealed(world: World) -> None:
+def test_sent_mark_precedes_a_response_with_newly_sealed_entries(world: World) -> None:
     ann = world.hosts["ann"]
     caller = Caller(ann, SeedSigner(seed("cec")))
     caller.tell(caller.hello())
@@ -195,7 +195,7 @@ def test_sent_is_marked_before_an_answer_that_shows_what_was_just_sealed(world: 
     assert marks[0] < answer
 
 
-def test_what_was_written_just_before_the_pen_stops_is_not_pushed(world: World) -> None:
+def test_write_just_before_the_writer_stops_is_not_pushed(world: World) -> None:
     bob = world.hosts["bob"]
     tip = own_entries(bob)[-1]
     double = Hand(bob.signer, world.mesh, tip.header.leaf)
@@ -220,7 +220,7 @@ def test_a_founder_alone_has_sent_nothing() -> None:
     assert ann.now == Now(0, ann.now.wall_ms)
 
 
-def test_own_entries_that_come_back_are_marked_before_they_are_passed_on(world: World) -> None:
+def test_returned_own_entries_are_marked_sent_before_relaying(world: World) -> None:
     bob = world.hosts["bob"]
     tip = own_entries(bob)[-1]
     double = Hand(bob.signer, world.mesh, tip.header.leaf)

@@ -1,4 +1,4 @@
-"""Taking rights back among engines: apart, with wrong clocks, and what the one put out is told."""
+"""Revocation among engines: partitions, clock skew, and notifying the revoked member."""
 
 from __future__ import annotations
 
@@ -54,9 +54,7 @@ def is_linked(host: Host, to: Host) -> bool:
 
 @pytest.mark.parametrize("skew_ms", [0, -DAY_MS, 30_000])
 @pytest.mark.parametrize("seed", range(4))
-def test_what_was_written_before_counts_and_what_came_later_counts_nowhere(
-    seed: int, skew_ms: int
-) -> None:
+def test_writes_before_the_cutoff_stay_valid_and_later_ones_do_not(seed: int, skew_ms: int) -> None:
     world, ann, bob, cec = mesh_of_three(seed)
     before = create(cec, b"before")
     check.converges(world)
@@ -78,7 +76,7 @@ def test_what_was_written_before_counts_and_what_came_later_counts_nowhere(
     assert not is_linked(ann, cec) and not is_linked(bob, cec)
 
 
-def test_who_was_put_out_is_told_by_whom_and_why() -> None:
+def test_revoked_member_learns_the_revoker_and_reason() -> None:
     world, ann, bob, cec = mesh_of_three()
     assert revoke(ann, cec, reason="stolen laptop") is None
     world.run(1_000)
@@ -95,7 +93,7 @@ def test_who_was_put_out_is_told_by_whom_and_why() -> None:
     assert ann.status()["revoked"] == bob.status()["revoked"] == ""
 
 
-def test_whom_the_revoked_one_had_let_in_is_out_too_and_its_work_stays() -> None:
+def test_revocation_cascades_to_invitees_and_keeps_their_work() -> None:
     world, ann, bob, cec = mesh_of_three()
     dan = world.join("dan", by="cec")
     world.meet("dan", "ann")
@@ -110,13 +108,13 @@ def test_whom_the_revoked_one_had_let_in_is_out_too_and_its_work_stays() -> None
     assert dan.status()["revoked"]
 
 
-def test_nobody_revokes_an_equal_or_whoever_stands_above() -> None:
+def test_equals_and_superiors_cannot_be_revoked() -> None:
     _, ann, bob, cec = mesh_of_three()
     assert isinstance(revoke(bob, cec), Denied)
     assert membership_of(bob.engine.replica.held, ann.signer.public) == []
 
 
-def test_work_since_a_moment_is_shown_before_and_rolled_back_with_events() -> None:
+def test_work_after_the_cutoff_is_previewed_and_rolled_back_with_events() -> None:
     world, ann, bob, cec = mesh_of_three()
     good = create(cec, b"good")
     world.run(5_000)
@@ -142,7 +140,7 @@ def test_work_since_a_moment_is_shown_before_and_rolled_back_with_events() -> No
         assert check.situation(host) == before
 
 
-def test_a_ticket_that_was_taken_back_admits_nobody() -> None:
+def test_revoked_ticket_admits_nobody() -> None:
     world = World(seed=1)
     ann = world.hosts["ann"]
     ticket = invite(ann, word="bob")

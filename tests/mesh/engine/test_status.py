@@ -1,4 +1,4 @@
-"""What one engine says of itself and its peers: what was measured, and nothing else (P6)."""
+"""Engine and peer status reports only what was measured (P6)."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_entries_an_hour_ahead_are_parked_and_woken_by_the_deadline() -> None:
     check.reloads_equal(world)
 
 
-def test_a_clock_set_forward_wakes_what_was_parked_without_a_deadline() -> None:
+def test_clock_set_forward_wakes_parked_entries_without_a_deadline() -> None:
     world, ann, bob, node = pair()
     world.skew_ms["bob"] = HOUR_MS
     bob.write(SetRegister(node, 0, "a", "later"))
@@ -59,7 +59,7 @@ def test_a_clock_set_forward_wakes_what_was_parked_without_a_deadline() -> None:
     assert ann.status()["parked"] == 0
 
 
-def test_a_clock_that_differs_is_said_and_adjusts_nothing() -> None:
+def test_clock_skew_is_reported_and_not_corrected() -> None:
     world, ann, bob, node = pair()
     world.skew_ms["bob"] = HOUR_MS
     world.cut(world.links_of("ann")[0])
@@ -72,7 +72,7 @@ def test_a_clock_that_differs_is_said_and_adjusts_nothing() -> None:
     assert abs((entry.hlc >> 16) - ann.now.wall_ms) < 1_000
 
 
-def test_a_clock_that_is_set_right_is_right_on_both_sides_while_the_link_lives() -> None:
+def test_clock_correction_shows_on_both_sides_of_a_live_link() -> None:
     """A board without a clock of its own starts hours behind, and is set seconds later."""
     world, ann, bob, _ = pair()
     world.skew_ms["bob"] = -HOUR_MS
@@ -101,7 +101,7 @@ def wait_for(world: World, done: Callable[[], bool]) -> None:
     assert world.run(check.CONVERGE_MS, until=done)
 
 
-def test_nobody_is_in_sync_before_roots_were_exchanged() -> None:
+def test_no_peer_is_in_sync_before_roots_are_exchanged() -> None:
     world = World(seed=1)
     world.join("bob", by="ann")
     ann, bob = world.hosts["ann"], world.hosts["bob"]
@@ -132,14 +132,14 @@ def test_a_local_change_makes_it_stale_until_the_next_comparison() -> None:
     assert in_sync(bob) is True
 
 
-def test_a_peer_that_is_gone_is_not_in_sync() -> None:
+def test_disconnected_peer_is_not_in_sync() -> None:
     world, ann, _, _ = pair()
     world.partition(["ann"], ["bob"])
     world.run(10)
     assert in_sync(ann) is None
 
 
-def test_a_claim_of_equality_is_not_believed() -> None:
+def test_peers_claim_of_equality_is_not_trusted() -> None:
     world, ann, caller = member_by_hand()
     link = caller.link
     ann.batch([SyncNow(ann.next_request())])

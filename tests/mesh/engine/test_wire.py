@@ -1,4 +1,4 @@
-"""The table of peer messages: frozen bytes by an independent encoder, and every wrong form."""
+"""Peer message encoding: frozen bytes, an independent encoder, and malformed input."""
 
 from __future__ import annotations
 
@@ -193,7 +193,7 @@ CASES |= {name: (Ballot((A,), said), [23, [A], *told]) for name, (said, told) in
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_bytes_are_those_of_the_independent_encoder(name: str) -> None:
+def test_bytes_match_the_independent_encoder(name: str) -> None:
     message, by_hand = CASES[name]
     assert encode_message(message) == pack(by_hand)
 
@@ -206,7 +206,7 @@ def test_bytes_are_frozen(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_message_survives_its_bytes(name: str) -> None:
+def test_message_round_trips(name: str) -> None:
     message = CASES[name][0]
     assert decode_message(encode_message(message), size_max=SIZE_MAX) == message
 
@@ -281,7 +281,7 @@ def wrong_forms() -> list[object]:
     ]
 
 
-def test_of_more_addresses_than_are_remembered_the_first_are_taken() -> None:
+def test_excess_addresses_are_truncated() -> None:
     """A machine with many networks is as good a peer as any."""
     many = tuple((f"10.0.0.{host}", 7) for host in range(2 * ADDRESSES_MAX))
     hello = decode_message(encode((1, *hello_fields(addresses=many))), size_max=1 << 16)
@@ -351,14 +351,14 @@ def hello_fields(
     return (1, 1, 0, software, 1, A, B, heads, addresses, region, 0, join, ext)
 
 
-def test_the_hello_that_the_wrong_forms_vary_is_right() -> None:
+def test_baseline_hello_of_the_malformed_cases_is_valid() -> None:
     assert isinstance(decode_message(encode((1, *hello_fields())), size_max=SIZE_MAX), m.Hello)
 
 
 @pytest.mark.parametrize(
     "value", wrong_forms() + wrong_forms_of_the_push(), ids=lambda value: f"{value!r:.40}"
 )
-def test_a_wrong_form_is_a_protocol_violation(value: object) -> None:
+def test_malformed_message_is_a_protocol_violation(value: object) -> None:
     with pytest.raises(ProtocolViolation):
         decode_message(encode(value), size_max=SIZE_MAX)
 
@@ -383,9 +383,7 @@ def test_any_bytes_raise_nothing_but_a_protocol_violation(data: bytes) -> None:
 
 
 @given(st.sampled_from(sorted(CASES)), st.integers(0, 2**16), st.integers(1, 255))
-def test_a_flipped_byte_gives_the_same_bytes_back_or_a_violation(
-    name: str, at: int, change: int
-) -> None:
+def test_flipped_byte_round_trips_or_is_a_violation(name: str, at: int, change: int) -> None:
     data = bytearray(encode_message(CASES[name][0]))
     data[at % len(data)] ^= change
     try:

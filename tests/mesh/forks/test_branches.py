@@ -1,4 +1,4 @@
-"""Pinned branches, from peers who may lie; authors whom a fork takes away for a while."""
+"""Fetching pinned branches from untrusted peers, and authors temporarily voided by a fork."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def begun(entries: Sequence[Entry]) -> tuple[BranchFetch, list[SignedHeader | No
 
 
 @pytest.mark.parametrize("longer", [0, 1])
-def test_a_branch_of_one_question_and_of_one_header_more(longer: int) -> None:
+def test_branch_of_one_request_and_of_one_header_more(longer: int) -> None:
     entries = chain(AUTHOR, HEADERS_MAX + longer)
     fetch, headers = begun(entries)
     assert fetch.answer(headers, nothing) is None
@@ -48,7 +48,7 @@ def test_a_branch_of_one_question_and_of_one_header_more(longer: int) -> None:
 
 
 @pytest.mark.parametrize("lie", ["none", "fewer", "more", "of another branch", "shifted"])
-def test_who_does_not_show_the_branch_is_not_believed(lie: str) -> None:
+def test_peer_that_does_not_serve_the_branch_is_not_trusted(lie: str) -> None:
     entries = chain(AUTHOR, HEADERS_MAX)
     fetch, headers = begun(entries)
     other = chain(AUTHOR, HEADERS_MAX, mark=b"y")
@@ -63,14 +63,14 @@ def test_who_does_not_show_the_branch_is_not_believed(lie: str) -> None:
     assert not fetch.is_whole
 
 
-def test_a_branch_that_begins_nowhere_ends_the_search() -> None:
+def test_branch_without_an_origin_ends_the_search() -> None:
     fetch, headers = begun(chain(AUTHOR, HEADERS_MAX))
     failed = fetch.answer(headers, lambda *_: False)
     assert failed == Fruitless("a branch that begins nowhere")
 
 
 @given(length=st.integers(1, 40), most=st.integers(1, 20))
-def test_however_long_a_branch_is_few_ids_are_kept_and_all_come(length: int, most: int) -> None:
+def test_long_branch_is_fetched_completely_with_bounded_ids(length: int, most: int) -> None:
     entries = chain(AUTHOR, length)
     held = {(0, MESH)}
 
@@ -105,7 +105,7 @@ def test_a_long_pinned_branch_comes_in_parts() -> None:
 
 
 @pytest.mark.parametrize("beyond", [0, 1])
-def test_as_many_are_expected_as_the_bound_says(beyond: int) -> None:
+def test_expected_entries_are_limited(beyond: int) -> None:
     by = one_forker()
     held = Town(by.mesh, by.base).hosts["ann"].engine.replica.held
     ids = [number.to_bytes(32, "big") for number in range(EXPECTED_MAX + beyond)]
@@ -115,7 +115,7 @@ def test_as_many_are_expected_as_the_bound_says(beyond: int) -> None:
     assert next(iter(held.expected)) == ids[beyond + 1]
 
 
-def test_whom_a_fork_takes_away_is_served_by_id_and_comes_back() -> None:
+def test_author_voided_by_a_fork_is_served_by_id_and_restored() -> None:
     by = one_forker()
     gus = hand(by.mesh, "gus")
     twin = by.mal.twin()
@@ -143,7 +143,7 @@ def test_whom_a_fork_takes_away_is_served_by_id_and_comes_back() -> None:
     town.follow_the_definitions()
 
 
-def test_what_waits_of_whom_a_proof_introduces_is_let_in() -> None:
+def test_buffered_entries_of_an_author_introduced_by_a_proof_are_admitted() -> None:
     by = one_forker()
     ian, jan = hand(by.mesh, "ian"), hand(by.mesh, "jan")
     base = [*by.base, by.root.grant(ian), by.root.grant(jan)]

@@ -1,8 +1,7 @@
-"""
-Authors who fork wherever they like, and replicas to which it comes in any order.
+"""Property tests of arbitrary forks, delivered to replicas in any order.
 
-The scenes of `test_model` try every order of a few pieces; here the pieces are drawn, too: each
-entry continues any earlier one of its lane, by any grant, and comes to any hosts, now or late.
+`test_model` tries every order of a few fixed entries. Here the entries are generated too: each
+extends any earlier entry of its log, under any grant, and reaches any hosts, early or late.
 """
 
 from __future__ import annotations
@@ -194,14 +193,14 @@ def hash_of(entry: Entry, order: int) -> bytes:
     return bytes(byte ^ (order * 37 & 255) for byte in entry.id[order % 7 :])
 
 
-def test_whatever_comes_in_whatever_order_all_end_equal() -> None:
+def test_replicas_converge_for_any_entries_and_order() -> None:
     run_state_machine_as_test(
         Forks, settings=settings(max_examples=40, stateful_step_count=25, deadline=None)
     )
 
 
 @pytest.mark.slow
-def test_whatever_comes_for_long() -> None:
+def test_replicas_converge_in_long_runs() -> None:
     run_state_machine_as_test(
         Forks,
         settings=settings(

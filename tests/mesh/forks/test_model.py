@@ -1,8 +1,8 @@
-"""
-Small worlds, exhaustively: whatever of a forker's pieces came to whom and in which order, two
-replicas that exchange until it is quiet hold the same required set, verdicts, roots and state.
+"""Exhaustive model check of small fork scenarios.
 
-Pruned: what leaves both replicas with the same log in the same order is tried once.
+For every distribution and order of a forking author's entries, two replicas that synchronize
+until quiescent have the same required set, validation results, roots and state. Cases that leave
+both replicas with the same log in the same order are tried once.
 """
 
 from __future__ import annotations
@@ -61,12 +61,12 @@ def run(make: Callable[[], Scene], most: int) -> int:
 
 
 @pytest.mark.parametrize("make", SCENES)
-def test_replicas_end_equal_and_as_defined(make: Callable[[], Scene]) -> None:
+def test_replicas_converge_to_the_specified_state(make: Callable[[], Scene]) -> None:
     assert run(make, FEW) > FEW // 3
 
 
 @pytest.mark.parametrize("make", SCENES)
-def test_replicas_with_full_buffers_end_equal(make: Callable[[], Scene]) -> None:
+def test_replicas_with_full_buffers_converge(make: Callable[[], Scene]) -> None:
     with small_buffers():
         assert run(make, FEW) > FEW // 3
 

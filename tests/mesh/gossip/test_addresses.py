@@ -1,4 +1,4 @@
-"""Membership: what becomes of an address that another node has taken, and of one among many."""
+"""Peer addresses: reuse by another node, and eviction of excess addresses."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.mesh.gossip.test_membership import (
 )
 
 
-def test_who_listens_where_another_did_is_called_too() -> None:
+def test_new_node_at_a_known_address_is_dialled() -> None:
     """A lease was given to another machine, or a home got a new key."""
     machine = membership(remembered(LOW, HERE))
     assert machine.handle(Tick(), at(0)) == [Connect(HERE, LOW)]
@@ -36,7 +36,7 @@ def test_who_listens_where_another_did_is_called_too() -> None:
     assert [view.node for view in machine.peers_view()] == [LOW, HIGH]
 
 
-def test_who_refuses_where_another_listened_is_not_called_for_ever() -> None:
+def test_refusing_node_at_a_reused_address_is_not_dialled_forever() -> None:
     machine = membership(remembered(LOW, HERE))
     other = DialFailed(HERE, "node zzzz answers", is_other=True)
     dialled: list[bytes | None] = []
@@ -57,7 +57,7 @@ def test_who_refuses_where_another_listened_is_not_called_for_ever() -> None:
     assert set(dialled[2:]) == {LOW, HIGH}
 
 
-def test_a_hint_that_leads_back_here_is_dropped_and_a_peer_s_address_kept() -> None:
+def test_hint_to_self_is_dropped_and_the_peer_address_kept() -> None:
     """This machine may move, and what it now shares with a peer is that peer's alone again."""
     machine = membership(remembered(LOW, HERE))
     assert machine.handle(Tick(), at(0)) == [Connect(HERE, LOW)]
@@ -67,7 +67,7 @@ def test_a_hint_that_leads_back_here_is_dropped_and_a_peer_s_address_kept() -> N
     assert [view.addresses for view in machine.peers_view()] == [(HERE,)]
 
 
-def test_who_refuses_is_told_from_who_is_away() -> None:
+def test_refusal_is_distinguished_from_unreachability() -> None:
     machine = membership(remembered(LOW, HERE))
     machine.handle(Tick(), at(0))
     machine.handle(opened(1, LOW, outbound=True, address=HERE), at(1))
@@ -81,7 +81,7 @@ def test_who_refuses_is_told_from_who_is_away() -> None:
     assert not machine.peers_view()[0].refused
 
 
-def test_what_strangers_announce_does_not_push_out_what_was_named() -> None:
+def test_discovered_addresses_do_not_evict_configured_ones() -> None:
     machine = membership()
     assert machine.handle(Found(HERE, "user"), at(0)) == [Connect(HERE, None)]
     assert machine.handle(Found(THERE, "ticket"), at(0)) == [Connect(THERE, None)]
@@ -95,7 +95,7 @@ def test_what_strangers_announce_does_not_push_out_what_was_named() -> None:
     assert [view.addresses for view in views[:2]] == [(HERE,), (THERE,)]
 
 
-def test_whom_a_person_named_stays_named_when_a_stranger_answers_there() -> None:
+def test_configured_peer_is_kept_when_a_stranger_answers() -> None:
     machine = membership()
     machine.handle(Found(HERE, "user"), at(0))
     machine.handle(opened(1, HIGH, outbound=True, address=HERE), at(1))
@@ -106,7 +106,7 @@ def test_whom_a_person_named_stays_named_when_a_stranger_answers_there() -> None
     assert machine.peers_view()[0].addresses == (HERE,)
 
 
-def test_what_peers_tell_of_a_peer_does_not_push_out_the_address_that_a_person_named() -> None:
+def test_gossiped_addresses_do_not_evict_a_configured_address() -> None:
     """It may not have worked yet, and a member can tell of any number that never will."""
     machine = membership()
     machine.handle(Found(HERE, "user", LOW), at(0))
@@ -117,7 +117,7 @@ def test_what_peers_tell_of_a_peer_does_not_push_out_the_address_that_a_person_n
     assert address(ADDRESSES_MAX + 2) in view.addresses and address(0) not in view.addresses
 
 
-def test_where_a_person_named_all_of_them_what_is_told_finds_no_room() -> None:
+def test_gossiped_address_is_dropped_when_all_are_configured() -> None:
     machine = membership()
     named = [address(index) for index in range(ADDRESSES_MAX)]
     for each in named:
@@ -129,7 +129,7 @@ def test_where_a_person_named_all_of_them_what_is_told_finds_no_room() -> None:
     assert set(machine.peers_view()[0].addresses) == {*named[1:], HERE}
 
 
-def test_an_address_stays_named_once_it_is_known_who_listens_there() -> None:
+def test_address_stays_configured_once_its_peer_is_known() -> None:
     machine = membership()
     machine.handle(Found(HERE, "user"), at(0))
     machine.handle(opened(1, HIGH, outbound=True, address=HERE), at(1))

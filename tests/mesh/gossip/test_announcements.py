@@ -1,4 +1,4 @@
-"""What was announced and has not come: one timer for each lane, and bounds on all of it."""
+"""Announced but missing entries: one timer per author log, and limits on all state."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def ask(awaited: Awaited, now_ms: int, seq: int = 0) -> tuple[list[Ask], list[in
     return awaited.due(now_ms, lambda _: seq, lambda _: (False, 0))
 
 
-def test_a_link_may_announce_so_many_lanes_and_its_end_frees_them() -> None:
+def test_announced_logs_per_link_are_limited_and_freed_on_close() -> None:
     awaited = Awaited()
     for number in range(AWAITED_MAX + 5):
         awaited.announced(1, lane(number), 1, 0, 0, at_once=False)
@@ -47,7 +47,7 @@ def test_a_link_may_announce_so_many_lanes_and_its_end_frees_them() -> None:
     assert awaited.deadline is None
 
 
-def test_so_many_are_asked_for_at_once_and_the_rest_right_after() -> None:
+def test_requests_are_batched_and_the_rest_follow_immediately() -> None:
     awaited = Awaited()
     for number in range(GRAFTS_MAX + 1):
         awaited.announced(1, lane(number), 1, 0, 0, at_once=False)
@@ -58,14 +58,14 @@ def test_so_many_are_asked_for_at_once_and_the_rest_right_after() -> None:
     assert awaited.deadline == GRAFT_MS + REGRAFT_MS
 
 
-def test_a_later_announcement_does_not_put_off_the_first() -> None:
+def test_later_announcement_does_not_defer_the_first() -> None:
     awaited = Awaited()
     awaited.announced(1, LANE, 1, 4, 0, at_once=False)
     awaited.announced(1, LANE, 2, 2, GRAFT_MS - 1, at_once=False)
     assert ask(awaited, GRAFT_MS) == ([Ask(1, LANE, 0, 2)], [])
 
 
-def test_what_came_by_repair_counts_as_come() -> None:
+def test_entries_from_repair_satisfy_an_announcement() -> None:
     awaited = Awaited()
     awaited.announced(1, LANE, 3, 0, 0, at_once=False)
     awaited.announced(1, LANE, 5, 0, 100, at_once=False)
@@ -76,7 +76,7 @@ def test_what_came_by_repair_counts_as_come() -> None:
     assert awaited.deadline is None
 
 
-def test_who_answers_in_part_is_asked_for_the_rest() -> None:
+def test_partial_response_triggers_a_request_for_the_rest() -> None:
     awaited = Awaited()
     awaited.announced(1, LANE, 9, 0, 0, at_once=True)
     assert ask(awaited, 0) == ([Ask(1, LANE, 0, 0)], [])
@@ -85,14 +85,14 @@ def test_who_answers_in_part_is_asked_for_the_rest() -> None:
     assert ask(awaited, GRAFT_MS, seq=3) == ([Ask(1, LANE, 3, 0)], [])
 
 
-def test_an_older_announcement_takes_nothing_back() -> None:
+def test_older_announcement_is_ignored() -> None:
     awaited = Awaited()
     awaited.announced(1, LANE, 5, 1, 0, at_once=False)
     awaited.announced(1, LANE, 2, 9, 1, at_once=False)
     assert ask(awaited, GRAFT_MS, seq=3) == ([Ask(1, LANE, 3, 1)], [])
 
 
-def test_when_the_one_that_was_asked_is_gone_the_next_is_asked() -> None:
+def test_next_announcer_is_asked_after_a_disconnect() -> None:
     awaited = Awaited()
     awaited.announced(1, LANE, 1, 0, 0, at_once=True)
     awaited.announced(2, LANE, 1, 0, 0, at_once=True)
@@ -102,7 +102,7 @@ def test_when_the_one_that_was_asked_is_gone_the_next_is_asked() -> None:
     assert ask(awaited, 0) == ([Ask(2, LANE, 0, 0)], [])
 
 
-def test_an_answer_that_brings_nothing_strikes_the_announcer_out() -> None:
+def test_empty_response_removes_the_announcer() -> None:
     awaited = Awaited()
     awaited.announced(1, LANE, 9, 0, 0, at_once=True)
     ask(awaited, 0)
@@ -111,7 +111,7 @@ def test_an_answer_that_brings_nothing_strikes_the_announcer_out() -> None:
     assert awaited.arrived(LANE, 9) is None
 
 
-def test_announcements_that_wait_are_bounded_and_leave_in_messages_that_are() -> None:
+def test_pending_announcements_and_their_messages_are_bounded() -> None:
     link = Link(ready=True)
     for number in range(ANNOUNCED_MAX + 1):
         link.announcements.add(lane(number), 1, 0)
@@ -129,7 +129,7 @@ def test_announcements_that_wait_are_bounded_and_leave_in_messages_that_are() ->
     assert list(haves({1: link}, 0)) == []
 
 
-def test_two_lanes_of_one_author_have_one_number() -> None:
+def test_logs_of_one_author_share_an_alias() -> None:
     link = Link(ready=True)
     for where in ((A, 1), (A, 0)):
         link.announcements.add(where, 7, 1)
@@ -137,7 +137,7 @@ def test_two_lanes_of_one_author_have_one_number() -> None:
     assert have == Have(0, (A,), (Held(0, 0, 7, 1), Held(0, 1, 7, 1)))
 
 
-def test_what_is_remembered_of_authors_is_bounded() -> None:
+def test_author_table_is_bounded() -> None:
     node = Node(1, 2)
     for number in range(TREES_MAX + 1):
         node.machine.handle(1, Prune((lane(number)[0],)), node.now)
@@ -151,7 +151,7 @@ def test_what_is_remembered_of_authors_is_bounded() -> None:
     assert len(state.refused) == len(state.eager) == TREES_MAX
 
 
-def test_nobody_is_blamed_for_a_question_that_could_not_leave() -> None:
+def test_unsent_request_penalizes_no_peer() -> None:
     node = Node(1, 2)
     for author in (name("x"), name("y")):
         node.tell(1, Have(0, (author,), (Held(0, 1, 4, 0),)))

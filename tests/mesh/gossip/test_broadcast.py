@@ -1,4 +1,4 @@
-"""The eager half of the push: who is pushed what, and who is pruned; clause by clause."""
+"""Eager push: which peers receive entries and which are pruned, clause by clause."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def test_own_entries_go_at_once_to_every_ready_link_in_one_message() -> None:
     assert node.machine.deadline is None
 
 
-def test_what_was_pushed_is_pushed_on_with_one_hop_more_and_not_back() -> None:
+def test_pushed_entry_is_relayed_with_one_more_hop_and_not_echoed() -> None:
     node, (entry,) = Node(1, 2, 3), chain(A, 1)
     assert node.take(2, entry, hops=4) == [push(1, entry, hops=5), push(3, entry, hops=5)]
     (other,) = chain(B, 1)
     assert node.take(1, other, hops=HOPS_MAX)[0] == push(2, other, hops=HOPS_MAX)
 
 
-def test_what_repair_brought_is_pushed_on_and_says_nothing_of_the_tree() -> None:
+def test_repaired_entries_are_relayed_without_changing_the_tree() -> None:
     node, (one, two) = Node(1, 2, 3), chain(A, 2)
     assert node.replica.take(one) == "held"
     new = node.machine.new_entries([one], 1, node.now, None, [(A, 1, 1)])
@@ -43,7 +43,7 @@ def test_what_repair_brought_is_pushed_on_and_says_nothing_of_the_tree() -> None
     assert node.take(2, two, hops=6) == [push(1, two, hops=7)]
 
 
-def test_who_brings_what_others_waited_for_is_told_of_those() -> None:
+def test_sender_of_a_missing_predecessor_learns_of_unblocked_entries() -> None:
     # They came over other links before; that the one who brings the first has them nobody knows.
     node, entries = Node(1, 2), chain(A, 3)
     assert [node.replica.take(entry) for entry in entries] == ["held"] * 3
@@ -53,7 +53,7 @@ def test_who_brings_what_others_waited_for_is_told_of_those() -> None:
     assert node.wait(HAVE_DELAY_MS) == [say(1, have(A, 3, hops=1))]
 
 
-def test_an_entry_is_not_sent_to_who_showed_it_nor_to_its_author() -> None:
+def test_entry_is_not_sent_to_its_author_or_a_peer_that_has_it() -> None:
     node, entries = Node(1, 2, 3), chain(A, 2)
     node.machine.heard(1, [(A, 1, 1)])
     node.machine.heard(2, [(A, 0, 9), (B, 1, 9)])
@@ -72,7 +72,7 @@ def test_an_older_row_does_not_undo_what_is_known() -> None:
     assert node.write(*entries) == []
 
 
-def test_messages_stay_below_the_bound() -> None:
+def test_messages_stay_below_the_size_limit() -> None:
     node = Node(1)
     counts = []
     for _, message in said(node.write(*chain(ME, 9, size=250_000))):
@@ -85,7 +85,7 @@ def test_messages_stay_below_the_bound() -> None:
 # -- prune (algorithm 1, "Receive GOSSIP", else)
 
 
-def test_who_brings_what_another_brought_is_pruned() -> None:
+def test_sender_of_a_duplicate_is_pruned() -> None:
     node, (one, two) = Node(1, 2, 3), chain(A, 2)
     node.take(1, one, hops=2)
     assert node.take(2, one, hops=2) == [say(2, Prune((A,)))]
@@ -94,7 +94,7 @@ def test_who_brings_what_another_brought_is_pruned() -> None:
     assert node.wait_for_deadline() == [say(2, have(A, 2, hops=3))]
 
 
-def test_who_is_pruned_announces_to_who_pruned_it() -> None:
+def test_pruned_peer_switches_to_announcements() -> None:
     node, (one, two, three) = Node(1, 2), chain(ME, 3)
     node.write(one)
     assert node.tell(2, Prune((ME,))) == []
@@ -113,7 +113,7 @@ def test_a_prune_is_for_the_authors_that_it_names() -> None:
     assert node.take(1, second[0]) == [push(2, second[0], hops=1), push(3, second[0], hops=1)]
 
 
-def test_part_of_a_message_may_be_old_without_a_prune() -> None:
+def test_partly_duplicate_message_causes_no_prune() -> None:
     node, (one, two), (other,) = Node(1, 2), chain(A, 2), chain(B, 1)
     node.take(1, one, other, hops=1)
     assert node.take(2, one, two, hops=1) == [push(1, two, hops=2)]
@@ -140,7 +140,7 @@ def test_the_authors_own_link_is_kept_and_the_relay_pruned() -> None:
     assert node.take(1, two, hops=1) == [say(1, Prune((A,)))]
 
 
-def test_what_waits_for_its_predecessor_or_stands_on_a_fork_is_no_duplicate() -> None:
+def test_buffered_or_forked_entry_is_not_a_duplicate() -> None:
     node = Node(1, 2)
     entries = chain(A, 3)
     node.take(1, entries[0])
@@ -152,7 +152,7 @@ def test_what_waits_for_its_predecessor_or_stands_on_a_fork_is_no_duplicate() ->
     assert node.machine.pushed(2, 0, [], [(A, 1, 3)]) == []
 
 
-def test_a_link_that_relays_nothing_new_is_pruned_for_whoever_comes() -> None:
+def test_link_that_relays_nothing_new_is_pruned_for_all_authors() -> None:
     node = Node(1, 2)
     authors = [name(number) for number in range(BARREN_MAX)]
     for author in authors[:-1]:
@@ -164,7 +164,7 @@ def test_a_link_that_relays_nothing_new_is_pruned_for_whoever_comes() -> None:
     assert node.take(2, entry, hops=1) == [say(2, Prune((authors[-1],), rest=True))]
 
 
-def test_one_relayed_entry_makes_a_link_worth_keeping_but_the_peers_own_do_not() -> None:
+def test_only_relayed_entries_make_a_link_useful() -> None:
     for relayed, rest in ((name("peer 2"), True), (C, False)):
         node = Node(1, 2)
         for number in range(BARREN_MAX):
@@ -176,7 +176,7 @@ def test_one_relayed_entry_makes_a_link_worth_keeping_but_the_peers_own_do_not()
         assert last == [say(2, Prune((name(BARREN_MAX - 1),), rest=rest))]
 
 
-def test_a_prune_of_the_rest_spares_what_was_pushed_and_ones_own() -> None:
+def test_wildcard_prune_spares_pushed_authors_and_own_entries() -> None:
     node = Node(1, 2)
     first, second, (mine,) = chain(A, 2), chain(B, 1), chain(ME, 1)
     node.take(1, first[0])
@@ -187,14 +187,14 @@ def test_a_prune_of_the_rest_spares_what_was_pushed_and_ones_own() -> None:
     assert node.wait_for_deadline() == [say(2, have(B, 1, hops=1))]
 
 
-def test_a_prune_of_the_rest_lasts_though_later_ones_name_only_authors() -> None:
+def test_wildcard_prune_survives_later_author_prunes() -> None:
     node, (entry,) = Node(1, 2), chain(B, 1)
     node.tell(2, Prune((), rest=True))
     node.tell(2, Prune((A,)))
     assert node.take(1, entry) == []
 
 
-def test_the_authors_own_duplicates_do_not_make_his_link_barren() -> None:
+def test_duplicates_from_their_author_do_not_mark_the_link_useless() -> None:
     node = Node(1)
     node.machine.ready(2, A)
     entries = chain(A, BARREN_MAX)
@@ -216,7 +216,7 @@ def test_no_prune_goes_into_a_full_buffer() -> None:
 # -- links
 
 
-def test_a_blocked_link_gets_nothing_and_hears_of_it_when_it_has_drained() -> None:
+def test_blocked_link_gets_announcements_after_draining() -> None:
     node, mine = Node(1, 2), chain(ME, 3)
     node.machine.blocked(1)
     assert node.write(mine[0]) == [push(2, mine[0])]

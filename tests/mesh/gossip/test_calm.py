@@ -1,4 +1,4 @@
-"""How often roots are compared while nothing moves, and how soon when something does."""
+"""Root comparison backs off while idle and speeds up after a change."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.mesh.gossip.replicas import FakeReplica
 from tests.mesh.gossip.world import name
 
 
-def test_those_who_stay_equal_compare_seldom_until_one_takes_something_in() -> None:
+def test_equal_peers_compare_rarely_until_one_changes() -> None:
     replica = FakeReplica()
     machine = Reconcile(name("a"), replica, encode_message)
     machine.link_ready(1, name("b"), *replica.roots(), Now(0, 0))

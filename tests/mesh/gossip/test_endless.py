@@ -1,4 +1,4 @@
-"""Pinned branches of which a peer makes up one header after the other: their time is bounded."""
+"""Time limits on pinned branches for which a peer fabricates endless headers."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def walk(
         ).effects
 
 
-def test_a_branch_without_end_is_left_for_those_that_wait() -> None:
+def test_endless_branch_is_abandoned_for_waiting_ones() -> None:
     """Its answers come in time and are as they have to be; before, they went on for ever."""
     assert ENDLESS[0].header.author < SHORT[0].header.author
     machine, effects = begun(ENDLESS, SHORT)
@@ -82,7 +82,7 @@ def test_a_branch_without_end_is_left_for_those_that_wait() -> None:
     assert [type(message) for message in sent(effects)] == [GetById]
 
 
-def test_a_branch_that_is_shown_to_its_end_is_fetched_however_late() -> None:
+def test_finite_branch_is_fetched_however_late() -> None:
     """The time is looked at where another question would follow."""
     branch = ENDLESS[: 2 * HEADERS_MAX]
     machine, effects = begun(branch)
@@ -91,7 +91,7 @@ def test_a_branch_that_is_shown_to_its_end_is_fetched_however_late() -> None:
     assert [type(message) for message in sent(effects)] == [GetById]
 
 
-def test_a_link_whose_branch_had_no_end_compares_again() -> None:
+def test_link_compares_again_after_an_endless_branch() -> None:
     machine, effects = begun(ENDLESS)
     at = 0
     while (asked := [m for m in sent(effects) if isinstance(m, GetHeaders)]) != []:
@@ -107,7 +107,7 @@ def test_a_link_whose_branch_had_no_end_compares_again() -> None:
     assert not status.in_sync
 
 
-def test_a_branch_that_took_too_long_has_twice_the_time_and_comes_after_the_others() -> None:
+def test_timed_out_branch_is_requeued_last_with_double_the_time() -> None:
     session = Session(1, PEER, 0)
     slow, other = (1, b"a"), (1, b"b")
     given = []
@@ -124,7 +124,7 @@ def test_a_branch_that_took_too_long_has_twice_the_time_and_comes_after_the_othe
 
 
 @pytest.mark.parametrize("beyond", [0, 1])
-def test_slow_branches_are_remembered_up_to_a_bound(beyond: int) -> None:
+def test_slow_branch_table_is_bounded(beyond: int) -> None:
     session = Session(1, PEER, 0)
     for number in range(BISECTIONS_MAX + beyond):
         session.walked_too_long((1, number.to_bytes(32, "big")))

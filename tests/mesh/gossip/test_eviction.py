@@ -1,4 +1,4 @@
-"""Whom a full node lets go: what it loses least by, and of equals the newest."""
+"""Eviction at the connection limit: the least useful link goes, and the newest on ties."""
 
 from __future__ import annotations
 
@@ -29,21 +29,21 @@ def gone(*links: Held, needed: set[int] | None = None) -> list[int]:
     return surplus(dict(enumerate(links)), needed or set(), here="eu", now_ms=NOW_MS)
 
 
-def test_a_node_that_is_not_full_keeps_all() -> None:
+def test_node_below_the_limit_keeps_all_links() -> None:
     assert gone(*[held("asia")] * LINKS_KEPT_MAX) == []
 
 
-def test_whoever_calls_a_full_node_is_let_go_and_not_others_in_turn() -> None:
+def test_full_node_drops_the_caller_without_cascading_evictions() -> None:
     assert gone(*[held("eu")] * (LINKS_KEPT_MAX + 2)) == [LINKS_KEPT_MAX + 1, LINKS_KEPT_MAX]
 
 
-def test_a_link_that_no_gateway_needs_goes_before_all_others() -> None:
+def test_link_that_no_gateway_needs_is_evicted_first() -> None:
     links = [held("asia"), *[held("eu")] * LINKS_KEPT_MAX]
     assert gone(*links) == [0]
     assert gone(*links, needed={0}) == [LINKS_KEPT_MAX]
 
 
-def test_the_only_link_to_a_region_stays_before_those_at_home() -> None:
+def test_only_link_to_a_region_outlasts_local_links() -> None:
     near, far = [held("eu")] * VIEW_MIN, [held(f"r{n}") for n in range(LINKS_KEPT_MAX)]
     links = near + far[: LINKS_KEPT_MAX - VIEW_MIN + 1]
     needed = set(range(VIEW_MIN, len(links)))
@@ -52,7 +52,7 @@ def test_the_only_link_to_a_region_stays_before_those_at_home() -> None:
     assert gone(*second, needed=needed) == [len(second) - 1], "another one goes to that region"
 
 
-def test_who_has_just_joined_is_let_in_and_stays_a_while() -> None:
+def test_new_member_is_admitted_with_a_grace_period() -> None:
     links = [held("eu")] * LINKS_KEPT_MAX
     assert gone(*links, held("asia", is_urgent=True)) == [LINKS_KEPT_MAX - 1]
     assert gone(held("asia", is_urgent=True), *links) == [LINKS_KEPT_MAX]
@@ -60,7 +60,7 @@ def test_who_has_just_joined_is_let_in_and_stays_a_while() -> None:
     assert gone(settled, *links) == [0]
 
 
-def test_who_had_no_room_is_asked_after_others_for_a_while() -> None:
+def test_full_peer_is_temporarily_dialled_last() -> None:
     target = Target(b"", 0)
     target.parted(0, FULL_MS, Random(1))
     assert not target.is_full(FULL_MS), "they had been linked for long"
@@ -69,7 +69,7 @@ def test_who_had_no_room_is_asked_after_others_for_a_while() -> None:
     assert not target.is_full(NOW_MS + FULL_MS)
 
 
-def test_nobody_has_too_many_links_at_any_moment(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_link_limit_is_never_exceeded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not while all begin at once, nor when half of them die and the others look for new links."""
     for name in SMALL.keys() & vars(views).keys():
         monkeypatch.setattr(views, name, SMALL[name])

@@ -1,4 +1,4 @@
-"""A link whose send buffer is full gets nothing, loses nothing, and goes on when it has drained."""
+"""Backpressure: a link with a full send buffer loses nothing and resumes once drained."""
 
 from __future__ import annotations
 
@@ -50,12 +50,12 @@ def compare(machine: Reconcile, now: Now) -> list[Message]:
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_what_a_peer_asks_is_not_answered_into_a_full_link(message: Message) -> None:
+def test_no_response_is_sent_on_a_full_link(message: Message) -> None:
     machine, _ = full()
     assert machine.handle(1, message, NOW) == EMPTY
 
 
-def test_a_question_waits_and_is_answered_when_the_link_has_drained() -> None:
+def test_request_is_answered_after_the_link_drains() -> None:
     machine, _ = full()
     machine.handle(1, Get(9, (Range(AUTHOR, 1, 1, 3),), 1 << 20), NOW)
     (answer,) = sent(machine.drained(1, NOW))
@@ -64,7 +64,7 @@ def test_a_question_waits_and_is_answered_when_the_link_has_drained() -> None:
     assert sent(machine.drained(1, NOW)) == []
 
 
-def test_what_a_peer_has_more_is_noted_and_asked_for_when_the_link_has_drained() -> None:
+def test_missing_entries_are_requested_after_the_link_drains() -> None:
     machine, exchange = full()
     row = FrontierRow(lie(1).author, 1, 5, ROOT, b"")
     assert machine.handle(1, Rows(exchange, b"", 0, True, (row,)), NOW) == EMPTY
@@ -73,7 +73,7 @@ def test_what_a_peer_has_more_is_noted_and_asked_for_when_the_link_has_drained()
     assert get.ranges == (Range(row.author, 1, 1, 5),)
 
 
-def test_nothing_is_compared_on_a_full_link_and_everything_after() -> None:
+def test_comparison_is_deferred_on_a_full_link() -> None:
     machine, exchange = full()
     assert machine.handle(1, NeedFull(exchange), NOW) == EMPTY
     at = 20 * REPAIR_INTERVAL_MS
@@ -89,7 +89,7 @@ def test_nothing_is_compared_on_a_full_link_and_everything_after() -> None:
     assert rows.base == b"" and [row.seq for row in rows.rows] == [3]
 
 
-def test_a_reply_that_comes_when_the_link_is_full_begins_nothing() -> None:
+def test_reply_on_a_full_link_starts_no_exchange() -> None:
     machine, exchange = ready(holder())
     (roots,) = sent(machine.handle(1, Rows(exchange, b"", 0, True, ()), NOW).effects)
     assert isinstance(roots, Roots)
@@ -102,7 +102,7 @@ def test_a_reply_that_comes_when_the_link_is_full_begins_nothing() -> None:
     assert [type(message) for message in compare(machine, Now(at, at))] == [Roots]
 
 
-def test_of_more_rows_than_a_buffer_takes_the_peer_answers_with_the_rest(
+def test_rows_that_exceed_the_buffer_are_completed_by_the_peer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With 30,000 members a whole list never arrived, and its last rows were never compared."""
@@ -122,7 +122,7 @@ def test_of_more_rows_than_a_buffer_takes_the_peer_answers_with_the_rest(
     assert 77 * ROWS_LISTED_MAX <= OUTBOX_BYTES_MAX // 2
 
 
-def test_a_link_that_is_gone_is_told_nothing() -> None:
+def test_closed_link_is_sent_nothing() -> None:
     machine, _ = full()
     machine.link_closed(1, NOW)
     machine.blocked(1)
@@ -135,7 +135,7 @@ def test_a_link_that_is_gone_is_told_nothing() -> None:
 # ---- bounds of what is remembered
 
 
-def test_roots_in_common_are_bounded_and_the_oldest_goes() -> None:
+def test_oldest_common_root_is_evicted_at_the_limit() -> None:
     common = CommonRoots()
     peers = [name(f"peer {number}") for number in range(COMMON_ROOTS_MAX + 2)]
     for version, peer in enumerate(peers):
@@ -152,7 +152,7 @@ def test_roots_in_common_are_bounded_and_the_oldest_goes() -> None:
     assert common.version(found[0]) == found[1]
 
 
-def test_proofs_that_a_peer_knows_are_bounded_and_the_oldest_is_sent_again() -> None:
+def test_oldest_known_proof_is_evicted_and_resent() -> None:
     session = Session(1, PEER, 0)
     for number in range(PROOFS_KNOWN_MAX + 3):
         session.knows_proof((1, number.to_bytes(32, "big")), b"p")

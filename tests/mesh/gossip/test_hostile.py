@@ -1,4 +1,4 @@
-"""Reconciliation with peers that lie, fall silent or speak out of turn: bounded and reported."""
+"""Reconciliation with lying, unresponsive or out-of-order peers is bounded and reported."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def lie(index: int, seq: int = 2**62) -> FrontierRow:
     return FrontierRow(name(f"lie{index:06}"), 1, seq, ROOT, b"")
 
 
-def test_promises_that_are_not_kept_are_reported_and_end() -> None:
+def test_undelivered_advertised_entries_are_reported_and_abandoned() -> None:
     machine, exchange = ready(FakeReplica())
     rows = tuple(lie(i) for i in range(ROWS_MAX))
     effects = machine.handle(1, Rows(exchange, b"", 0, True, rows), Now(1, 1)).effects
@@ -85,7 +85,7 @@ def test_promises_that_are_not_kept_are_reported_and_end() -> None:
     assert machine.deadline == 1 + REPAIR_INTERVAL_MS
 
 
-def test_the_pause_after_broken_promises_grows_to_its_bound() -> None:
+def test_backoff_after_undelivered_entries_grows_to_its_limit() -> None:
     machine, exchange = ready(FakeReplica())
     at, pauses = 1, []
     for _ in range(8):
@@ -112,7 +112,7 @@ def test_the_pause_after_broken_promises_grows_to_its_bound() -> None:
     assert (pauses[0], pauses[-1]) == (REPAIR_INTERVAL_MS, REPAIR_BACKOFF_MS_MAX)
 
 
-def test_what_one_peer_holds_back_is_asked_of_another() -> None:
+def test_withheld_entries_are_requested_from_another_peer() -> None:
     full = chain(AUTHOR, 3)
     row = FrontierRow(AUTHOR, 1, 3, full[2].id, b"")
     machine, exchange = ready(FakeReplica())
@@ -129,7 +129,7 @@ def test_what_one_peer_holds_back_is_asked_of_another() -> None:
     assert [type(m) for m in sent(effects)] == [Roots, Get]
 
 
-def test_a_lane_that_one_link_keeps_too_long_is_asked_of_another() -> None:
+def test_stalled_log_is_requested_from_another_link() -> None:
     machine, exchange = ready(FakeReplica())
     (rows,) = sent(machine.link_ready(2, name("c"), ROOT, ROOT, Now(0, 0)))
     assert isinstance(rows, Rows)
@@ -142,7 +142,7 @@ def test_a_lane_that_one_link_keeps_too_long_is_asked_of_another() -> None:
     assert [(e.link, type(m)) for e, m in zip(effects, sent(effects), strict=True)] == [(2, Get)]
 
 
-def test_a_closed_link_gives_its_lanes_to_the_others() -> None:
+def test_logs_of_a_closed_link_are_reassigned() -> None:
     machine, exchange = ready(FakeReplica())
     (rows,) = sent(machine.link_ready(2, name("c"), ROOT, ROOT, Now(0, 0)))
     assert isinstance(rows, Rows)
@@ -152,7 +152,7 @@ def test_a_closed_link_gives_its_lanes_to_the_others() -> None:
     assert [(e.link, type(m)) for e, m in zip(effects, sent(effects), strict=True)] == [(2, Get)]
 
 
-def test_a_peer_that_never_answers_is_given_up_and_asked_again_later() -> None:
+def test_unresponsive_peer_times_out_and_is_retried() -> None:
     machine, _ = ready(FakeReplica())
     assert machine.deadline == REPAIR_TIMEOUT_MS
     at = REPAIR_TIMEOUT_MS
@@ -167,7 +167,7 @@ def test_a_peer_that_never_answers_is_given_up_and_asked_again_later() -> None:
     assert seen <= 3_600_000 // REPAIR_TIMEOUT_MS
 
 
-def test_a_window_that_is_never_answered_is_given_up() -> None:
+def test_unanswered_window_times_out() -> None:
     machine, exchange = ready(FakeReplica())
     machine.handle(1, Rows(exchange, b"", 0, True, (lie(1),)), Now(7, 7))
     at = 7 + REPAIR_TIMEOUT_MS
@@ -176,7 +176,7 @@ def test_a_window_that_is_never_answered_is_given_up() -> None:
     assert machine.status()[0].behind == 0
 
 
-def test_a_peer_that_goes_on_comparing_is_given_up_for_the_answer_that_it_owes() -> None:
+def test_peer_that_keeps_comparing_still_times_out_on_its_response() -> None:
     machine, exchange = ready(FakeReplica())
     machine.handle(1, Rows(exchange, b"", 0, True, (lie(1),)), Now(7, 7))
     at = 7
@@ -202,7 +202,7 @@ def test_a_peer_that_goes_on_comparing_is_given_up_for_the_answer_that_it_owes()
         Get(1, (), 1),
     ],
 )
-def test_what_nobody_asked_for_is_void(message: Message) -> None:
+def test_unsolicited_response_is_ignored(message: Message) -> None:
     machine, _ = ready(FakeReplica())
     before = machine.deadline
     outcome = machine.handle(1, message, Now(0, 0))
@@ -214,7 +214,7 @@ def test_what_nobody_asked_for_is_void(message: Message) -> None:
     assert machine.handle(5, message, Now(0, 0)) == Outcome([])
 
 
-def test_parts_out_of_order_end_the_answer() -> None:
+def test_parts_out_of_order_end_the_response() -> None:
     machine, _ = ready(FakeReplica(chain(AUTHOR, 2)))
     first = Rows(1, b"", 0, False, (lie(5),))
     back = Rows(1, b"", 1, True, (lie(4),))
@@ -276,7 +276,7 @@ def test_a_search_that_never_narrows_ends() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["lane", "number", "count"])
-def test_headers_of_something_else_end_the_search(wrong: str) -> None:
+def test_unrelated_headers_end_the_search(wrong: str) -> None:
     mine = chain(AUTHOR, 2, mark=b"m")
     machine, exchange = ready(FakeReplica(mine))
     row = FrontierRow(AUTHOR, 1, 2, ROOT, b"")
@@ -294,7 +294,7 @@ def test_headers_of_something_else_end_the_search(wrong: str) -> None:
     assert logged(outcome.effects) == ["repair.no_fork"]
 
 
-def test_a_found_fork_is_handed_out_for_verification_and_told_once_per_link() -> None:
+def test_found_fork_is_verified_and_sent_once_per_link() -> None:
     mine, other = chain(AUTHOR, 1, mark=b"m"), chain(AUTHOR, 1, mark=b"o")
     replica = FakeReplica(mine)
     machine, exchange = ready(replica)
@@ -318,7 +318,7 @@ def test_a_found_fork_is_handed_out_for_verification_and_told_once_per_link() ->
     assert machine.handle(2, ForkProof(*halves), Now(0, 0)) == Outcome([])
 
 
-def test_a_fork_of_which_nothing_is_heard_ends_the_repair_at_the_next_tick() -> None:
+def test_unconfirmed_fork_ends_the_repair_at_the_next_tick() -> None:
     mine, other = chain(AUTHOR, 1, mark=b"m"), chain(AUTHOR, 1, mark=b"o")
     machine, exchange = ready(FakeReplica(mine))
     row = FrontierRow(AUTHOR, 1, 1, other[0].id, b"")
@@ -332,7 +332,7 @@ def test_a_fork_of_which_nothing_is_heard_ends_the_repair_at_the_next_tick() -> 
     assert machine.deadline > 4
 
 
-def test_a_forged_fork_does_not_make_the_search_go_round() -> None:
+def test_forged_fork_does_not_make_the_search_loop() -> None:
     # The replica refuses what the engine could not verify, so nothing was gained.
     mine, other = chain(AUTHOR, 1, mark=b"m"), chain(AUTHOR, 1, mark=b"o")
     machine, exchange = ready(FakeReplica(mine))
@@ -348,7 +348,7 @@ def test_a_forged_fork_does_not_make_the_search_go_round() -> None:
     assert machine.deadline == REPAIR_INTERVAL_MS
 
 
-def test_a_lying_flag_does_not_make_anybody_in_sync() -> None:
+def test_false_flag_does_not_mark_a_peer_in_sync() -> None:
     replica = FakeReplica()
     machine = Reconcile(name("a"), replica, encode_message)
     machine.link_ready(1, PEER, *replica.roots(), Now(0, 0))

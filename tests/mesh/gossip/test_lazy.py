@@ -1,4 +1,4 @@
-"""The lazy half of the push: announcements, what is missing, grafts; clause by clause."""
+"""Lazy push: announcements, missing entries and grafts, clause by clause."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.mesh.gossip.world import chain, name
 # -- lazy push (algorithm 1, "lazyPush" and "dispatch")
 
 
-def test_announcements_gather_for_a_while_and_say_the_last_number_of_a_lane() -> None:
+def test_announcements_are_batched_with_the_last_sequence_number() -> None:
     node = Node(1, 2)
     mine, others = chain(ME, 3), chain(A, 2, lane=0)
     node.tell(1, Prune(tuple(sorted((A, ME)))))
@@ -48,7 +48,7 @@ def test_an_author_is_named_once_per_link() -> None:
     assert node.wait_for_deadline() == [say(1, have(ME, 3))]
 
 
-def test_who_has_announced_it_first_is_spared_the_announcement() -> None:
+def test_peer_that_announced_first_gets_no_announcement() -> None:
     node, (entry,) = Node(1, 2), chain(A, 1)
     node.tell(2, Prune((A,)))
     node.take(1, entry)
@@ -57,7 +57,7 @@ def test_who_has_announced_it_first_is_spared_the_announcement() -> None:
     assert node.machine.deadline is None
 
 
-def test_an_entry_is_announced_on_so_many_links_and_the_next_on_others() -> None:
+def test_announcement_fanout_is_limited_and_rotates() -> None:
     links = range(1, HAVE_LINKS_MAX + 4)
     node, entries = Node(*links), chain(ME, len(links))
     for link in links:
@@ -74,7 +74,7 @@ def test_an_entry_is_announced_on_so_many_links_and_the_next_on_others() -> None
 # -- missing entries (algorithm 2, "Receive IHAVE" and "Timer")
 
 
-def test_what_is_announced_and_comes_in_time_is_not_asked_for() -> None:
+def test_announced_entry_that_arrives_in_time_is_not_requested() -> None:
     node, entries = known_by_push(1, 2)
     assert node.tell(2, have(A, 2, hops=3)) == []
     assert node.machine.deadline == node.now_ms + GRAFT_MS
@@ -84,7 +84,7 @@ def test_what_is_announced_and_comes_in_time_is_not_asked_for() -> None:
     assert node.machine.deadline is None
 
 
-def test_what_does_not_come_is_grafted_from_its_announcer() -> None:
+def test_missing_entry_is_grafted_from_its_announcer() -> None:
     node, entries = known_by_push(1, 2, 3)
     node.tell(2, have(A, 2, hops=3))
     assert node.wait(GRAFT_MS - 1) == []
@@ -98,7 +98,7 @@ def test_what_does_not_come_is_grafted_from_its_announcer() -> None:
     assert node.take(1, entries[1], hops=2) == [say(1, Prune((A,)))]
 
 
-def test_a_steady_stream_that_is_always_under_way_is_not_asked_for() -> None:
+def test_steady_stream_in_flight_is_not_requested() -> None:
     node, entries = Node(1, 2), chain(A, 60)
     node.take(1, entries[0], hops=2)
     node.tell(2, have(A, 1))
@@ -122,7 +122,7 @@ def test_the_nearest_announcer_is_asked_first_and_the_others_in_turn() -> None:
     assert node.machine.deadline is None
 
 
-def test_who_did_not_answer_is_asked_after_the_others_until_it_pushes() -> None:
+def test_unresponsive_peer_is_asked_last_until_it_pushes() -> None:
     node, entries = known_by_push(1, 2, 3)
     node.tell(2, have(A, 2, hops=0))
     node.wait(GRAFT_MS)
@@ -136,7 +136,7 @@ def test_who_did_not_answer_is_asked_after_the_others_until_it_pushes() -> None:
     assert node.wait(GRAFT_MS) == [graft(2, A, after=3)]
 
 
-def test_where_nobody_is_expected_to_push_the_announcer_is_asked_at_once() -> None:
+def test_announcer_is_asked_immediately_without_an_eager_peer() -> None:
     node, entries = known_by_push(1, 2, 3)
     # An author who never came by push.
     node.tell(2, have(B, 4))
@@ -162,7 +162,7 @@ def test_announcements_of_a_closed_link_are_forgotten() -> None:
     assert node.machine.deadline is None
 
 
-def test_an_announcement_under_an_unknown_number_or_on_a_fork_means_nothing() -> None:
+def test_announcement_with_an_unknown_alias_or_on_a_fork_is_ignored() -> None:
     node, entries = known_by_push(1, 2)
     assert node.tell(2, Have(0, (), (Held(5, 1, 9, 0),))) == []
     other = chain(A, 1, after=entries[:1], mark=b"y")[-1]
@@ -184,19 +184,19 @@ def test_a_graft_is_answered_from_the_log_and_makes_the_link_eager() -> None:
     assert node.take(1, entries[3], hops=1) == [push(2, entries[3], hops=2)]
 
 
-def test_what_was_sent_and_lost_is_sent_again_when_it_is_grafted() -> None:
+def test_lost_entry_is_resent_on_graft() -> None:
     node, entries = Node(1), chain(ME, 2)
     node.write(*entries)
     assert node.tell(1, Graft((Missed(ME, 1, 0),))) == [push(1, *entries)]
 
 
-def test_a_graft_of_what_is_not_held_is_answered_by_nothing_now() -> None:
+def test_graft_for_a_missing_entry_gets_no_immediate_response() -> None:
     node, (entry,) = Node(1, 2), chain(B, 1)
     assert node.tell(1, Graft((Missed(B, 1, 0),))) == []
     assert node.take(2, entry) == [push(1, entry, hops=1)]
 
 
-def test_what_exceeds_the_budget_of_a_graft_is_announced() -> None:
+def test_entries_over_the_graft_budget_are_announced() -> None:
     node, entries = Node(1), chain(ME, 5, size=100_000)
     node.tell(1, Prune((ME,)))
     node.write(*entries)
@@ -209,7 +209,7 @@ def test_what_exceeds_the_budget_of_a_graft_is_announced() -> None:
 # -- optimisation (section 3.8)
 
 
-def test_a_much_nearer_announcer_takes_the_place_of_who_pushed() -> None:
+def test_much_nearer_announcer_replaces_the_eager_peer() -> None:
     node, entries = known_by_push(1, 2)
     node.tell(2, have(A, 2, hops=1))
     hops = 1 + OPTIMIZE_HOPS_MIN
@@ -221,7 +221,7 @@ def test_a_much_nearer_announcer_takes_the_place_of_who_pushed() -> None:
     assert node.take(2, entries[2], hops=1) == []
 
 
-def test_a_little_nearer_is_not_enough() -> None:
+def test_slightly_nearer_announcer_does_not_replace_it() -> None:
     node, entries = known_by_push(1, 2)
     node.tell(2, have(A, 2, hops=1))
     assert (
@@ -231,7 +231,7 @@ def test_a_little_nearer_is_not_enough() -> None:
     assert node.machine.deadline is None
 
 
-def test_who_left_something_unanswered_does_not_lure_the_tree_away() -> None:
+def test_peer_with_unanswered_requests_cannot_attract_the_tree() -> None:
     node, entries = known_by_push(1, 2)
     node.tell(2, have(A, 2, hops=0))
     node.wait(GRAFT_MS)
@@ -245,7 +245,7 @@ def test_who_left_something_unanswered_does_not_lure_the_tree_away() -> None:
     assert graft(2, A, after=4) in node.take(1, entries[3], hops=9)
 
 
-def test_every_question_that_was_left_counts_until_something_is_relayed() -> None:
+def test_unanswered_requests_count_until_something_is_relayed() -> None:
     node = Node(1)
     for number in range(UNANSWERED_MAX):
         node.tell(1, have(name(number), 1, number=number))
@@ -258,7 +258,7 @@ def test_every_question_that_was_left_counts_until_something_is_relayed() -> Non
     assert node.wait(0) == [graft(1, A, after=0)]
 
 
-def test_who_was_pruned_and_is_grafted_is_the_trees_link_again() -> None:
+def test_grafted_peer_rejoins_the_tree() -> None:
     node, entries = known_by_push(1, 2)
     assert node.take(2, entries[0], hops=2) == [say(2, Prune((A,)))]
     node.tell(2, have(A, 2, hops=2))
@@ -268,7 +268,7 @@ def test_who_was_pruned_and_is_grafted_is_the_trees_link_again() -> None:
     assert node.take(1, entries[1], hops=2) == [say(1, Prune((A,)))]
 
 
-def test_what_a_graft_brought_is_not_sent_again_but_what_it_lost_is() -> None:
+def test_graft_resends_only_lost_entries() -> None:
     node, entries = Node(1, 2), chain(A, 3)
     node.take(2, *entries, hops=0)
     assert node.tell(1, Graft((Missed(A, 1, 2),))) == [push(1, entries[2], hops=1)]
@@ -276,7 +276,7 @@ def test_what_a_graft_brought_is_not_sent_again_but_what_it_lost_is() -> None:
     assert node.tell(1, Graft((Missed(A, 1, 1),))) == [push(1, *entries[1:], hops=1)]
 
 
-def test_the_budget_of_a_graft_is_for_all_its_lanes() -> None:
+def test_graft_budget_is_shared_by_all_its_logs() -> None:
     node = Node(1)
     lanes = [chain(ME, 3, lane=lane, size=100_000) for lane in (0, 1)]
     for entries in lanes:

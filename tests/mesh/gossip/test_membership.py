@@ -1,4 +1,4 @@
-"""Membership: whom it dials and when, one link per pair, what it remembers."""
+"""Membership: dialling, one link per pair of nodes, and stored peer records."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_known_peers_are_dialled_at_start() -> None:
     assert states(machine) == ["dialing", "dialing"]
 
 
-def test_back_off_doubles_to_its_bound_and_goes_on_for_ever() -> None:
+def test_backoff_doubles_to_its_limit_and_retries_forever() -> None:
     machine = membership(remembered(LOW, HERE))
     now, pauses = 0, []
     for _ in range(9):
@@ -115,7 +115,7 @@ def test_the_address_that_worked_is_tried_first() -> None:
     assert machine.handle(Tick(), at(3 + REDIAL_MS_MIN)) == [Connect(THERE, LOW)]
 
 
-def test_success_resets_the_back_off_and_a_refused_hello_does_not() -> None:
+def test_success_resets_the_backoff_and_a_refused_hello_does_not() -> None:
     machine = membership(remembered(LOW, HERE))
     now = 0
     for link in range(3):
@@ -134,7 +134,7 @@ def test_success_resets_the_back_off_and_a_refused_hello_does_not() -> None:
     assert machine.deadline == now + REDIAL_MS_MIN
 
 
-def test_a_fresh_hint_ends_the_pause_but_not_in_a_burst() -> None:
+def test_fresh_hint_ends_the_backoff_but_is_rate_limited() -> None:
     machine = membership(remembered(LOW, HERE))
     now = 0
     for _ in range(8):
@@ -160,7 +160,7 @@ def refuse(machine: Membership, link: int, now_ms: int) -> int:
     return machine.deadline - now_ms
 
 
-def test_who_has_refused_is_not_dialled_sooner_for_hints_of_what_is_known() -> None:
+def test_known_hints_do_not_speed_up_dialling_a_refusing_peer() -> None:
     machine = membership(remembered(LOW, HERE))
     now, pauses = 0, []
     for link in range(6):
@@ -176,7 +176,7 @@ def test_who_has_refused_is_not_dialled_sooner_for_hints_of_what_is_known() -> N
     assert machine.learned(LOW, [THERE], at(now - 1)) == [Connect(HERE, LOW)]
 
 
-def test_who_was_let_in_since_it_refused_is_dialled_on_a_hint_again() -> None:
+def test_peer_admitted_since_its_refusal_is_dialled_on_a_hint() -> None:
     machine = membership(remembered(LOW, HERE))
     now = 0
     for link in range(5):
@@ -192,7 +192,7 @@ def test_who_was_let_in_since_it_refused_is_dialled_on_a_hint_again() -> None:
     assert machine.learned(LOW, [HERE], at(now + REDIAL_MS_MIN)) == [Connect(HERE, LOW)]
 
 
-def test_an_unknown_address_becomes_the_peer_that_answers() -> None:
+def test_unknown_address_is_assigned_to_the_answering_peer() -> None:
     machine = membership()
     assert machine.handle(Found(HERE, "ticket"), at(0)) == [Connect(HERE, None)]
     assert machine.handle(opened(1, LOW, outbound=True, address=HERE), at(1)) == []
@@ -205,7 +205,7 @@ def test_an_unknown_address_becomes_the_peer_that_answers() -> None:
 
 
 @pytest.mark.parametrize(("peer", "mine_stays"), [(HIGH, True), (LOW, False)])
-def test_of_a_simultaneous_open_the_lower_initiator_stays(peer: bytes, mine_stays: bool) -> None:
+def test_simultaneous_open_keeps_the_lower_initiators_link(peer: bytes, mine_stays: bool) -> None:
     mine = opened(1, peer, outbound=True, address=HERE)
     theirs = opened(2, peer)
     loser = 2 if mine_stays else 1
@@ -233,7 +233,7 @@ def test_both_sides_of_a_simultaneous_open_keep_the_same_link() -> None:
     assert low.link_of(HIGH) == high.link_of(LOW) == 1
 
 
-def test_a_dial_that_fails_beside_a_link_is_no_error() -> None:
+def test_failed_dial_is_no_error_while_a_link_exists() -> None:
     machine = membership(remembered(LOW, HERE))
     machine.handle(Tick(), at(0))
     machine.handle(opened(1, LOW), at(1))
@@ -243,7 +243,7 @@ def test_a_dial_that_fails_beside_a_link_is_no_error() -> None:
     assert (view.state, view.last_error, machine.deadline) == ("connected", "", None)
 
 
-def test_a_peer_that_dials_again_has_given_up_its_older_link() -> None:
+def test_redial_from_a_peer_replaces_its_older_link() -> None:
     machine = membership()
     machine.handle(opened(1, LOW), at(0))
     machine.accepted(1, (), "", at(0))
@@ -252,7 +252,7 @@ def test_a_peer_that_dials_again_has_given_up_its_older_link() -> None:
     assert states(machine) == ["dialing"]
 
 
-def test_who_dials_while_its_link_stands_is_heard_whoever_dialled_that() -> None:
+def test_redial_is_accepted_whichever_side_opened_the_existing_link() -> None:
     """It has given up the older link, or it is a copy of that peer's home, and has to be told."""
     machine = membership(remembered(HIGH, HERE))
     machine.handle(Tick(), at(0))
@@ -263,7 +263,7 @@ def test_who_dials_while_its_link_stands_is_heard_whoever_dialled_that() -> None
     assert machine.handle(opened(3, HIGH), later) == [Disconnect(1, "duplicate link")]
 
 
-def test_it_never_dials_itself_again() -> None:
+def test_node_never_redials_itself() -> None:
     machine = membership(remembered(LOW, HERE, THERE))
     assert machine.handle(Tick(), at(0)) == [Connect(HERE, LOW)]
     assert machine.handle(opened(1, ME, outbound=True, address=HERE), at(1)) == [
@@ -283,7 +283,7 @@ def test_finding_oneself_is_not_a_peer() -> None:
     assert machine.peers_view() == ()
 
 
-def test_an_accepted_peer_is_remembered_and_comes_back() -> None:
+def test_accepted_peer_is_persisted_and_restored() -> None:
     machine = membership()
     machine.handle(Found(HERE, "ticket"), at(0))
     machine.handle(opened(1, LOW, outbound=True, address=HERE), at(5))
@@ -300,7 +300,7 @@ def test_an_accepted_peer_is_remembered_and_comes_back() -> None:
     assert again.peers_view()[0].name == "alice"
 
 
-def test_the_time_of_parting_is_remembered() -> None:
+def test_disconnect_time_is_recorded() -> None:
     machine = membership(remembered(LOW, HERE))
     machine.handle(opened(1, LOW), at(0))
     machine.accepted(1, (), "", at(0))
@@ -309,7 +309,7 @@ def test_the_time_of_parting_is_remembered() -> None:
     assert machine.peers_view()[0].last_seen_ms == 1_060_000
 
 
-def test_nobody_is_remembered_before_its_hello_is_accepted() -> None:
+def test_peer_is_not_recorded_before_its_hello_is_accepted() -> None:
     machine = membership()
     assert machine.handle(opened(1, LOW), at(0)) == []
     assert machine.handle(LinkClosed(1, "not a member"), at(1)) == []
@@ -325,7 +325,7 @@ def test_a_forgotten_peer_is_not_dialled() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x94\x02\xa0\x00\x90", b"x" * 5000])
-def test_damaged_records_are_passed_over(data: bytes) -> None:
+def test_damaged_records_are_skipped(data: bytes) -> None:
     assert membership((LOW, data)).peers_view() == ()
 
 
@@ -365,7 +365,7 @@ def test_own_addresses_are_bounded_and_the_oldest_is_dialled_again() -> None:
     assert machine.handle(Found(address(0), "mdns"), at(1)) == [Connect(address(0), None)]
 
 
-def test_a_hello_of_a_link_that_is_gone_is_remembered_of_nobody() -> None:
+def test_hello_on_a_closed_link_records_no_peer() -> None:
     machine = membership()
     machine.handle(opened(1, LOW), at(0))
     machine.handle(LinkClosed(1, "gone"), at(1))
@@ -374,7 +374,7 @@ def test_a_hello_of_a_link_that_is_gone_is_remembered_of_nobody() -> None:
     assert machine.peers_view() == before
 
 
-def test_the_peer_not_seen_for_the_longest_makes_room() -> None:
+def test_least_recently_seen_peer_is_evicted() -> None:
     peers = [remembered(index.to_bytes(32, "big"), HERE) for index in range(PEERS_MAX)]
     machine = membership(*peers)
     machine.handle(opened(1, HIGH), at(0))

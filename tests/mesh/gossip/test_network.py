@@ -1,9 +1,8 @@
-"""
-What a broadcast costs on whole networks, in the paper's measures.
+"""Broadcast cost on whole networks, using the paper's metrics.
 
-The bounds are floors of the design: payloads at most 1.10 times those needed where BP+RR (Enes et
-al., ICDE 2019, their mesh and their load) sends 3.28, and 1.5 under churn. Counts are exact for a
-seed; no time is measured but the network's own.
+The limits are design requirements: at most 1.10 times the necessary payloads, where BP+RR (Enes
+et al., ICDE 2019, with their mesh and load) sends 3.28, and 1.5 under churn. Counts are exact
+for a seed, and only simulated time is measured.
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ def hops_between(edges: Sequence[Edge], nodes: int) -> int:
     return hops
 
 
-def test_the_overlays_are_those_of_the_paper() -> None:
+def test_overlays_match_the_paper() -> None:
     assert (len(TREE15), len(MESH15), len(FULL15)) == (14, 30, 105)
     for edges in (TREE15, MESH15, random_graph(50, 6, 1)):
         assert len(set(edges)) == len(edges)
@@ -86,7 +85,7 @@ def test_on_a_tree_every_entry_is_sent_once_and_nothing_is_announced() -> None:
     assert {"Push", "Roots", "RootsReply"} >= set(net.sent)
 
 
-def test_on_the_mesh_with_all_nodes_writing() -> None:
+def test_mesh_cost_with_all_nodes_writing() -> None:
     net = network(15, MESH15)
     costs, entries = steady(net, 4, range(15))
     assert net.lacking(entries) == 0
@@ -100,7 +99,7 @@ def test_on_the_mesh_with_all_nodes_writing() -> None:
     assert not {"Get", "Entries"} & set(net.sent)
 
 
-def test_on_the_mesh_from_the_first_entry_on() -> None:
+def test_mesh_cost_from_the_first_entry() -> None:
     # Every author's tree forms in this: 10 entries of each.
     net = network(15, MESH15)
     entries = rounds(net, 10, range(15))
@@ -116,7 +115,7 @@ def test_on_a_full_mesh_every_entry_takes_one_hop_and_is_sent_once() -> None:
     assert costs.haves <= 14 * HAVE_LINKS_MAX * len(entries)
 
 
-def test_on_fifty_nodes_with_ten_writers() -> None:
+def test_cost_with_fifty_nodes_and_ten_writers() -> None:
     edges = random_graph(50, 6, 1)
     net = network(50, edges)
     costs, entries = steady(net, 2, range(10))
@@ -125,7 +124,7 @@ def test_on_fifty_nodes_with_ten_writers() -> None:
     assert costs.last_hop <= 3 * hops_between(edges, 50)
 
 
-def test_one_burst_of_everybody_at_once() -> None:
+def test_cost_of_a_simultaneous_burst() -> None:
     # Fifteen trees form in the same instant: a flood, which is all that it can cost.
     net = network(15, MESH15)
     entries = [entry for node in range(15) for entry in net.write(node, 3)]
@@ -173,7 +172,7 @@ def test_a_node_that_returns_is_reached_again() -> None:
     assert (costs.ratio, net.lacking(entries)) == (1, 0)
 
 
-def test_two_halves_that_meet_again_are_one_tree() -> None:
+def test_healed_partition_forms_one_tree() -> None:
     net = network(15, MESH15)
     rounds(net, 2, range(15))
     across = [link for link, (one, two) in net.links.items() if (one < 8) != (two < 8)]
@@ -191,7 +190,7 @@ def test_two_halves_that_meet_again_are_one_tree() -> None:
     assert costs.ratio <= 1.10
 
 
-def test_under_churn() -> None:
+def test_cost_under_churn() -> None:
     # One node in twenty fails in each second, and is back after two.
     net = network(15, MESH15)
     rounds(net, 2, range(15))
@@ -218,7 +217,7 @@ def test_under_churn() -> None:
     assert net.costs.ratio <= 1.5
 
 
-def test_a_seed_is_a_history() -> None:
+def test_seed_determines_the_history() -> None:
     def history() -> tuple[Costs, dict[str, int], int]:
         net = network(15, MESH15, seed=7)
         rounds(net, 1, range(15))
@@ -229,7 +228,7 @@ def test_a_seed_is_a_history() -> None:
     assert history() == history()
 
 
-def test_a_network_at_rest_is_silent() -> None:
+def test_idle_network_sends_nothing() -> None:
     net = network(15, MESH15)
     rounds(net, 1, range(15))
     net.run(2 * REPAIR_INTERVAL_MS)

@@ -1,4 +1,4 @@
-"""Reconciliation between honest nodes: they converge, and it costs what was promised."""
+"""Reconciliation between honest nodes: convergence and message cost."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_a_triangle_asks_for_no_entry_twice(seed: int) -> None:
     assert len(got) == len(set(got)) == 12 * 20
 
 
-def test_proofs_go_before_questions_and_questions_before_the_answer() -> None:
+def test_proofs_precede_requests_and_requests_precede_the_response() -> None:
     left, right = chain(AUTHORS[0], 1, mark=b"l"), chain(AUTHORS[0], 1, mark=b"r")
     halves = sorted((left[0].signed_header, right[0].signed_header), key=lambda half: half.id)
     replica = FakeReplica(left, chain(AUTHORS[1], 1))
@@ -100,7 +100,7 @@ def test_one_way_repair_asks_for_roots_once() -> None:
     assert world.count() == {"Rows": 2, "Get": 1, "Entries": 1, "Roots": 1, "RootsReply": 1}
 
 
-def test_equal_nodes_say_little() -> None:
+def test_equal_nodes_exchange_little() -> None:
     full = [chain(author, 3) for author in AUTHORS]
     world = World(a=FakeReplica(*full), b=FakeReplica(*full))
     world.connect("a", "b")
@@ -113,7 +113,7 @@ def test_equal_nodes_say_little() -> None:
         assert world.bytes_of(label, start) <= 100 * ticks
 
 
-def test_after_a_common_root_only_moved_rows_are_sent() -> None:
+def test_only_changed_rows_are_sent_after_a_common_root() -> None:
     full = [chain(author, 3) for author in AUTHORS]
     world = World(a=FakeReplica(*full), b=FakeReplica(*full))
     world.connect("a", "b")
@@ -129,7 +129,7 @@ def test_after_a_common_root_only_moved_rows_are_sent() -> None:
     assert sum(size for _, m, size in world.sent[start:] if isinstance(m, Rows)) <= 3 * 80 + 2 * 50
 
 
-def test_a_base_that_the_peer_forgot_costs_one_question() -> None:
+def test_forgotten_base_costs_one_request() -> None:
     full = [chain(author, 3) for author in AUTHORS]
     world = World(a=FakeReplica(*full), b=FakeReplica(*full))
     link = world.connect("a", "b")
@@ -145,7 +145,7 @@ def test_a_base_that_the_peer_forgot_costs_one_question() -> None:
     assert world.count(start)["NeedFull"] == 1
 
 
-def test_one_window_is_under_way_and_each_entry_comes_once() -> None:
+def test_one_window_is_in_flight_and_each_entry_arrives_once() -> None:
     full = chain(AUTHORS[0], 40, size=60_000)
     world = World(a=FakeReplica(), b=FakeReplica(full))
     world.connect("a", "b")
@@ -242,7 +242,7 @@ def test_three_branches_on_a_line_end_in_the_canonical_proof() -> None:
     assert len({peer.replica.row(AUTHORS[0], 1).proof for peer in world.peers.values()}) == 1
 
 
-def test_a_proof_goes_over_each_link_at_most_once() -> None:
+def test_proof_crosses_each_link_at_most_once() -> None:
     base = chain(AUTHORS[0], 4)
     left = FakeReplica(chain(AUTHORS[0], 2, after=base, mark=b"l"))
     right = FakeReplica(chain(AUTHORS[0], 2, after=base, mark=b"r"))
@@ -321,7 +321,7 @@ def test_in_sync_needs_digests_and_ends_with_a_change() -> None:
     assert not machine.status()[0].in_sync
 
 
-def test_who_is_asked_compares_for_itself() -> None:
+def test_responder_runs_its_own_comparison() -> None:
     replica = FakeReplica()
     machine = Reconcile(name("a"), replica, encode_message)
     machine.link_ready(1, name("b"), *replica.roots(), Now(0, 0))
@@ -346,7 +346,7 @@ def test_sync_now_asks_every_link() -> None:
     ]
 
 
-def test_sync_now_does_not_answer_with_what_was_found_before() -> None:
+def test_sync_now_does_not_return_an_earlier_result() -> None:
     entries = chain(AUTHORS[0], 2)
     world = World(a=FakeReplica(entries[:1]), b=FakeReplica(entries[:1]))
     world.connect("a", "b")
@@ -366,13 +366,13 @@ def decode(effect: object) -> object:
     return decode_message(effect.data, size_max=1 << 20)
 
 
-def test_need_full_for_another_exchange_is_void() -> None:
+def test_need_full_for_another_exchange_is_ignored() -> None:
     machine = Reconcile(name("a"), FakeReplica(), encode_message)
     machine.link_ready(1, name("b"), b"r" * 32, b"r" * 32, Now(0, 0))
     assert machine.handle(1, NeedFull(77), Now(0, 0)) == Outcome([])
 
 
-def test_what_was_pushed_is_known_to_be_equal_soon_after_it_is_quiet() -> None:
+def test_pushed_entries_are_confirmed_soon_after_quiescence() -> None:
     author = AUTHORS[0]
     entries = chain(author, 8, lane=1)
     world = World(a=FakeReplica(entries[:1]), b=FakeReplica(entries[:1]))

@@ -1,4 +1,4 @@
-"""Disorder by seed: writes, lost pushes, forks, flapping links; then everybody is equal."""
+"""Seeded soak test: nodes converge after writes, lost pushes, forks and flapping links."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Introducing(FakeReplica):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_authors_that_introduce_each_other_backwards_all_arrive(seed: int) -> None:
+def test_authors_introduced_in_reverse_order_all_arrive(seed: int) -> None:
     # Worst case: every author is introduced by one that sorts behind it.
     order = [name(9 - i) for i in range(9)]
     lanes = [chain(author, 4, lane=lane, size=20_000) for author in order for lane in (0, 1)]
@@ -108,7 +108,7 @@ class Disorder:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_disorder_ends_in_order(seed: int) -> None:
+def test_nodes_converge_after_random_faults(seed: int) -> None:
     disorder = Disorder(seed)
     world = disorder.world
     for _ in range(300):

@@ -1,4 +1,4 @@
-"""A large mesh: few links for each node, gateways between regions, and new ones after deaths."""
+"""Partial views in a large mesh: few links per node, and regional gateways with failover."""
 
 from __future__ import annotations
 
@@ -50,20 +50,20 @@ def test_both_sides_find_the_same_gateways_and_the_next_ones_when_one_dies() -> 
     assert {one for one, _ in others} <= {one for one, _ in anew}, "who lives stays"
 
 
-def test_a_region_of_one_node_has_two_links_to_a_larger_one_and_one_to_its_like() -> None:
+def test_single_node_region_has_two_links_to_a_larger_one_and_one_to_a_single() -> None:
     places = placed(eu=1, asia=5, africa=1)
     assert len(pairs(places, "eu", "asia")) == GATEWAYS
     assert len(pairs(places, "eu", "africa")) == 1
 
 
-def test_a_region_of_one_node_among_seven_large_ones_keeps_room_for_itself() -> None:
+def test_single_node_region_among_seven_large_ones_keeps_spare_capacity() -> None:
     places = placed(alone=1, **{f"r{n}": 9 for n in range(7)})
     found = [len(pairs(places, "alone", f"r{n}")) for n in range(7)]
     assert min(found) == 1
     assert sum(found) <= GATEWAY_LINKS_MAX
 
 
-def test_who_would_dial_again_at_once_is_not_let_go() -> None:
+def test_peer_that_would_redial_immediately_is_not_evicted() -> None:
     keys = [bytes([n]) * 32 for n in range(1, 31)]
     random, now = Random(1), Now(mono_ms=60_000, wall_ms=60_000)
     views = Views(
@@ -85,7 +85,7 @@ def test_who_would_dial_again_at_once_is_not_let_go() -> None:
     assert all(link % 2 for link in ended), "others are of a version that dials everybody"
 
 
-def test_of_many_regions_each_is_linked_with_some() -> None:
+def test_each_of_many_regions_links_to_some_others() -> None:
     places = placed(**{f"r{n:02}": 1 for n in range(40)})
     names = sorted(set(places.values()))
     near = [
@@ -129,7 +129,7 @@ def test_nodes_of_a_large_region_keep_some_links_each() -> None:
     survives(world)
 
 
-def test_two_sides_that_were_parted_find_each_other_again() -> None:
+def test_partitioned_sides_reconnect() -> None:
     world = large(ALL_PAIRS_MAX + 4, 1)
     numbers = range(len(world.hosts))
     sides = set(numbers[::2]), set(numbers[1::2])

@@ -1,4 +1,4 @@
-"""Wants: a lane that did not go on is asked for again while others do, so often in one repair."""
+"""Retries for a stalled author log, limited per repair."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_each_repair_has_its_own_passes() -> None:
         assert not wants
 
 
-def test_what_never_comes_is_asked_for_once_after_the_last_that_came() -> None:
+def test_missing_log_is_requested_once_after_the_last_progress() -> None:
     wants = Wants()
     for seq in range(1, 4):
         wants.add(FIRST, seq)

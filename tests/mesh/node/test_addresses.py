@@ -1,4 +1,4 @@
-"""Nodes on machines with many addresses, or with some that others have as well."""
+"""Nodes on machines with many addresses, or with addresses that other machines share."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.mesh.node.test_links import two
 from tests.mesh.node.test_node import LOOPBACK, create, equal, founded, ticket_from
 
 
-async def test_a_machine_with_more_addresses_than_peers_remember_is_let_in(tmp_path: Path) -> None:
+async def test_machine_with_more_addresses_than_the_limit_is_admitted(tmp_path: Path) -> None:
     many = [(f"127.0.0.{host}", 0) for host in range(1, ADDRESSES_MAX + 2)]
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as a:
         ticket = await ticket_from(a)
@@ -27,7 +27,7 @@ async def test_a_machine_with_more_addresses_than_peers_remember_is_let_in(tmp_p
             assert link.hello.addresses == b.listen_addresses[:ADDRESSES_MAX]
 
 
-async def test_who_answers_itself_is_told_from_a_copy_of_its_home() -> None:
+async def test_self_connection_is_distinguished_from_a_copied_home() -> None:
     """Two machines with Docker have one address in common; two with one key are a fault."""
     async with two(numbers=(1, 1)) as (a, b, address):
         b.links.connect(address, signer(3).public)

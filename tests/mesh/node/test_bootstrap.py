@@ -1,4 +1,4 @@
-"""A new member that is lent the whole log: at work at once, and what is false is found out."""
+"""Bootstrap from a full log: the new member works immediately and detects false data."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def in_log(node: Node, event: str) -> bool:
     return event in node.home.log_path.read_text()
 
 
-async def test_who_is_lent_the_log_works_at_once_and_checks_it(tmp_path: Path) -> None:
+async def test_bootstrapped_member_works_immediately_and_verifies_the_log(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
         home = await lent(alpha, tmp_path / "b")
         async with up(home) as beta:
@@ -81,7 +81,7 @@ async def test_who_is_lent_the_log_works_at_once_and_checks_it(tmp_path: Path) -
             assert await borrow(other, beta.listen_addresses)
 
 
-async def test_a_home_that_has_run_borrows_nothing(tmp_path: Path) -> None:
+async def test_previously_used_home_does_not_bootstrap(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
         home = await lent(alpha, tmp_path / "b")
         assert await borrow(home) == 0
@@ -90,7 +90,7 @@ async def test_a_home_that_has_run_borrows_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("bound", ["PART_S_MAX", "BORROW_S_MAX"])
-async def test_a_loan_that_breaks_off_leaves_the_home_as_it_was(
+async def test_interrupted_bootstrap_leaves_the_home_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str
 ) -> None:
     async with up(found(tmp_path / "a")) as alpha:
@@ -110,7 +110,9 @@ def await_free(tmp_path: Path) -> Path:
     return tmp_path / "nothing"
 
 
-async def test_a_small_log_is_not_lent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_small_log_is_not_bootstrapped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1_000)
     async with up(found(tmp_path / "a")) as alpha:
         home = await invite(alpha, tmp_path / "b")
@@ -151,7 +153,7 @@ def falsify_bytes(path: Path) -> None:
         connection.execute("UPDATE log SET id = ?, body = ?", row)
 
 
-async def test_the_last_signature_of_a_lane_is_looked_at_first(tmp_path: Path) -> None:
+async def test_last_signature_of_a_log_is_verified_first(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
         path = Home(await lent(alpha, tmp_path / "b")).database_path
     falsify_early_signature(path)
@@ -161,7 +163,7 @@ async def test_the_last_signature_of_a_lane_is_looked_at_first(tmp_path: Path) -
     assert "is not signed" in problems(path, STATE)["log"]
 
 
-async def test_a_fork_that_its_author_has_not_signed_is_found_out(tmp_path: Path) -> None:
+async def test_fork_not_signed_by_its_author_is_detected(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
         path = Home(await lent(alpha, tmp_path / "b")).database_path
         true = alpha.replica.held.read(2)
@@ -172,7 +174,7 @@ async def test_a_fork_that_its_author_has_not_signed_is_found_out(tmp_path: Path
     assert "is not signed" in problems(path, STATE)["log"]
 
 
-async def test_a_page_that_was_not_lent_is_a_false_state(
+async def test_missing_page_invalidates_the_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.state.paged_index.PAGE_ENTRIES", 2)
@@ -183,7 +185,7 @@ async def test_a_page_that_was_not_lent_is_a_false_state(
     assert "page 1" in problems(path, STATE)["state"]
 
 
-async def test_a_state_that_was_lent_falsely_gives_way_to_the_log(tmp_path: Path) -> None:
+async def test_false_bootstrap_state_is_rebuilt_from_the_log(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
         home = await lent(alpha, tmp_path / "b")
         falsify_state(Home(home).database_path)
@@ -196,7 +198,7 @@ async def test_a_state_that_was_lent_falsely_gives_way_to_the_log(tmp_path: Path
             assert labelled(beta) == labelled(alpha) == {"a0", "a1", "a2", "mine"}
 
 
-async def test_a_false_state_goes_also_if_it_is_found_out_while_the_disk_refuses(
+async def test_false_state_is_discarded_even_while_the_disk_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_paused, refuse_for = trio.Event(), Driver._refuse_for
@@ -248,7 +250,7 @@ with store.in_bulk():
 
 
 @pytest.mark.parametrize("falsify", [falsify_log, falsify_early_signature, falsify_bytes])
-async def test_a_log_that_was_lent_falsely_is_thrown_away_and_nothing_of_ones_own(
+async def test_false_bootstrap_log_is_discarded_but_own_entries_are_kept(
     tmp_path: Path, falsify: object
 ) -> None:
     async with up(found(tmp_path / "a")) as alpha:

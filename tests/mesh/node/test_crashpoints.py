@@ -1,4 +1,4 @@
-"""Crash points kill when they are asked to, and cost nothing when they are not."""
+"""Crash points kill the process when armed and cost nothing otherwise."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def run(tmp_path: Path, setting: str) -> tuple[int, list[int], int]:
         ("before_reply:3", 2, 3),
     ],
 )
-def test_what_was_acknowledged_is_there_and_what_was_not_committed_is_not(
+def test_acknowledged_writes_survive_and_uncommitted_ones_do_not(
     tmp_path: Path, setting: str, acknowledged: int, kept: int
 ) -> None:
     code, seen, found = run(tmp_path, setting)

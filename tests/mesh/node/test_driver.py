@@ -1,4 +1,4 @@
-"""The driver over a small engine: order, failures, batches, time."""
+"""The driver with a small engine: ordering, failures, batching and timers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesh.node.driver import HINTS_MAX
 from tests.mesh.node.helpers import DISK_FULL, End, bench, running
 
 
-async def test_what_waits_becomes_one_batch() -> None:
+async def test_queued_inputs_become_one_batch() -> None:
     made = bench()
     async with trio.open_nursery() as nursery:
         async with trio.open_nursery() as waiting:
@@ -60,7 +60,7 @@ async def test_any_error_of_the_disk_is_a_storage_error(autojump_clock: object) 
             await made.submit()
 
 
-async def test_a_disk_that_stays_broken_is_tried_ever_more_seldom(autojump_clock: object) -> None:
+async def test_persistent_disk_failure_is_retried_with_backoff(autojump_clock: object) -> None:
     async with running() as made:
         made.store.broken = DISK_FULL
         tries = 0
@@ -119,7 +119,7 @@ async def test_inputs_of_old_links_do_not_reach_the_new_engine(autojump_clock: o
         assert made.driver.engine.handled == [Received(5, b"new")]
 
 
-async def test_a_new_engine_is_told_again_where_others_were_found(autojump_clock: object) -> None:
+async def test_new_engine_receives_earlier_discoveries(autojump_clock: object) -> None:
     async with running() as made:
         hints = [Found(("h", port), "user") for port in range(1, 400)]
         for hint in (*hints, hints[200]):
@@ -135,7 +135,7 @@ async def test_a_new_engine_is_told_again_where_others_were_found(autojump_clock
         assert told[-2:] == [hints[-1], hints[200]]
 
 
-async def test_what_is_found_while_the_disk_refuses_is_told_when_it_does_not(
+async def test_discoveries_during_a_disk_failure_are_delivered_after_it(
     autojump_clock: object,
 ) -> None:
     """The addresses of a ticket are named once, perhaps to a node that starts on a full disk."""
@@ -154,7 +154,7 @@ async def test_what_is_found_while_the_disk_refuses_is_told_when_it_does_not(
         assert hint in made.driver.engine.handled
 
 
-async def test_what_strangers_announce_is_forgotten_before_what_was_named(
+async def test_discovered_addresses_are_evicted_before_configured_ones(
     autojump_clock: object,
 ) -> None:
     async with running() as made:
@@ -172,7 +172,7 @@ async def test_what_strangers_announce_is_forgotten_before_what_was_named(
         assert told[:2] == named
 
 
-async def test_a_mistake_in_the_engine_is_an_error_and_a_fresh_engine(
+async def test_engine_bug_returns_an_error_and_reloads_the_engine(
     autojump_clock: object,
 ) -> None:
     async with running() as made:
@@ -193,7 +193,7 @@ async def test_a_peers_fault_ends_its_link_only(autojump_clock: object) -> None:
         assert made.driver.engine is engine
 
 
-async def test_a_refusal_answers_its_request_only(autojump_clock: object) -> None:
+async def test_refusal_affects_only_its_request(autojump_clock: object) -> None:
     async with running() as made:
         engine = made.driver.engine
         with pytest.raises(Denied):
@@ -202,14 +202,14 @@ async def test_a_refusal_answers_its_request_only(autojump_clock: object) -> Non
         assert made.driver.engine is engine
 
 
-async def test_an_answer_that_does_not_come_is_unknown(autojump_clock: object) -> None:
+async def test_missing_reply_is_an_unknown_outcome(autojump_clock: object) -> None:
     async with running() as made:
         with pytest.raises(Unknown):
             await made.driver.request(SyncNow, timeout_s=5)
         assert len(made.driver.requests) == 0
 
 
-async def test_a_request_that_was_given_up_early_never_happens(autojump_clock: object) -> None:
+async def test_request_cancelled_early_is_never_run(autojump_clock: object) -> None:
     made = bench()
     with pytest.raises(MeshError, match="too busy"):
         await made.driver.request(lambda n: Submit(n, ()), timeout_s=5)
@@ -220,7 +220,7 @@ async def test_a_request_that_was_given_up_early_never_happens(autojump_clock: o
         nursery.cancel_scope.cancel()
 
 
-async def test_requests_that_wait_are_bounded(
+async def test_pending_requests_are_bounded(
     autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(requests_module, "REQUESTS_MAX", 2)
@@ -237,7 +237,7 @@ async def test_requests_that_wait_are_bounded(
         nursery.cancel_scope.cancel()
 
 
-async def test_stopping_answers_everybody(autojump_clock: object) -> None:
+async def test_stopping_answers_all_requests(autojump_clock: object) -> None:
     made = bench()
     async with trio.open_nursery() as nursery:
         await nursery.start(made.driver.run)
@@ -254,7 +254,7 @@ async def test_stopping_answers_everybody(autojump_clock: object) -> None:
         await made.submit()
 
 
-async def test_what_waited_during_a_stall_is_heard_before_it_is_found_missing() -> None:
+async def test_inputs_queued_during_a_stall_are_processed_before_timeouts() -> None:
     """A disk that took 20 s made a node give up all peers, whose answers lay in its inbox."""
     made = bench()
     made.driver.engine.deadline = 0
@@ -266,7 +266,7 @@ async def test_what_waited_during_a_stall_is_heard_before_it_is_found_missing() 
     assert made.driver.engine.handled == [Received(1, b"the answer"), Tick()]
 
 
-async def test_a_deadline_gives_a_tick_and_no_more(autojump_clock: object) -> None:
+async def test_deadline_produces_one_tick(autojump_clock: object) -> None:
     async with running() as made:
         engine = made.driver.engine
         start = int(trio.current_time() * 1000)
@@ -289,7 +289,7 @@ async def test_a_deadline_that_never_moves_is_no_busy_loop(autojump_clock: objec
         assert len(engine.ticks) <= 200
 
 
-async def test_a_full_inbox_makes_the_next_one_wait(autojump_clock: object) -> None:
+async def test_full_inbox_blocks_the_sender(autojump_clock: object) -> None:
     made = bench()
     made.driver.inbox.items_max = 3
     for _ in range(3):
@@ -315,7 +315,7 @@ async def test_bytes_bound_the_inbox_too(autojump_clock: object) -> None:
     assert scope.cancelled_caught
 
 
-async def test_the_engine_hears_once_that_a_link_is_full_until_it_drains(
+async def test_engine_is_notified_once_of_a_full_link_until_it_drains(
     autojump_clock: object,
 ) -> None:
     async with running() as made:
@@ -331,7 +331,7 @@ async def test_the_engine_hears_once_that_a_link_is_full_until_it_drains(
         assert [i for i in handled if isinstance(i, OutboxFull)] == [OutboxFull(3)] * 2
 
 
-async def test_links_that_are_gone_are_not_remembered_as_full(autojump_clock: object) -> None:
+async def test_closed_links_are_not_tracked_as_full(autojump_clock: object) -> None:
     async with running() as made:
         made.driver._links = End.of(1).links
         # Whoever speaks and goes at once has gone when it is to be answered.
@@ -352,7 +352,7 @@ async def test_links_that_are_gone_are_not_remembered_as_full(autojump_clock: ob
         assert not made.driver._full, "those of the engine from before are reset"
 
 
-async def test_who_is_answered_looks_before_the_next_batch(autojump_clock: object) -> None:
+async def test_answered_caller_runs_before_the_next_batch(autojump_clock: object) -> None:
     """What a door shows of its own write is what is on disk, and nobody else's beside it."""
     async with running() as made:
         made.store.during = lambda: made.driver.inbox.push(Received(3, b"of the next batch"))

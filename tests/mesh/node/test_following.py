@@ -1,4 +1,4 @@
-"""A new member that is lent the state first: at work before the log has come, whole after it."""
+"""State-first bootstrap: the new member works while the log is backfilled."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def some_task(node: Node) -> bytes:
     return next(at for at, record in store.worknodes.items() if record.creates)
 
 
-async def test_who_is_lent_the_state_works_and_the_log_comes_behind(
+async def test_member_works_while_the_log_is_backfilled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with up(found(tmp_path / "a")) as alpha:
@@ -88,7 +88,7 @@ async def test_who_is_lent_the_state_works_and_the_log_comes_behind(
         assert store.check() == []
 
 
-async def test_a_log_that_is_false_is_thrown_away_and_nothing_of_ones_own(
+async def test_false_log_is_discarded_but_own_entries_are_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unsigned(entries: list[Entry]) -> bytes:
@@ -106,7 +106,7 @@ async def test_a_log_that_is_false_is_thrown_away_and_nothing_of_ones_own(
             assert tokens(alpha) == tokens(beta) == ["a0", "a1", "a2", "mine"]
 
 
-async def test_what_cannot_wait_for_the_log_has_all_come_by_repair(tmp_path: Path) -> None:
+async def test_entries_that_cannot_wait_for_backfill_arrive_by_repair(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
         home = await lent(alpha, tmp_path / "b")
         async with up(home) as beta:
@@ -119,7 +119,7 @@ async def test_what_cannot_wait_for_the_log_has_all_come_by_repair(tmp_path: Pat
             assert beta.replica.held.touching(some_task(beta))
 
 
-async def test_who_has_gone_with_the_log_is_not_waited_for(
+async def test_departed_backfill_source_is_not_awaited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(backfill, "GONE_MS", 0)
@@ -140,7 +140,7 @@ async def test_who_has_gone_with_the_log_is_not_waited_for(
         assert tokens(beta) == ["a0", "a1", "a2", "mine"]
 
 
-async def test_two_who_wait_for_the_same_log_keep_the_state(
+async def test_two_members_awaiting_the_same_log_keep_their_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(backfill, "GONE_MS", 0)

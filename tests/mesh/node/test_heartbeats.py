@@ -1,4 +1,4 @@
-"""Whether the other side is there: asked from one side, and known by both in time."""
+"""Connection keepalives: one side pings, and both detect failure in time."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def test_an_idle_link_stays_and_both_sides_measure_it(autojump_clock: obje
             assert 60 / MEASURE_S - 1 <= len(end.all(Measured)) <= 60 / MEASURE_S + 1
 
 
-async def test_a_question_and_its_answer_now_and_then_keep_both_sides_sure(
+async def test_periodic_ping_and_pong_keep_both_sides_alive(
     autojump_clock: object,
 ) -> None:
     async with wired() as wire:
@@ -37,7 +37,7 @@ async def test_a_question_and_its_answer_now_and_then_keep_both_sides_sure(
         assert answers <= 60 / MEASURE_S + 1
 
 
-async def test_who_is_talked_to_but_never_asked_asks_by_itself(autojump_clock: object) -> None:
+async def test_side_that_gets_traffic_but_no_pings_sends_its_own(autojump_clock: object) -> None:
     """Earlier versions do not ask whom they hear; the silence would end the link."""
     async with wired() as wire:
         wire.greet()
@@ -52,7 +52,7 @@ async def test_who_is_talked_to_but_never_asked_asks_by_itself(autojump_clock: o
         assert called.rtt_ms is not None
 
 
-async def test_one_timer_looks_at_all_links(autojump_clock: object) -> None:
+async def test_one_timer_checks_all_links(autojump_clock: object) -> None:
     """A process without links is not woken at all, and one with links at whole seconds."""
     heart, looks = Heart({}), []
 

@@ -1,4 +1,4 @@
-"""What goes wrong in one link, one dial or one effect stays there, even if the mistake is ours."""
+"""A failure in one link, dial or effect is isolated, even if it is an internal error."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def dial(end: End, stream: trio.abc.Stream) -> None:
     await end.links._serve(stream, channel, ready, outbound=True, address=ADDRESS)
 
 
-async def test_a_mistake_of_ours_ends_its_link_only(autojump_clock: object) -> None:
+async def test_internal_error_closes_only_its_link(autojump_clock: object) -> None:
     host, callers = Clumsy.of(9), [End.of(1), End.of(2)]
     async with trio.open_nursery() as nursery:
         for caller in callers:
@@ -51,7 +51,7 @@ async def test_a_mistake_of_ours_ends_its_link_only(autojump_clock: object) -> N
         nursery.cancel_scope.cancel()
 
 
-async def test_a_mistake_in_a_strangers_handshake_ends_its_connection_only(
+async def test_error_in_a_handshake_closes_only_its_connection(
     autojump_clock: object,
 ) -> None:
     host = End.of(9)
@@ -70,7 +70,7 @@ async def test_a_mistake_in_a_strangers_handshake_ends_its_connection_only(
         assert await near.receive_some() == b""
 
 
-async def test_a_mistake_in_a_dial_is_a_failed_dial(
+async def test_error_in_a_dial_is_a_failed_dial(
     autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def trip(_address: object) -> trio.SocketStream:
@@ -88,7 +88,7 @@ async def test_a_mistake_in_a_dial_is_a_failed_dial(
         nursery.cancel_scope.cancel()
 
 
-async def test_an_effect_that_fails_takes_no_other_with_it(autojump_clock: object) -> None:
+async def test_failing_effect_does_not_affect_others(autojump_clock: object) -> None:
     async with running() as made:
 
         def trip(_events: tuple[Event, ...]) -> None:

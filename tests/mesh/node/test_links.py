@@ -1,4 +1,4 @@
-"""Links over memory streams and loopback: liveness, bounds, and faults that stay in one link."""
+"""Links over memory streams and loopback: liveness, limits and fault isolation."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ async def test_messages_arrive_whole_and_in_order() -> None:
         assert [i.data for i in a.all(Received)] == messages
 
 
-async def test_closing_tells_both_sides_why() -> None:
+async def test_close_reason_reaches_both_sides() -> None:
     async with two() as (a, b, address):
         a.links.connect(address, None)
         opened = await a.first(LinkOpened)
@@ -77,7 +77,7 @@ async def test_closing_tells_both_sides_why() -> None:
         assert not b.links.open
 
 
-async def test_what_a_peer_said_before_it_closed_waits_for_the_engine() -> None:
+async def test_messages_sent_before_close_reach_the_engine() -> None:
     """Its goodbye says why; that this side has something to say at the moment changes nothing."""
     async with two() as (a, b, address):
         a.links.connect(address, None)
@@ -116,7 +116,7 @@ async def test_a_wrong_peer_is_a_failed_dial(
         assert not b.links.open
 
 
-async def test_nobody_there_is_a_failed_dial() -> None:
+async def test_no_listener_is_a_failed_dial() -> None:
     listeners = await tcp.bind([("127.0.0.1", 0)])
     (address,) = tcp.bound_addresses(listeners)
     await listeners[0].aclose()
@@ -147,7 +147,7 @@ async def test_garbage_ends_only_its_own_connection() -> None:
         assert [line.event for line in b.lines] == ["link.opened", *["link.refused"] * 3]
 
 
-async def test_a_caller_beyond_the_pace_is_cut_off_and_comes_in_when_it_dials_again() -> None:
+async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
     """What it sees is a dial that failed: its back-off does the rest."""
     async with two() as (a, b, address):
         now_s = 0.0
@@ -229,7 +229,7 @@ async def wired() -> AsyncIterator[Wire]:
         nursery.cancel_scope.cancel()
 
 
-async def test_a_peer_that_never_says_anything_is_closed(autojump_clock: object) -> None:
+async def test_unresponsive_peer_is_closed(autojump_clock: object) -> None:
     async with wired() as wire:
         wire.b.say(wire.b.all(LinkOpened)[0].link, b"hello")
         await trio.sleep(FIRST_MESSAGE_S_MAX - 1)
@@ -238,7 +238,7 @@ async def test_a_peer_that_never_says_anything_is_closed(autojump_clock: object)
         assert "no message" in wire.b.all(LinkClosed)[0].reason
 
 
-async def test_a_full_table_drops_who_has_said_nothing(
+async def test_full_table_drops_a_caller_that_sent_nothing(
     autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(links_module, "OPEN_LINKS_MAX", 1)
@@ -254,7 +254,7 @@ async def test_a_full_table_drops_who_has_said_nothing(
         assert not wire.b.links.open
 
 
-async def test_a_peer_that_reads_nothing_is_closed_and_costs_no_more_than_the_bound(
+async def test_peer_that_reads_nothing_is_closed_within_the_memory_limit(
     autojump_clock: object,
 ) -> None:
     async with wired() as wire:
@@ -274,7 +274,7 @@ async def test_a_peer_that_reads_nothing_is_closed_and_costs_no_more_than_the_bo
         assert "dropped" in closed.reason
 
 
-async def test_the_engine_hears_when_a_full_outbox_has_drained(autojump_clock: object) -> None:
+async def test_engine_is_notified_when_a_full_outbox_drains(autojump_clock: object) -> None:
     async with wired() as wire:
         number = wire.a.all(LinkOpened)[0].link
         sent = [wire.a.links.send(number, b"x" * 100_000) for _ in range(60)]
@@ -285,7 +285,7 @@ async def test_the_engine_hears_when_a_full_outbox_has_drained(autojump_clock: o
         assert len(wire.b.all(Received)) == sent.count(True)
 
 
-async def test_a_caller_who_says_nothing_is_dropped(autojump_clock: object) -> None:
+async def test_caller_that_sends_nothing_is_dropped(autojump_clock: object) -> None:
     end = End.of(1)
     near, far = trio.testing.memory_stream_pair()
     started = trio.current_time()
@@ -298,7 +298,7 @@ async def test_a_caller_who_says_nothing_is_dropped(autojump_clock: object) -> N
 @pytest.mark.parametrize(
     "pause_s", [HANDSHAKE_MESSAGE_S_MAX - 0.01, HANDSHAKE_MESSAGE_S_MAX + 0.01]
 )
-async def test_each_message_of_a_caller_has_its_time(
+async def test_each_message_of_a_caller_has_a_timeout(
     autojump_clock: object, pause_s: float
 ) -> None:
     """Within it both messages may be as late as they like, one beyond is the end."""
@@ -317,7 +317,7 @@ async def test_each_message_of_a_caller_has_its_time(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_message_that_comes_by_bytes_has_no_more_time(autojump_clock: object) -> None:
+async def test_trickled_message_does_not_extend_the_timeout(autojump_clock: object) -> None:
     end = End.of(1)
     near, far = trio.testing.memory_stream_pair()
     started = trio.current_time()
@@ -335,7 +335,7 @@ async def test_a_message_that_comes_by_bytes_has_no_more_time(autojump_clock: ob
         assert trio.current_time() - started == pytest.approx(HANDSHAKE_MESSAGE_S_MAX)
 
 
-async def test_who_is_called_has_the_whole_time_of_a_handshake(autojump_clock: object) -> None:
+async def test_dialled_peer_gets_the_full_handshake_timeout(autojump_clock: object) -> None:
     """Its engine may be busy: the dialler waits longer than it would be waited for."""
     near, _far = trio.testing.memory_stream_pair()
     started = trio.current_time()

@@ -1,4 +1,4 @@
-"""One node and two, with the real engine, store, channel and sockets."""
+"""One and two nodes, with the real engine, store, channel and sockets."""
 
 from __future__ import annotations
 
@@ -79,13 +79,13 @@ async def equal(one: Node, other: Node) -> None:
             await trio.sleep(0.01)
 
 
-def test_the_front_door_is_lazy() -> None:
+def test_package_imports_lazily() -> None:
     assert mesh.open_node is embedded.open_node
     with pytest.raises(AttributeError):
         _ = mesh.nothing
 
 
-async def test_a_write_is_there_after_a_restart(tmp_path: Path) -> None:
+async def test_write_survives_a_restart(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
         await create(node, "one")
@@ -99,7 +99,7 @@ async def test_a_write_is_there_after_a_restart(tmp_path: Path) -> None:
         assert node.name == "alpha"
 
 
-async def test_a_home_runs_once(tmp_path: Path) -> None:
+async def test_home_runs_only_one_node(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False):
         with pytest.raises(Conflict, match="in use"):
@@ -117,7 +117,7 @@ async def test_a_busy_port_leaves_the_home_free(tmp_path: Path) -> None:
             pass
 
 
-async def test_a_home_without_a_mesh_says_what_to_do(tmp_path: Path) -> None:
+async def test_home_without_a_mesh_gives_a_remedy(tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="no node"):
         async with open_node(tmp_path / "a", mdns=False):
             pass
@@ -128,14 +128,14 @@ async def test_a_home_without_a_mesh_says_what_to_do(tmp_path: Path) -> None:
     assert "mesh init" in caught.value.hint
 
 
-async def test_what_the_block_raises_comes_out_as_it_is(tmp_path: Path) -> None:
+async def test_exception_in_the_block_propagates_unchanged(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     with pytest.raises(ZeroDivisionError):
         async with open_node(home, listen=LOOPBACK, mdns=False):
             _ = 1 / 0
 
 
-async def test_a_cancelled_node_still_seals_and_stops_in_order(tmp_path: Path) -> None:
+async def test_cancelled_node_still_seals_and_stops_cleanly(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     with trio.CancelScope() as scope:
         async with open_node(home, listen=LOOPBACK, mdns=False) as node:
@@ -149,7 +149,7 @@ async def test_a_cancelled_node_still_seals_and_stops_in_order(tmp_path: Path) -
         assert store.last_n() == 2
 
 
-async def test_a_node_that_is_cancelled_while_it_starts_gives_its_home_back(
+async def test_node_cancelled_during_startup_releases_its_home(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = founded(tmp_path / "a")
@@ -214,7 +214,7 @@ async def test_two_nodes_join_by_ticket_and_exchange_writes(tmp_path: Path) -> N
             assert beta.replica.counts()["worknodes"] == 4
 
 
-async def test_nodes_hear_each_other_and_who_is_gone_falls_silent(tmp_path: Path) -> None:
+async def test_nodes_exchange_heartbeats_and_detect_a_departed_peer(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False, beat_s=0.1) as alpha:
         prepare_join(tmp_path / "b", (await ticket_from(alpha)).encode(), "beta", wall_ms())
@@ -237,13 +237,13 @@ async def test_nodes_hear_each_other_and_who_is_gone_falls_silent(tmp_path: Path
 
 
 @pytest.mark.parametrize("beat_s", [0, 0.01, 3_601])
-async def test_a_beat_out_of_range_is_refused(tmp_path: Path, beat_s: float) -> None:
+async def test_heartbeat_interval_out_of_range_is_refused(tmp_path: Path, beat_s: float) -> None:
     with pytest.raises(UsageError):
         async with open_node(founded(tmp_path / "a"), beat_s=beat_s):
             pass
 
 
-async def test_a_host_that_has_moved_tells_its_present_addresses(
+async def test_moved_host_advertises_its_current_addresses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its interface comes back with another address while the node runs; links are made anew."""

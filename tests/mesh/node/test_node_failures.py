@@ -1,4 +1,4 @@
-"""A real node whose disk refuses, or which is killed: what was acknowledged is there."""
+"""A real node keeps acknowledged writes through disk failures and kills."""
 
 from __future__ import annotations
 

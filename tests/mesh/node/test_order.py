@@ -1,4 +1,4 @@
-"""What happens before a commit, and what after it."""
+"""Ordering of effects around a commit."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def test_nothing_of_a_batch_happens_before_its_commit() -> None:
         assert len(made.emitted) == 1
 
 
-async def test_only_what_is_ahead_leaves_before_the_commit(autojump_clock: object) -> None:
+async def test_only_early_effects_are_sent_before_the_commit(autojump_clock: object) -> None:
     made = bench()
     sent: list[tuple[object, ...]] = []
     made.store.during = lambda: sent.extend(made.links.done)

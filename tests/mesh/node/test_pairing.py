@@ -1,4 +1,4 @@
-"""Two machines and two people over loopback; and one who stands between them."""
+"""Pairing over loopback, including a man-in-the-middle."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def listening() -> tuple[list[trio.SocketListener], Address]:
     return listeners, tcp.bound_addresses(listeners)[0]
 
 
-async def test_who_compared_the_same_code_lets_the_other_in() -> None:
+async def test_matching_codes_admit_the_peer() -> None:
     screen, got = Screen(yes), []
     listeners, address = await listening()
 
@@ -61,7 +61,7 @@ async def test_who_compared_the_same_code_lets_the_other_in() -> None:
     assert got == [TICKET]
 
 
-async def test_who_stands_between_shows_each_another_code() -> None:
+async def test_man_in_the_middle_causes_different_codes() -> None:
     """It has a channel with each of them, and passes on what they say."""
     screen = Screen(no)
     listeners, address = await listening()
@@ -102,7 +102,7 @@ async def _denied(newcomer: Newcomer, listeners: list[trio.SocketListener]) -> N
         await newcomer.ticket(listeners)
 
 
-async def test_nobody_may_try_codes_until_one_fits() -> None:
+async def test_code_guessing_is_limited() -> None:
     """It knows the code before a person does, and hangs up if it is the wrong one."""
     screen = Screen(yes)
     listeners, address = await listening()
@@ -119,7 +119,7 @@ async def test_nobody_may_try_codes_until_one_fits() -> None:
         await Offered.to(address, "carl", mesh="acme", by="anna")
 
 
-async def test_a_number_that_was_not_committed_to_is_no_number() -> None:
+async def test_nonce_that_breaks_its_commitment_is_refused() -> None:
     screen = Screen(yes)
     listeners, address = await listening()
     with trio.fail_after(60):

@@ -1,4 +1,4 @@
-"""A recording replays to the same effects, and a difference is found."""
+"""A recording replays to the same effects, and divergence is detected."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ async def record(folder: Path, *, breaks: bool = False) -> None:
 
 
 @pytest.mark.parametrize("breaks", [False, True])
-async def test_a_recording_replays_to_the_same(
+async def test_recording_replays_identically(
     tmp_path: Path, autojump_clock: object, *, breaks: bool
 ) -> None:
     await record(tmp_path / "r", breaks=breaks)
@@ -113,7 +113,7 @@ async def test_a_recording_replays_to_the_same(
     assert replay(tmp_path / "r") == result
 
 
-async def test_another_engine_is_found_out(tmp_path: Path, autojump_clock: object) -> None:
+async def test_different_engine_is_detected(tmp_path: Path, autojump_clock: object) -> None:
     class Other(EchoEngine):
         def _submit(self, request: int, level: str) -> list[object]:
             self.count += 1
@@ -125,7 +125,7 @@ async def test_another_engine_is_found_out(tmp_path: Path, autojump_clock: objec
     assert "other effects" in (result.mismatch or "")
 
 
-async def test_a_recording_that_a_crash_cut_short_replays_to_there(
+async def test_truncated_recording_replays_up_to_the_crash(
     tmp_path: Path, autojump_clock: object
 ) -> None:
     await record(tmp_path / "r")
@@ -136,7 +136,7 @@ async def test_a_recording_that_a_crash_cut_short_replays_to_there(
     assert result.recorded_state_hash == b""
 
 
-async def test_a_recording_is_bounded_and_says_so(tmp_path: Path) -> None:
+async def test_recording_is_bounded_and_reports_truncation(tmp_path: Path) -> None:
     lines: list[Log] = []
     recorder = Recorder.create(tmp_path / "r", FileStore(), seed=1, extra=(), log=lines.append)
     recorder.bytes_max = 2_000
@@ -149,7 +149,7 @@ async def test_a_recording_is_bounded_and_says_so(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("value", ["\ud800", 1 << 70])
-def test_nonsense_ends_the_recording_and_not_the_node(tmp_path: Path, value: object) -> None:
+def test_invalid_input_stops_the_recording_but_not_the_node(tmp_path: Path, value: object) -> None:
     lines: list[Log] = []
     recorder = Recorder.create(tmp_path / "r", FileStore(), seed=1, extra=(), log=lines.append)
     for _ in range(2):
@@ -159,7 +159,7 @@ def test_nonsense_ends_the_recording_and_not_the_node(tmp_path: Path, value: obj
     assert [frame[0] for frame in frames(tmp_path / "r" / INPUTS)] == ["record"]
 
 
-def test_a_folder_with_something_in_it_is_left_alone(tmp_path: Path) -> None:
+def test_non_empty_folder_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "note").touch()
     with pytest.raises(Conflict):
         Recorder.create(tmp_path, FileStore(), seed=1, extra=(), log=lambda _: None)
@@ -174,7 +174,7 @@ def test_a_folder_with_something_in_it_is_left_alone(tmp_path: Path) -> None:
         Received(1, bytes(1 << 20)),
     ],
 )
-def test_inputs_survive_being_packed(thing: object) -> None:
+def test_inputs_round_trip(thing: object) -> None:
     assert recording_codec.unpack(recording_codec.pack(thing)) == thing
 
 

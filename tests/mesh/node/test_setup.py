@@ -1,4 +1,4 @@
-"""Homes of new meshes and of new members: complete before anything is sent, and repeatable."""
+"""Setting up homes for new meshes and members: durable before sending, and repeatable."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def test_a_new_mesh_has_its_genesis_on_disk(tmp_path: Path) -> None:
         verify_entry(entry, made.mesh_id)
 
 
-def test_a_home_has_one_mesh_for_ever(tmp_path: Path) -> None:
+def test_home_belongs_to_one_mesh_permanently(tmp_path: Path) -> None:
     setup.init_mesh(tmp_path / "a", "acme", NOW)
     with pytest.raises(Conflict, match="belongs to the mesh"):
         setup.init_mesh(tmp_path / "a", "other", NOW)
@@ -120,7 +120,7 @@ def test_an_interrupted_start_keeps_its_identity(tmp_path: Path) -> None:
     assert made.node_key == SeedSigner(home.seed()).public
 
 
-def test_a_key_that_was_used_is_not_used_anew_when_its_database_is_gone(tmp_path: Path) -> None:
+def test_used_key_is_not_reused_after_its_database_is_lost(tmp_path: Path) -> None:
     setup.init_mesh(tmp_path / "b", "other", NOW)
     text = ticket_of(tmp_path / "b").encode()
     home = Home(setup.init_mesh(tmp_path / "a", "acme", NOW).home)
@@ -159,7 +159,7 @@ def test_a_member_has_its_grant_on_disk_before_it_dials(tmp_path: Path) -> None:
         authority = derived
 
 
-def test_a_second_try_shows_the_same_bytes(tmp_path: Path) -> None:
+def test_retry_presents_the_same_bytes(tmp_path: Path) -> None:
     setup.init_mesh(tmp_path / "a", "acme", NOW)
     text = ticket_of(tmp_path / "a").encode()
     tries = []
@@ -188,7 +188,7 @@ def test_an_expired_ticket_leaves_a_home_that_may_join_later(tmp_path: Path) -> 
     setup.prepare_join(tmp_path / "b", text, "b", NOW + 5000)
 
 
-def test_a_ticket_that_admits_nobody_is_refused_here(tmp_path: Path) -> None:
+def test_unusable_ticket_is_refused_locally(tmp_path: Path) -> None:
     setup.init_mesh(tmp_path / "a", "acme", NOW)
     text = ticket_of(tmp_path / "a", perms=ALL & ~DELEGATE).encode()
     with pytest.raises(Denied, match="delegate"):

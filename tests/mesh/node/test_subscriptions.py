@@ -1,4 +1,4 @@
-"""Subscribers miss nothing, see nothing twice, and cost a bounded amount."""
+"""Subscriptions deliver every event exactly once, with bounded resources."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def take(subscription: Subscription, number: int) -> list[int]:
         return [(await subscription.__anext__()).cursor for _ in range(number)]
 
 
-async def test_what_happened_comes_first_then_what_happens() -> None:
+async def test_past_events_precede_live_events() -> None:
     store, hub = hub_with(1, 2, 3)
     with hub.subscribe(1) as subscription:
         assert await take(subscription, 2) == [2, 3]
@@ -40,7 +40,7 @@ async def test_what_happened_comes_first_then_what_happens() -> None:
         assert scope.cancelled_caught
 
 
-async def test_without_a_cursor_only_what_is_new_comes() -> None:
+async def test_only_new_events_arrive_without_a_cursor() -> None:
     store, hub = hub_with(1, 2, 3)
     with hub.subscribe() as subscription:
         announce(store, hub, 4)
@@ -70,7 +70,7 @@ async def test_a_slow_subscriber_is_served_from_the_store(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("seed", range(20))
-async def test_any_pace_misses_nothing_and_doubles_nothing(
+async def test_no_event_is_missed_or_duplicated_at_any_pace(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscriptions, "BUFFER_EVENTS_MAX", 4)
@@ -91,7 +91,7 @@ async def test_any_pace_misses_nothing_and_doubles_nothing(
     assert seen == list(range(1, 301))
 
 
-async def test_a_cursor_that_is_no_longer_kept_is_told_so() -> None:
+async def test_expired_cursor_is_reported() -> None:
     _, hub = hub_with(50, 51)
     with hub.subscribe(10) as subscription:
         first = await subscription.__anext__()
@@ -99,7 +99,7 @@ async def test_a_cursor_that_is_no_longer_kept_is_told_so() -> None:
         assert await take(subscription, 2) == [50, 51]
 
 
-async def test_a_cursor_of_another_home_is_told_so() -> None:
+async def test_cursor_of_another_home_is_reported() -> None:
     store, hub = hub_with(1, 2)
     with hub.subscribe(99) as subscription:
         assert await subscription.__anext__() == Reset(2)
@@ -107,7 +107,7 @@ async def test_a_cursor_of_another_home_is_told_so() -> None:
         assert await take(subscription, 1) == [3]
 
 
-async def test_subscribers_are_bounded_and_give_their_place_back() -> None:
+async def test_subscribers_are_limited_and_release_their_slots() -> None:
     _, hub = hub_with()
     held = [hub.subscribe() for _ in range(subscriptions.SUBSCRIBERS_MAX)]
     with pytest.raises(BackPressure):

@@ -28,7 +28,7 @@ def deep(levels: int) -> Any:
     return value
 
 
-def test_defaults_stand_for_what_is_absent_or_null() -> None:
+def test_defaults_replace_absent_or_null_values() -> None:
     found = check(EVERY, {"node": "x", "limit": None})
     assert found == {
         "node": "x",
@@ -43,7 +43,7 @@ def test_defaults_stand_for_what_is_absent_or_null() -> None:
     }
 
 
-def test_values_that_fit_are_taken() -> None:
+def test_valid_values_are_accepted() -> None:
     given = {
         "node": "x",
         "kind": "folder",
@@ -84,7 +84,7 @@ def test_values_that_fit_are_taken() -> None:
         ({"node": "x", "set": [["f", deep(VALUE_DEPTH_MAX + 1)]]}, "deeper"),
     ],
 )
-def test_what_does_not_fit_is_named(given: object, named: str) -> None:
+def test_invalid_value_is_named(given: object, named: str) -> None:
     with pytest.raises(UsageError) as caught:
         check(EVERY, given)
     assert named in f"{caught.value.message} {caught.value.hint}"
@@ -98,7 +98,7 @@ def test_pairs_may_be_written_as_an_object() -> None:
     assert found["set"] == (("labels", ["a", "b"]),)
 
 
-def test_a_reason_is_as_long_as_an_entry_can_hold() -> None:
+def test_reason_is_limited_to_what_an_entry_can_hold() -> None:
     (reason,) = (one for one in OPERATIONS["revoke"].arguments if one.name == "reason")
     assert reason.bytes_max == REASON_BYTES_MAX
 

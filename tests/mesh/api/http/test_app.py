@@ -1,4 +1,4 @@
-"""The socket's door against hostile, slow and many callers; one real node, no network."""
+"""The HTTP API on the Unix socket, with malformed, slow and concurrent callers."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ async def served(home: Path) -> AsyncIterator[Ask]:
                 stop.set()
 
 
-async def test_an_operation_is_answered_in_the_envelope(tmp_path: Path) -> None:
+async def test_response_uses_the_envelope(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as ask:
         status, headers, body = await ask("create", {"title": "x"})
     document = json.loads(body)
@@ -105,7 +105,7 @@ async def test_a_server_that_cannot_be_loaded_does_not_end_the_node(
     assert len(tried) > 1
 
 
-async def test_mistakes_have_their_status(tmp_path: Path) -> None:
+async def test_errors_map_to_http_statuses(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as ask:
         for status, name, given in (
             (404, "nonsense", {}),
@@ -136,7 +136,7 @@ def table(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
     return added
 
 
-async def test_a_mistake_of_ours_is_one_error_and_the_node_goes_on(
+async def test_internal_error_fails_one_call_and_the_node_continues(
     tmp_path: Path, table: dict[str, Operation]
 ) -> None:
     async def broken(_: Context, __: dict[str, Any]) -> Any:
@@ -150,7 +150,7 @@ async def test_a_mistake_of_ours_is_one_error_and_the_node_goes_on(
     assert "api.failed" in (tmp_path / "home" / "node.log").read_text()
 
 
-async def test_what_is_not_known_is_not_called_a_failure(
+async def test_unknown_outcome_is_not_reported_as_failure(
     tmp_path: Path, table: dict[str, Operation]
 ) -> None:
     async def silent(_: Context, __: dict[str, Any]) -> Any:
@@ -162,7 +162,7 @@ async def test_what_is_not_known_is_not_called_a_failure(
     assert status == 504 and json.loads(body)["error"]["retryable"] is True
 
 
-async def test_calls_beyond_the_bound_are_told_to_come_again(
+async def test_calls_over_the_limit_are_asked_to_retry(
     tmp_path: Path, table: dict[str, Operation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     waits, goes = trio.Event(), trio.Event()
@@ -181,7 +181,7 @@ async def test_calls_beyond_the_bound_are_told_to_come_again(
         goes.set()
 
 
-async def test_what_is_told_comes_as_lines_before_the_answer(
+async def test_streamed_lines_precede_the_response(
     tmp_path: Path, table: dict[str, Operation]
 ) -> None:
     async def counting(context: Context, given: dict[str, Any]) -> Any:
@@ -203,7 +203,7 @@ async def test_what_is_told_comes_as_lines_before_the_answer(
         assert last["status"] == 400 and last["error"]["code"] == "usage"
 
 
-async def test_who_hangs_up_within_a_stream_ends_it_in_order(
+async def test_disconnect_ends_a_stream_cleanly(
     tmp_path: Path, table: dict[str, Operation]
 ) -> None:
     """Mostly a line is being written then: the rest was left to the garbage collector."""
@@ -234,7 +234,7 @@ async def test_who_hangs_up_within_a_stream_ends_it_in_order(
         assert (await ask("status"))[0] == 200
 
 
-async def test_who_reads_nothing_does_not_hold_up_the_stop(
+async def test_stalled_reader_does_not_delay_shutdown(
     tmp_path: Path, table: dict[str, Operation]
 ) -> None:
     """As a suspended `mesh watch`, or a pager that nobody scrolls."""
@@ -260,7 +260,7 @@ async def test_who_reads_nothing_does_not_hold_up_the_stop(
     paused.close()
 
 
-async def test_the_socket_is_private_and_goes_with_the_node(tmp_path: Path) -> None:
+async def test_socket_is_private_and_removed_at_shutdown(tmp_path: Path) -> None:
     path = tmp_path / "home" / "run" / "node.sock"
     async with served(tmp_path / "home") as ask:
         assert path.stat().st_mode & 0o777 == 0o600

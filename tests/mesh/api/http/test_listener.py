@@ -1,4 +1,4 @@
-"""What comes in by TCP: tokens, names, foreign pages, and a stop that nobody holds up."""
+"""The TCP listener: tokens, host names, cross-origin requests and shutdown."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ async def site(path: Path, **token: Any) -> AsyncIterator[Site]:
                 stop.set()
 
 
-async def test_a_token_lets_in_and_its_session_is_the_caller(tmp_path: Path) -> None:
+async def test_token_authenticates_and_its_session_is_the_caller(tmp_path: Path) -> None:
     async with site(tmp_path, name="builder") as at:
         made = (await at.ask("POST", "/v1/op/create", {"title": "x", "session": "boss"})).data
         held = (await at.ask("POST", "/v1/op/claim", {"node": made["id"]})).data
@@ -89,7 +89,7 @@ async def test_a_token_lets_in_and_its_session_is_the_caller(tmp_path: Path) -> 
         assert (tmp_path / "home" / "tokens.json").stat().st_mode & 0o77 == 0
 
 
-async def test_who_is_not_let_in_is_told_why(tmp_path: Path) -> None:
+async def test_authentication_failure_gives_the_reason(tmp_path: Path) -> None:
     async with site(tmp_path, name="x", may=["read"]) as at:
         here = f"127.0.0.1:{at.port}"
         for status, headers in (
@@ -116,7 +116,7 @@ async def test_who_is_not_let_in_is_told_why(tmp_path: Path) -> None:
         assert (await at.ask("POST", "/v1/op/status")).status == 401
 
 
-async def test_a_token_ends(tmp_path: Path) -> None:
+async def test_ended_token_is_rejected(tmp_path: Path) -> None:
     async with site(tmp_path, ttl="1s") as at:
         assert (await at.ask("POST", "/v1/op/status")).status == 200
         await trio.sleep(1.1)
@@ -142,7 +142,7 @@ def read_events(port: int, token: str, path: str, count: int, **headers: str) ->
     return found[:-1]
 
 
-async def test_events_are_told_and_resumed(tmp_path: Path) -> None:
+async def test_events_are_streamed_and_resumed(tmp_path: Path) -> None:
     async with site(tmp_path) as at:
         project = await at.do("create", title="project", kind="project")
         part = await at.do("create", title="part\r\ndata: x", under=project["id"])
@@ -167,7 +167,7 @@ async def test_events_are_told_and_resumed(tmp_path: Path) -> None:
         assert (await at.ask("GET", "/v1/events?after=x")).status == 400
 
 
-async def test_a_hundred_readers_that_sleep_harm_nobody(tmp_path: Path) -> None:
+async def test_hundred_stalled_readers_do_not_affect_others(tmp_path: Path) -> None:
     async with site(tmp_path) as at:
 
         def open_all() -> list[tuple[socket.socket, bytes]]:
@@ -197,7 +197,7 @@ async def test_a_hundred_readers_that_sleep_harm_nobody(tmp_path: Path) -> None:
         one.close()
 
 
-async def test_connections_beyond_the_bound_are_closed(
+async def test_connections_over_the_limit_are_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(entrance, "CONNECTIONS_MAX", 2)
@@ -214,7 +214,7 @@ async def test_connections_beyond_the_bound_are_closed(
         assert await trio.to_thread.run_sync(count) == 2
 
 
-async def test_a_huge_body_is_refused_and_the_node_goes_on(tmp_path: Path) -> None:
+async def test_huge_body_is_refused_and_the_node_continues(tmp_path: Path) -> None:
     async with site(tmp_path) as at:
 
         def flood() -> bytes:

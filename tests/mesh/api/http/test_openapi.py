@@ -1,4 +1,4 @@
-"""The document of all operations, as public tools read it."""
+"""The OpenAPI document, as third-party tools read it."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
 """
 
 
-async def test_a_client_that_is_made_of_it_works(tmp_path: Path) -> None:
+async def test_generated_client_works(tmp_path: Path) -> None:
     public = pytest.importorskip("openapi_spec_validator")
     async with site(tmp_path) as at:
         document = await at.ask("GET", "/v1/openapi.json", Authorization="")

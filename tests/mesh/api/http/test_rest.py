@@ -1,4 +1,4 @@
-"""Programs that were written for other trackers, and agents that come with a protocol."""
+"""The REST routes and the MCP endpoint over HTTP."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def ask(at: Site, method: str, path: str, body: Any = None, status: int = 
     return json.loads(answer.body)
 
 
-async def test_tasks_live_by_their_paths(tmp_path: Path) -> None:
+async def test_task_lifecycle_through_rest_paths(tmp_path: Path) -> None:
     async with site(tmp_path, name="builder") as at:
         made = await ask(
             at, "POST", "/tasks", {"name": "Build", "priority": 1, "assigned_to": ["ada"]}, 201
@@ -57,7 +57,7 @@ async def test_tasks_live_by_their_paths(tmp_path: Path) -> None:
         await ask(at, "GET", "/tasks/nothing", status=404)
 
 
-async def test_the_same_key_makes_one_task(tmp_path: Path) -> None:
+async def test_same_key_creates_one_task(tmp_path: Path) -> None:
     async with site(tmp_path) as at:
         sent = {"Idempotency-Key": "order-17"}
         one = json.loads((await at.ask("POST", "/api/tasks", {"name": "x"}, **sent)).body)
@@ -65,7 +65,7 @@ async def test_the_same_key_makes_one_task(tmp_path: Path) -> None:
         assert one["id"] == other["id"] and other["existed"]
 
 
-async def test_events_are_told_and_found_since_a_time(tmp_path: Path) -> None:
+async def test_events_are_published_and_queried_by_time(tmp_path: Path) -> None:
     async with site(tmp_path) as at:
         first = await ask(at, "POST", "/tasks", {"name": "first"}, 201)
         event = (await ask(at, "GET", "/events"))[-1]
@@ -90,7 +90,7 @@ async def test_deals_add_up_by_stage(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", ["legacy", "auto"])
-async def test_the_official_client_of_the_protocol_calls_tools(tmp_path: Path, mode: str) -> None:
+async def test_official_mcp_client_calls_tools(tmp_path: Path, mode: str) -> None:
     # Nothing else here needs them, and they take longer to load than all the rest.
     import httpx2
     from mcp.client.client import Client
@@ -109,7 +109,7 @@ async def test_the_official_client_of_the_protocol_calls_tools(tmp_path: Path, m
         assert working["session"] == "fixer"
 
 
-async def test_headers_that_say_something_else_are_refused(tmp_path: Path) -> None:
+async def test_mismatched_headers_are_refused(tmp_path: Path) -> None:
     async with site(tmp_path) as at:
         message = {"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {}}
         for status, headers in (

@@ -1,4 +1,4 @@
-"""A token for one part of the mesh: its agent can do no more through any door."""
+"""Subtree-scoped tokens are confined through every interface."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def parts(at: Site) -> tuple[str, str, Site]:
     return mine, other, at._replace(token=made["token"])
 
 
-async def test_it_works_in_its_part(tmp_path: Path) -> None:
+async def test_token_works_inside_its_subtree(tmp_path: Path) -> None:
     async with site(tmp_path, name="boss") as at:
         _, _, agent = await parts(at)
         made = (await agent.ask("POST", "/v1/op/create", {"title": "task"})).data
@@ -56,7 +56,9 @@ async def test_it_works_in_its_part(tmp_path: Path) -> None:
         ("create", {"title": "x", "set": {"related": "OTHER"}}),
     ],
 )
-async def test_no_door_lets_it_out(tmp_path: Path, name: str, given: dict[str, Any]) -> None:
+async def test_no_interface_escapes_the_subtree(
+    tmp_path: Path, name: str, given: dict[str, Any]
+) -> None:
     async with site(tmp_path, name="boss") as at:
         mine, other, agent = await parts(at)
         words = json.dumps(given).replace("OTHER", other).replace("MINE", mine)
@@ -67,7 +69,7 @@ async def test_no_door_lets_it_out(tmp_path: Path, name: str, given: dict[str, A
         assert {row["title"] for row in await at.do("list")} == {"mine", "other"}
 
 
-async def test_paths_by_thing_show_it_no_more(tmp_path: Path) -> None:
+async def test_rest_paths_are_confined_too(tmp_path: Path) -> None:
     async with site(tmp_path, name="boss") as at:
         _, other, agent = await parts(at)
         await agent.ask("POST", "/v1/op/create", {"title": "task"})
@@ -78,7 +80,7 @@ async def test_paths_by_thing_show_it_no_more(tmp_path: Path) -> None:
         assert (await agent.ask("PATCH", f"/api/tasks/{other}", {"title": "x"})).status == 403
 
 
-async def test_a_door_that_forgets_to_ask_does_not_help_it(tmp_path: Path) -> None:
+async def test_scope_is_enforced_when_an_interface_omits_its_check(tmp_path: Path) -> None:
     """Its session has a grant for that part alone, so what it wrote elsewhere counts nowhere."""
     async with site(tmp_path, name="boss") as at:
         mine, other, _ = await parts(at)
@@ -90,7 +92,7 @@ async def test_a_door_that_forgets_to_ask_does_not_help_it(tmp_path: Path) -> No
             await at.do("role", session="builder", name="worker", allow="read")
 
 
-async def test_who_has_worked_everywhere_is_not_confined_afterwards(tmp_path: Path) -> None:
+async def test_session_that_was_unrestricted_is_not_confined_afterwards(tmp_path: Path) -> None:
     async with site(tmp_path, name="boss") as at:
         mine = (await at.do("create", title="mine", session="coder"))["id"]
         with pytest.raises(Conflict, match="mesh-wide permissions"):
@@ -105,7 +107,7 @@ async def tool(at: Site, name: str, **arguments: Any) -> tuple[str, bool]:
     return result["content"][0]["text"], result["isError"]
 
 
-async def test_the_subtree_is_where_things_are_now(tmp_path: Path) -> None:
+async def test_scope_follows_current_positions(tmp_path: Path) -> None:
     async with site(tmp_path, name="boss") as at:
         _, other, agent = await parts(at)
         gone = (await agent.ask("POST", "/v1/op/create", {"title": "gone", "key": "k"})).data["id"]
@@ -127,7 +129,7 @@ async def test_the_subtree_is_where_things_are_now(tmp_path: Path) -> None:
         assert not restored.data["archived"]
 
 
-async def test_it_uses_comments_prime_and_mcp_and_learns_nothing_of_the_rest(
+async def test_comments_prime_and_mcp_work_without_leaking_other_subtrees(
     tmp_path: Path,
 ) -> None:
     error = "connection refused to database"

@@ -24,7 +24,7 @@ async def code_of(at: Site) -> str:
     return str(url.partition("#")[2])
 
 
-async def test_a_code_is_good_once_and_for_nothing_else(tmp_path: Path) -> None:
+async def test_login_code_is_single_use_and_valid_only_for_login(tmp_path: Path) -> None:
     async with site(tmp_path, may=["ui"]) as at:
         with_code = {"Authorization": f"Bearer {await code_of(at)}"}
         assert (await at.ask("POST", "/v1/op/list", **with_code)).status == 403
@@ -36,7 +36,7 @@ async def test_a_code_is_good_once_and_for_nothing_else(tmp_path: Path) -> None:
         assert (await at.ask("POST", "/v1/op/invite", **with_token)).status == 403
 
 
-async def test_the_oldest_browser_makes_room(
+async def test_oldest_browser_session_is_evicted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(token_handlers, "PAGES_MAX", 2)
@@ -49,7 +49,7 @@ async def test_the_oldest_browser_makes_room(
         assert found == [401, 200, 200]
 
 
-async def test_all_files_come_from_here_and_ask_for_nothing_elsewhere(tmp_path: Path) -> None:
+async def test_assets_are_local_and_make_no_external_requests(tmp_path: Path) -> None:
     async with site(tmp_path) as at:
         home = await at.ask("GET", "/", Authorization="")
         assert home.status == 200 and home.headers["content-type"].startswith("text/html")

@@ -1,4 +1,4 @@
-"""The mesh as tools: both generations of the protocol, and answers from which a model can go on."""
+"""The MCP server: both protocol generations, and responses that a model can act on."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def result(message: object) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("version", [*HANDSHAKES, "1999-01-01", None])
-def test_older_clients_shake_hands(version: str | None) -> None:
+def test_older_clients_use_the_handshake(version: str | None) -> None:
     found = result(request("initialize", protocolVersion=version))
     assert found["protocolVersion"] == (version if version in HANDSHAKES else HANDSHAKES[-1])
     assert found["serverInfo"]["name"] == "worknode-mesh"
@@ -47,7 +47,7 @@ def test_newer_clients_name_their_revision_each_time() -> None:
     assert refused["error"]["data"] == {"supported": list(MODERN), "requested": "2030-01-01"}
 
 
-def test_eight_tools_cost_little() -> None:
+def test_eight_tool_definitions_stay_small() -> None:
     listed = result(request("tools/list"))["tools"]
     assert [tool["name"] for tool in listed] == list(TOOLS)
     assert len(listed) == 8
@@ -68,7 +68,7 @@ def test_eight_tools_cost_little() -> None:
         ({"id": 1, "result": {}}, None),
     ],
 )
-def test_what_is_no_request_is_told_so(message: object, code: int | None) -> None:
+def test_invalid_request_gets_an_error(message: object, code: int | None) -> None:
     found = read(message)
     assert (found["error"]["code"] if isinstance(found, dict) else None) == code
 
@@ -115,7 +115,7 @@ async def test_an_error_names_the_next_step(tmp_path: Path) -> None:
         assert (await call(mesh, "create", title=["x"])).startswith("!title is ['x']")
 
 
-async def test_long_lists_come_in_pages(tmp_path: Path) -> None:
+async def test_long_lists_are_paginated(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         ids = [await mesh.new(f"t{n}") for n in range(5)]
         first = await call(mesh, "ready", limit=2)
@@ -124,7 +124,7 @@ async def test_long_lists_come_in_pages(tmp_path: Path) -> None:
         assert [line.split()[1] for line in rest.splitlines()] == ["t2", "t3", "t4"]
 
 
-async def test_what_is_remembered_is_found(tmp_path: Path) -> None:
+async def test_stored_memory_is_recalled(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await call(mesh, "remember", text="Which colour?", choice="blue", why="calm")
         await call(mesh, "remember", text="error[E7]: no ink /a.c:7", fix="buy ink")

@@ -1,4 +1,4 @@
-"""The same interface at a node's socket: on trio, on asyncio, and without an event loop."""
+"""The SDK over a node's socket: on trio, on asyncio, and without an event loop."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ async def test_without_an_event_loop(tmp_path: Path) -> None:
         await trio.to_thread.run_sync(main, home)
 
 
-async def test_claims_without_a_name_end_with_the_connection(tmp_path: Path) -> None:
+async def test_anonymous_claims_end_with_the_connection(tmp_path: Path) -> None:
     async with served(tmp_path / "a") as home:
         async with connect(home=home) as mesh, connect(home=home) as other:
             made = await mesh.create("x")
@@ -112,7 +112,7 @@ async def test_claims_without_a_name_end_with_the_connection(tmp_path: Path) -> 
             assert (await mesh.show(made)).status == "claimed"
 
 
-async def test_a_restart_of_the_node_is_waited_for(tmp_path: Path) -> None:
+async def test_client_waits_for_a_node_restart(tmp_path: Path) -> None:
     home, seen, known, after = tmp_path / "a", [], trio.Event(), trio.Event()
 
     async def follow(mesh: Session) -> None:
@@ -144,7 +144,7 @@ async def _hold(home: Path, task_status: trio.TaskStatus[Session]) -> None:
         await trio.sleep_forever()
 
 
-async def test_without_a_node_it_is_said_at_once(tmp_path: Path) -> None:
+async def test_missing_node_fails_immediately(tmp_path: Path) -> None:
     with pytest.raises(Precondition, match="not running"):
         async with connect(home=founded(tmp_path / "a")):
             pass

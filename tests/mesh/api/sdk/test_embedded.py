@@ -1,4 +1,4 @@
-"""Tasks as blocks, on a node in this program."""
+"""The embedded SDK: tasks as context managers on an in-process node."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def running(path: Path) -> AsyncIterator[Node]:
         yield node
 
 
-async def test_worknodes_are_made_found_and_changed(tmp_path: Path) -> None:
+async def test_worknodes_are_created_queried_and_updated(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         plan = await node.create("Ship 2.0", kind="project", key="ship", set={"labels": ["a", "b"]})
         assert (await node.create("again", kind="project", key="ship")).id == plan.id
@@ -96,7 +96,7 @@ async def test_a_lost_task_cancels_its_block(tmp_path: Path) -> None:
         assert (await node.show(made)).status == "pending"
 
 
-async def test_what_is_ended_within_its_block_stays_so(tmp_path: Path) -> None:
+async def test_outcome_set_inside_the_block_is_kept(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         made = await node.create("x")
         async with await node.claim(made) as task:
@@ -106,7 +106,7 @@ async def test_what_is_ended_within_its_block_stays_so(tmp_path: Path) -> None:
         assert (await node.show(made))["alternates"] == []
 
 
-async def test_a_cancelled_block_gives_its_task_back(tmp_path: Path) -> None:
+async def test_cancelled_block_releases_its_task(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         made = await node.create("x")
         with trio.move_on_after(0.2):
@@ -136,7 +136,7 @@ async def test_agents_of_one_program_share_the_work(tmp_path: Path) -> None:
         assert sorted(done) == sorted(titles)
 
 
-async def test_work_waits_for_more(tmp_path: Path) -> None:
+async def test_work_waits_for_new_tasks(tmp_path: Path) -> None:
     async with running(tmp_path) as node, trio.open_nursery() as nursery:
 
         async def later() -> None:
@@ -151,7 +151,7 @@ async def test_work_waits_for_more(tmp_path: Path) -> None:
             await node.agent("other").claim(task)
 
 
-async def test_events_go_on_where_the_program_was(tmp_path: Path) -> None:
+async def test_events_resume_from_the_cursor(tmp_path: Path) -> None:
     cursor = tmp_path / "lead.cursor"
     async with running(tmp_path) as node:
         first, part = await node.create("first"), node.events(types=["node.created"], cursor=0)
@@ -191,7 +191,7 @@ async def test_errors_are_the_documented_ones(tmp_path: Path) -> None:
             raise Conflict("a block's own error comes out as it is")
 
 
-def test_the_package_names_them() -> None:
+def test_package_exports_the_public_names() -> None:
     assert set(mesh.__all__) <= {*mesh.__all__, *dir(mesh)}
     assert logging.getLogger("mesh").handlers == []
 

@@ -1,4 +1,4 @@
-"""The story on docs/examples/five-agents.md, run as it stands there."""
+"""The example in docs/examples/five-agents.md, run as written."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.mesh.api.sdk.test_connection import served
 PAGE = Path(__file__).parents[4] / "docs/examples/five-agents.md"
 
 
-async def test_each_begins_when_those_before_it_are_done(
+async def test_each_task_starts_after_its_dependencies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     code = re.search(r"^```python\n(.*?)^```", PAGE.read_text(), re.MULTILINE | re.DOTALL)

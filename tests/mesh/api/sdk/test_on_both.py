@@ -1,4 +1,4 @@
-"""The interface of `connect`, the same on a node and on one file of tasks."""
+"""The `connect` interface behaves the same on a node and on a task file."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ async def refused(mesh: Session, operation: str, **given: Any) -> str:
     return type(caught.value).__name__
 
 
-async def test_blocks_end_tasks(both: AbstractAsyncContextManager[Join]) -> None:
+async def test_leaving_a_block_finishes_its_task(both: AbstractAsyncContextManager[Join]) -> None:
     async with both as join, join() as mesh:
         assert await work_through(mesh) == EXPECTED
 
 
-async def test_worknodes_are_made_found_and_changed(
+async def test_worknodes_are_created_queried_and_updated(
     both: AbstractAsyncContextManager[Join],
 ) -> None:
     async with both as join, join("ana") as mesh:
@@ -85,7 +85,7 @@ async def test_worknodes_are_made_found_and_changed(
         assert part.keys() == plan.keys() and {"created", "children", "archived"} <= part.keys()
 
 
-async def test_of_a_file_all_fields_are_changed_only_if_they_are_so(tmp_path: Path) -> None:
+async def test_conditional_update_of_a_file_applies_to_all_fields(tmp_path: Path) -> None:
     async with on_a_file(tmp_path) as join, join() as mesh:
         shop = await mesh.create("shop", kind="project")
         take = {"set": {"on_call": "ana"}, "expect": {"on_call": None}}
@@ -94,7 +94,9 @@ async def test_of_a_file_all_fields_are_changed_only_if_they_are_so(tmp_path: Pa
             await mesh.update(shop, **take)
 
 
-async def test_a_task_is_held_by_one_and_done_once(both: AbstractAsyncContextManager[Join]) -> None:
+async def test_task_has_one_holder_and_completes_once(
+    both: AbstractAsyncContextManager[Join],
+) -> None:
     async with both as join, join("ana") as ana, join("ben") as ben:
         task = await ana.create("build")
         held = await ana.ask("claim", node=task.id)
@@ -115,7 +117,7 @@ async def test_a_task_is_held_by_one_and_done_once(both: AbstractAsyncContextMan
         assert await refused(ben, "release", node=task.id) == "Precondition"
 
 
-async def test_what_was_marked_as_begun_by_hand_can_be_finished(
+async def test_manually_started_task_can_be_completed(
     both: AbstractAsyncContextManager[Join],
 ) -> None:
     async with both as join, join("ana") as mesh:
@@ -130,7 +132,7 @@ async def test_what_was_marked_as_begun_by_hand_can_be_finished(
         assert [one.title for one in await mesh.ready()] == ["given up"]
 
 
-async def test_the_urgent_comes_first(both: AbstractAsyncContextManager[Join]) -> None:
+async def test_urgent_task_comes_first(both: AbstractAsyncContextManager[Join]) -> None:
     async with both as join, join("ana") as mesh:
         for title, priority in (("ordinary", None), ("urgent", 1), ("later", "backlog")):
             await mesh.create(title, priority=priority)
@@ -141,7 +143,7 @@ async def test_the_urgent_comes_first(both: AbstractAsyncContextManager[Join]) -
         assert (best["title"], best["claim"]["won"]) == ("urgent", True)
 
 
-async def test_what_is_due_soon_comes_first(both: AbstractAsyncContextManager[Join]) -> None:
+async def test_task_due_soon_comes_first(both: AbstractAsyncContextManager[Join]) -> None:
     async with both as join, join("ana") as mesh:
         await mesh.create("critical", priority=0)
         for title, priority, due in (
@@ -162,7 +164,7 @@ async def test_what_is_due_soon_comes_first(both: AbstractAsyncContextManager[Jo
         ]
 
 
-async def test_what_failed_waits_and_is_given_up_at_last(
+async def test_failed_task_backs_off_until_retries_run_out(
     both: AbstractAsyncContextManager[Join],
 ) -> None:
     async with both as join, join("ana") as mesh:
@@ -180,7 +182,7 @@ async def test_what_failed_waits_and_is_given_up_at_last(
         assert [one.id for one in await mesh.ready()] == [task.id]
 
 
-async def test_who_has_lost_a_task_is_told(both: AbstractAsyncContextManager[Join]) -> None:
+async def test_holder_is_notified_of_a_lost_claim(both: AbstractAsyncContextManager[Join]) -> None:
     async with both as join, join("ana") as ana, join("ben") as ben:
         task = await ana.create("x")
         await ana.ask("claim", node=task.id)
@@ -194,7 +196,7 @@ async def test_who_has_lost_a_task_is_told(both: AbstractAsyncContextManager[Joi
         assert (late["result"]["text"], late["alternates"][0]["text"]) == ("first", "second")
 
 
-async def test_what_waits_for_itself_is_refused(both: AbstractAsyncContextManager[Join]) -> None:
+async def test_dependency_cycle_is_refused(both: AbstractAsyncContextManager[Join]) -> None:
     async with both as join, join() as mesh:
         first = await mesh.create("first")
         second = await mesh.create("second", after=[first])
@@ -221,7 +223,7 @@ async def test_errors_are_the_documented_ones(both: AbstractAsyncContextManager[
         assert [one.id for one in await mesh.list()] == [made.id]
 
 
-async def test_events_go_on_where_the_program_was(
+async def test_events_resume_from_the_cursor(
     both: AbstractAsyncContextManager[Join], tmp_path: Path
 ) -> None:
     cursor = tmp_path / "lead.cursor"
@@ -260,7 +262,7 @@ async def test_agents_share_the_work(both: AbstractAsyncContextManager[Join]) ->
         assert sorted(done) == sorted(titles)
 
 
-async def test_claims_without_a_name_end_with_the_connection(
+async def test_anonymous_claims_end_with_the_connection(
     both: AbstractAsyncContextManager[Join],
 ) -> None:
     async with both as join:
@@ -292,7 +294,7 @@ def test_a_file_works_without_an_event_loop(tmp_path: Path) -> None:
         assert [one.status for one in mesh.list()] == ["completed", "pending"]
 
 
-async def test_what_a_dead_process_held_is_offered_again(tmp_path: Path) -> None:
+async def test_task_of_a_dead_process_is_offered_again(tmp_path: Path) -> None:
     async with connect(f"sqlite:{tmp_path / 'tasks.db'}", session="ana") as mesh:
         task = await mesh.create("x")
         # No process has begun then.
@@ -303,7 +305,7 @@ async def test_what_a_dead_process_held_is_offered_again(tmp_path: Path) -> None
                 break
 
 
-async def test_the_rest_is_refused_with_the_way_to_it(tmp_path: Path) -> None:
+async def test_unsupported_operations_are_refused_with_a_hint(tmp_path: Path) -> None:
     path = tmp_path / "tasks.db"
     async with connect(f"sqlite:{path}") as mesh:
         task = await mesh.create("x")

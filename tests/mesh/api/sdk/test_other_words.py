@@ -1,4 +1,4 @@
-"""A session as the first design of this project wrote it down."""
+"""SDK aliases for method names that other libraries use."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from mesh import connect
 from tests.mesh.api.sdk.test_connection import served
 
 
-async def test_the_words_of_other_libraries_do_the_same(tmp_path: Path) -> None:
+async def test_aliases_behave_like_the_primary_methods(tmp_path: Path) -> None:
     async with served(tmp_path / "a") as home, connect(home=home) as mesh:
         agent = await mesh.create_agent("reviewer", capabilities=["read:projects"])
         assert agent.fields["capabilities"] == ["read:projects"]

@@ -1,4 +1,4 @@
-"""The methods are what the table says: names, arguments and whether they may be left out."""
+"""SDK methods match the operation registry: names, arguments and optionality."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ METHODS = {
 }
 
 
-def test_methods_are_called_as_their_operations() -> None:
+def test_methods_are_named_after_their_operations() -> None:
     assert len(METHODS) > 10
     assert set(METHODS) <= set(OPERATIONS)
 
 
 @pytest.mark.parametrize("name", METHODS)
-def test_a_method_takes_what_its_operation_takes(name: str) -> None:
+def test_method_arguments_match_the_operation(name: str) -> None:
     known = {argument.name: argument for argument in OPERATIONS[name].arguments}
     taken = dict(list(inspect.signature(METHODS[name]).parameters.items())[1:])
     assert set(taken) <= set(known)
@@ -32,7 +32,7 @@ def test_a_method_takes_what_its_operation_takes(name: str) -> None:
     assert required == {key for key, argument in known.items() if argument.required}
 
 
-def test_the_synchronous_twin_is_up_to_date() -> None:
+def test_synchronous_client_is_up_to_date() -> None:
     assert blocking_sdk.TWIN.read_text() == blocking_sdk.twin(), (
         "write it: python -m tools.blocking_sdk"
     )

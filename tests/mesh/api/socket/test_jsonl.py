@@ -1,4 +1,4 @@
-"""Requests of one line: the same operations, bounds and answers as by HTTP."""
+"""The JSON Lines protocol: the same operations, limits and responses as HTTP."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def table(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
     return added
 
 
-async def test_one_connection_takes_one_request_after_the_other(tmp_path: Path) -> None:
+async def test_connection_serves_consecutive_requests(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as connect:
         caller = await connect()
         made = await caller.ask({"op": "create", "arguments": {"title": "x"}})
@@ -83,7 +83,7 @@ async def test_one_connection_takes_one_request_after_the_other(tmp_path: Path) 
         assert shown["data"]["title"] == (await caller.ask(ask[9:]))["data"]["title"] == "x"
 
 
-async def test_a_short_answer_is_what_a_worknode_is_called(tmp_path: Path) -> None:
+async def test_brief_response_identifies_the_worknode(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as connect:
         caller = await connect()
         arguments = {"title": "x", "answer": "short"}
@@ -91,7 +91,7 @@ async def test_a_short_answer_is_what_a_worknode_is_called(tmp_path: Path) -> No
     assert set(made) == {"id", "short", "kind", "title", "status", "existed"}
 
 
-async def test_mistakes_have_their_status_and_the_next_request_is_heard(tmp_path: Path) -> None:
+async def test_errors_have_a_status_and_the_next_request_is_served(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as connect:
         caller = await connect()
         for status, request in (
@@ -109,7 +109,7 @@ async def test_mistakes_have_their_status_and_the_next_request_is_heard(tmp_path
         assert (await caller.ask({"op": "status"}))["data"]["running"] is True
 
 
-async def test_a_long_line_is_for_those_operations_that_need_it(tmp_path: Path) -> None:
+async def test_long_lines_are_accepted_only_for_operations_that_need_them(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as connect:
         text = "x" * 1_200_000
         for first, hint in (("op", "base64"), ("arguments", "restart")):
@@ -122,7 +122,7 @@ async def test_a_long_line_is_for_those_operations_that_need_it(tmp_path: Path) 
         assert "more than" in answer["error"]["message"]
 
 
-async def test_what_is_told_comes_before_the_answer(
+async def test_streamed_lines_precede_the_response(
     tmp_path: Path, table: dict[str, Operation]
 ) -> None:
     async def counting(context: Context, given: dict[str, Any]) -> Any:
@@ -140,7 +140,7 @@ async def test_what_is_told_comes_before_the_answer(
             assert (await caller.answer())["data"] == "done"
 
 
-async def test_who_hangs_up_ends_a_stream_and_a_stop_ends_all(
+async def test_disconnect_ends_one_stream_and_shutdown_ends_all(
     tmp_path: Path, table: dict[str, Operation]
 ) -> None:
     ended = trio.Event()

@@ -1,4 +1,4 @@
-"""An audit says by what right, and its file shows it to a program that knows nothing of a mesh."""
+"""Audits show the authority for each action, and their export is verifiable on its own."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def eventful(mesh: Members) -> tuple[str, str]:
     return plan, other
 
 
-async def test_who_did_what_by_which_chain_and_what_was_refused(tmp_path: Path) -> None:
+async def test_audit_lists_actors_actions_chains_and_refusals(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         plan, other = await eventful(mesh)
         latest = await mesh.anna.do("audit", limit=3)
@@ -70,7 +70,7 @@ async def test_who_did_what_by_which_chain_and_what_was_refused(tmp_path: Path) 
             await mesh.anna.do("audit", what="nobody")
 
 
-async def test_an_agent_is_told_from_the_others_of_its_node(tmp_path: Path) -> None:
+async def test_agents_of_one_node_are_distinguished(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         await mesh.anna.new("first")
         await mesh.anna.do("ready", "coder", claim=True)
@@ -81,7 +81,7 @@ async def test_an_agent_is_told_from_the_others_of_its_node(tmp_path: Path) -> N
         assert {each["did"] for row in found["entries"] for each in row["did"]} >= {"claim"}
 
 
-async def test_an_operation_that_was_refused_says_why(tmp_path: Path) -> None:
+async def test_refused_operation_has_a_reason(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         plan = await mesh.anna.new("plan")
         carl = await mesh.join("carl", role="observer")
@@ -126,7 +126,7 @@ def _ops(entry: Any) -> list[Any]:
     return [] if data is None else [parse_op(data, at) for at in range(len(data.ops))]
 
 
-async def test_the_file_shows_it_to_who_believes_nobody(tmp_path: Path) -> None:
+async def test_export_is_independently_verifiable(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         await eventful(mesh)
         target = tmp_path / "carl.json"
@@ -194,7 +194,7 @@ LIES: dict[str, Callable[[dict[str, Any]], None]] = {
 
 
 @pytest.mark.parametrize("number", range(12))
-def test_the_program_comes_to_the_verdicts_of_the_ledger(number: int) -> None:
+def test_standalone_verifier_agrees_with_the_ledger(number: int) -> None:
     told = history(number)
     node = observer(told.mesh)
     deliver(node, told.entries, told.proofs, Random(number))

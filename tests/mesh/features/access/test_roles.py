@@ -1,4 +1,4 @@
-"""Roles as templates, and grants to members: what each lets its holder do, and what not."""
+"""Roles as templates, and grants to members: what each permits and denies."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def may(member: Member, operation: str, /, **given: object) -> bool:
     return True
 
 
-async def test_a_role_lets_in_with_what_it_allows(tmp_path: Path) -> None:
+async def test_role_admits_with_its_permissions(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         task = await mesh.anna.new("task")
         seen = {}
@@ -46,7 +46,7 @@ async def test_a_role_lets_in_with_what_it_allows(tmp_path: Path) -> None:
         }
 
 
-async def test_a_grant_for_one_task_is_to_read_and_write_it_for_an_hour(tmp_path: Path) -> None:
+async def test_task_grant_allows_read_and_write_for_an_hour(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         task, other = await mesh.anna.new("task"), await mesh.anna.new("other")
         carl = await mesh.join("carl", role="observer")
@@ -104,7 +104,7 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
         assert not await may(bob, "invite", role="steward"), "he would give more than he has"
 
 
-async def test_who_is_out_or_has_founded_the_mesh_is_granted_nothing(tmp_path: Path) -> None:
+async def test_revoked_members_and_founders_cannot_receive_grants(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         task = await mesh.anna.new("task")
         await mesh.join("carl")
@@ -118,11 +118,11 @@ async def test_who_is_out_or_has_founded_the_mesh_is_granted_nothing(tmp_path: P
 
 
 @pytest.mark.parametrize("value", [None, 7, (1,), (1, ("allows", 7)), (1, ("allows", "fly")), (0,)])
-def test_a_definition_that_cannot_be_read_changes_no_role(value: object) -> None:
+def test_unreadable_definition_changes_no_role(value: object) -> None:
     assert Role.from_value("worker", value) is None  # type: ignore[arg-type]
 
 
-def test_what_is_written_of_a_role_is_read_again() -> None:
+def test_role_definition_round_trips() -> None:
     for role in SHIPPED.values():
         found = Role.from_value(role.name, role.to_value())
         assert found is not None and (found.perms, found.help) == (role.perms, role.help)

@@ -1,4 +1,4 @@
-"""People are called one after the other, once each, until somebody sees to it."""
+"""Escalation notifies each recipient once, in order, until the problem is resolved."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def called(mesh: Desk) -> list[str]:
     return [who for one in (await mesh.do("escalation_show"))["open"] for who in one["called"]]
 
 
-async def test_each_station_is_called_once_and_a_person_at_last(
+async def test_each_step_is_notified_once_ending_with_a_person(
     tmp_path: Path, clock: Clock
 ) -> None:
     async with desk(tmp_path) as mesh:
@@ -36,7 +36,7 @@ async def test_each_station_is_called_once_and_a_person_at_last(
         assert told["text"].startswith("Which colour?\nmesh show ")
 
 
-async def test_it_ends_with_its_cause_or_by_hand(tmp_path: Path, clock: Clock) -> None:
+async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("escalation_set", whom=["all", "@anna"])
         runner = Runner(mesh.context.node)
@@ -62,7 +62,7 @@ async def test_it_ends_with_its_cause_or_by_hand(tmp_path: Path, clock: Clock) -
         assert {one["fields"]["recipients"][0] for one in messages} == {"all"}
 
 
-async def test_the_nearest_path_counts_and_it_ends_with_a_person(tmp_path: Path) -> None:
+async def test_nearest_path_applies_and_ends_with_a_person(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         place = await mesh.new("web", kind="project")
         task = await mesh.new("x", under=place)
@@ -80,13 +80,13 @@ async def test_the_nearest_path_counts_and_it_ends_with_a_person(tmp_path: Path)
 @pytest.mark.parametrize(
     "name", ["review", "debugger", "deadlines", "stuck", "late", "audit", "report"]
 )
-async def test_each_template_can_be_had(tmp_path: Path, name: str) -> None:
+async def test_every_template_is_usable(tmp_path: Path, name: str) -> None:
     async with desk(tmp_path) as mesh:
         made: Any = await mesh.do("trigger_add", template=name)
         assert len(made) == len(await mesh.do("trigger_list")) > 0
 
 
-async def test_what_is_given_besides_takes_the_place_of_a_templates(tmp_path: Path) -> None:
+async def test_explicit_options_override_the_template(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         (made,) = await mesh.do("trigger_add", template="review", when="0 7 * * *", zone="UTC")
         assert made["when"] == "0 7 * * *"
@@ -96,7 +96,7 @@ async def test_what_is_given_besides_takes_the_place_of_a_templates(tmp_path: Pa
             await mesh.do("trigger_add", template="reviews")
 
 
-async def test_a_date_that_comes_near_is_told_then_escalated_then_work(
+async def test_approaching_date_notifies_then_escalates_then_creates_work(
     tmp_path: Path, clock: Clock
 ) -> None:
     async with desk(tmp_path) as mesh:
@@ -113,7 +113,7 @@ async def test_a_date_that_comes_near_is_told_then_escalated_then_work(
         assert seen == [[0, 0, 1], [1, 0, 1], [2, 1, 1], [2, 1, 2]]
 
 
-async def test_nobody_is_called_any_more_when_work_goes_on(tmp_path: Path, clock: Clock) -> None:
+async def test_escalation_stops_when_work_resumes(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("escalation_set", whom=["all", "@anna"], every="9h")
         await mesh.do("trigger_add", type="idle", when="4h", escalate=True, text="asleep?")

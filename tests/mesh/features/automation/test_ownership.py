@@ -73,7 +73,7 @@ async def test_tokens_and_other_members_cannot_create_or_change_one(tmp_path: Pa
         assert (await anna.do("trigger_resume", node=trigger))["when"] == "priority = 1"
 
 
-async def test_it_ignores_what_a_node_without_the_rule_writes(
+async def test_writes_from_a_node_without_the_rule_are_ignored(
     tmp_path: Path, clock: Clock, started: set[str]
 ) -> None:
     async with mesh_of(tmp_path) as members:

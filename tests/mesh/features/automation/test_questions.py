@@ -52,7 +52,7 @@ async def test_a_repeated_question_does_not_park_the_task_again(tmp_path: Path):
         assert (again["status"], len(again["questions"])) == ("pending", 1)
 
 
-async def test_questions_and_answers_that_make_no_sense_are_refused(tmp_path: Path):
+async def test_invalid_questions_and_answers_are_refused(tmp_path: Path):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         task, project = await anna.new("Task"), await anna.new("Project", kind="project")

@@ -1,4 +1,4 @@
-"""A trigger starts programs on the machine that has made it, and nowhere else."""
+"""A trigger starts programs only on the machine that created it."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def keep(nursery: trio.Nursery, member: Member) -> None:
     await until(is_kept)
 
 
-async def test_a_program_is_started_once_and_only_where_it_was_asked_for(
+async def test_program_starts_once_and_only_on_the_creating_machine(
     tmp_path: Path, clock: Clock
 ) -> None:
     async with mesh_of(tmp_path) as members, trio.open_nursery() as nursery:

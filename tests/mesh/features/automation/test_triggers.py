@@ -1,4 +1,4 @@
-"""Triggers as people add them, on a node whose clock the test sets."""
+"""Triggers on a node with a controlled clock."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ async def look(runner: Runner) -> None:
     await runner.node.settled()
 
 
-async def test_a_schedule_creates_a_task_at_its_time_and_makes_up_for_the_last(
+async def test_schedule_fires_on_time_and_catches_up_the_last_missed_firing(
     tmp_path: Path, clock: Clock
 ) -> None:
     async with desk(tmp_path) as mesh:
@@ -88,7 +88,7 @@ async def test_a_schedule_creates_a_task_at_its_time_and_makes_up_for_the_last(
         assert await titles(mesh) == ["Review"] * 2, "nobody was there for the others"
 
 
-async def test_a_trigger_that_rests_makes_up_for_nothing(tmp_path: Path, clock: Clock) -> None:
+async def test_paused_trigger_does_not_catch_up(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         added = await mesh.do("trigger_add", type="cron", when="@hourly", create="x")
         runner = Runner(mesh.context.node)
@@ -138,7 +138,7 @@ async def test_an_event_fires_once_for_each_worknode_and_again_when_it_was_redri
         assert len(await titles(mesh)) == 4, "it does not fire because of what it has made"
 
 
-async def test_an_event_may_have_to_last(tmp_path: Path, clock: Clock) -> None:
+async def test_event_trigger_can_require_a_duration(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         asked: dict[str, Any] = {"type": "event", "when": "status = blocked", "for": "4h"}
         await mesh.do("trigger_add", **asked, notify=["@Anna"], text="{title} is stuck")
@@ -155,9 +155,7 @@ async def test_an_event_may_have_to_last(tmp_path: Path, clock: Clock) -> None:
         assert await mesh.do("inbox", "bob") == []
 
 
-async def test_who_is_assigned_hears_of_a_date_that_comes_near(
-    tmp_path: Path, clock: Clock
-) -> None:
+async def test_assignee_is_notified_of_an_approaching_date(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         runner = Runner(mesh.context.node)
         await mesh.do("trigger_add", type="deadline", when="24h", notify=["assignees"])
@@ -177,7 +175,7 @@ async def test_who_is_assigned_hears_of_a_date_that_comes_near(
         assert len(await mesh.do("inbox", "ada")) == 1, "it has a new date"
 
 
-async def test_work_that_stands_still_is_told_once(tmp_path: Path, clock: Clock) -> None:
+async def test_stalled_work_is_reported_once(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         runner = Runner(mesh.context.node)
         await mesh.do("trigger_add", type="idle", when="4h", notify=["all"], text="asleep?")
@@ -192,7 +190,7 @@ async def test_work_that_stands_still_is_told_once(tmp_path: Path, clock: Clock)
             assert len(await titles(mesh, "message")) == told
 
 
-async def test_two_triggers_do_not_go_on_for_ever(tmp_path: Path, clock: Clock) -> None:
+async def test_two_triggers_do_not_loop_forever(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         for name in "ab":
             asked = {"type": "event", "when": "status = pending", "create": f"{name} of {{title}}"}
@@ -207,7 +205,7 @@ async def test_two_triggers_do_not_go_on_for_ever(tmp_path: Path, clock: Clock) 
         assert len(await titles(mesh)) == count < 50
 
 
-async def test_what_a_trigger_would_do_is_said_before(tmp_path: Path, clock: Clock) -> None:
+async def test_trigger_actions_can_be_previewed(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.new("flaky", priority="0")
         added = await mesh.do(
@@ -234,7 +232,7 @@ async def test_what_a_trigger_would_do_is_said_before(tmp_path: Path, clock: Clo
         ({"type": "idle", "when": "4h", "notify": ["nobody"]}, "no recipient is named"),
     ],
 )
-async def test_mistakes_are_said_as_it_is_added(
+async def test_invalid_trigger_is_refused_when_added(
     tmp_path: Path, asked: dict[str, Any], says: str
 ) -> None:
     async with desk(tmp_path) as mesh:
@@ -244,9 +242,7 @@ async def test_mistakes_are_said_as_it_is_added(
         assert await mesh.do("trigger_list") == []
 
 
-async def test_what_takes_longer_than_estimated_is_told_once_for_each_attempt(
-    tmp_path: Path, clock: Clock
-) -> None:
+async def test_estimate_overrun_is_reported_once_per_attempt(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("trigger_add", type="deadline", when="15%", notify=["all"], text="{title}")
         runner = Runner(mesh.context.node)
@@ -261,7 +257,7 @@ async def test_what_takes_longer_than_estimated_is_told_once_for_each_attempt(
             assert await titles(mesh, "message") == told
 
 
-async def test_a_trigger_hears_of_what_somebody_tells(tmp_path: Path, clock: Clock) -> None:
+async def test_trigger_fires_on_a_published_event(tmp_path: Path, clock: Clock) -> None:
     async with desk(tmp_path) as mesh:
         condition = "kind = report and title = build.failed"
         await mesh.do("trigger_add", type="event", when=condition, create="Look at {title}")
@@ -288,7 +284,7 @@ JUNK: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize("fields", JUNK)
-async def test_what_a_member_writes_as_a_trigger_ends_no_node(
+async def test_malformed_trigger_from_a_member_crashes_no_node(
     tmp_path: Path, clock: Clock, fields: dict[str, Any]
 ) -> None:
     async with desk(tmp_path) as mesh:
@@ -316,7 +312,7 @@ async def test_what_a_member_writes_as_a_trigger_ends_no_node(
         await mesh.do("escalation_show")
 
 
-async def test_a_test_names_the_next_firings_and_what_a_pause_would_call_for(
+async def test_dry_run_lists_next_firings_and_catch_up_after_a_pause(
     tmp_path: Path, clock: Clock
 ) -> None:
     async with desk(tmp_path) as mesh:
@@ -333,7 +329,7 @@ async def test_a_test_names_the_next_firings_and_what_a_pause_would_call_for(
             await mesh.do("trigger_test", node=await mesh.new("x"))
 
 
-async def test_a_mistake_of_ours_does_not_end_a_node(
+async def test_internal_error_does_not_stop_the_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with desk(tmp_path) as mesh:

@@ -1,4 +1,4 @@
-"""Back-ups that a node makes by itself."""
+"""Scheduled backups."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from mesh.features.backup.schedule import KEPT_S, _remove_old, made
 
 
-def test_old_ones_go_and_the_newest_stays_whatever_its_age(tmp_path: Path) -> None:
+def test_old_backups_are_pruned_and_the_newest_is_always_kept(tmp_path: Path) -> None:
     now_s = 2e9
     for name, age_s in (("1", KEPT_S + 9), ("2", KEPT_S + 5), ("3", KEPT_S - 5)):
         path = tmp_path / f"abcdef01-{name}.backup"

@@ -1,4 +1,4 @@
-"""When a running node saves its state."""
+"""Snapshot scheduling on a running node."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.mesh.node.test_node import create, founded
 
 
 @pytest.mark.parametrize(("pause", "saved"), [(0, 600), (10**9, 300)])
-async def test_the_state_is_saved_before_the_tail_is_long_but_not_all_the_time(
+async def test_snapshots_bound_the_log_tail_and_are_rate_limited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pause: int, saved: int
 ) -> None:
     monkeypatch.setattr(snapshots, "TAIL_ENTRIES_MAX", 300)

@@ -1,4 +1,4 @@
-"""What a node says of itself to all: its name, and that it leaves for good."""
+"""Renaming a node, and leaving the mesh permanently."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mesh.core.errors import Conflict, Denied, Precondition, Unavailable
 from tests.mesh.features.members import mesh_of, until
 
 
-async def test_a_new_name_is_shown_everywhere_and_stays(tmp_path: Path) -> None:
+async def test_new_name_replicates_and_persists(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         bob = await mesh.join("bob")
         task = await bob.new("task")
@@ -31,7 +31,7 @@ async def test_a_new_name_is_shown_everywhere_and_stays(tmp_path: Path) -> None:
             await olga.do("rename", name="olaf")
 
 
-async def test_who_leaves_gives_back_its_tasks_and_is_dialled_no_more(tmp_path: Path) -> None:
+async def test_leaving_node_releases_its_tasks_and_is_no_longer_dialled(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         task = await mesh.anna.new("task")
         bob = await mesh.join("bob")
@@ -44,7 +44,7 @@ async def test_who_leaves_gives_back_its_tasks_and_is_dialled_no_more(tmp_path: 
         assert (await mesh.anna.do("status"))["members"] == 1
 
 
-async def test_nobody_leaves_by_mistake_with_what_only_he_has(tmp_path: Path) -> None:
+async def test_leaving_with_unreplicated_data_is_refused(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         with pytest.raises(Precondition, match="only member"):
             await mesh.anna.do("leave", yes=True)

@@ -1,4 +1,4 @@
-"""What does not work between two versions."""
+"""Compatibility checks between two versions."""
 
 from __future__ import annotations
 
@@ -41,6 +41,6 @@ def test_equal_versions_work_together() -> None:
         (evolve(SAME, proto_min=PROTO_MAX + 1, proto_max=PROTO_MAX + 1), "cannot connect"),
     ],
 )
-def test_each_difference_is_said(other: Hello, said: str) -> None:
+def test_each_incompatibility_is_reported(other: Hello, said: str) -> None:
     with pytest.raises(AssertionError, match=said):
         raise AssertionError("; ".join(differences(other)))

@@ -1,4 +1,4 @@
-"""What a node says to coding agents at the moments of their sessions, and in which form."""
+"""Hook responses for coding agents at each session event, in each agent's format."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CASES: Final = [(tool, event) for tool, events in DOCUMENTED.items() for event i
 
 @pytest.mark.parametrize(("tool", "event"), CASES)
 @pytest.mark.parametrize("said", [Said(), Said('a "text"\n'), Said("halt", halts=True)])
-def test_each_agent_gets_what_it_documents(tool: str, event: str, said: Said) -> None:
+def test_each_agent_gets_its_documented_format(tool: str, event: str, said: Said) -> None:
     found = read(tool, event, output(tool, event, said))
     assert text_in(found) in {"", said.text}
     if moment_of(event) == "use":
@@ -27,7 +27,7 @@ def test_each_agent_gets_what_it_documents(tool: str, event: str, said: Said) ->
         assert ("deny" in refusals) == said.halts
 
 
-def test_an_event_may_be_spelt_as_one_likes() -> None:
+def test_event_name_spellings_are_normalized() -> None:
     assert {moment_of(name) for name in ("SessionStart", "session-start", "sessionStart")} == {
         "start"
     }
@@ -40,7 +40,7 @@ async def say(mesh: Desk, event: str, session: str = "a", **given: Any) -> str:
     return str(found["text"])
 
 
-async def test_who_has_lost_a_claim_is_halted_once(tmp_path: Path) -> None:
+async def test_agent_with_a_lost_claim_is_halted_once(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("Fix the login")
         await mesh.do("claim", node=task)
@@ -54,7 +54,7 @@ async def test_who_has_lost_a_claim_is_halted_once(tmp_path: Path) -> None:
         assert await say(mesh, "PreToolUse") == ""
 
 
-async def test_what_an_agent_did_itself_is_no_news(tmp_path: Path) -> None:
+async def test_agents_own_changes_are_not_reported(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         for verb in ("done", "release", "fail"):
             task = await mesh.new(verb)
@@ -64,7 +64,7 @@ async def test_what_an_agent_did_itself_is_no_news(tmp_path: Path) -> None:
             assert await say(mesh, "PreToolUse") == ""
 
 
-async def test_at_the_stop_it_is_reminded_once(tmp_path: Path) -> None:
+async def test_agent_is_reminded_once_at_stop(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         assert await say(mesh, "Stop") == ""
         task = await mesh.new("x")
@@ -76,7 +76,7 @@ async def test_at_the_stop_it_is_reminded_once(tmp_path: Path) -> None:
         assert await say(mesh, "Stop") == ""
 
 
-async def test_after_compaction_it_is_told_again(tmp_path: Path) -> None:
+async def test_context_is_repeated_after_compaction(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         assert "You are a at" in await say(mesh, "SessionStart")
         assert await say(mesh, "BeforeAgent") == ""
@@ -85,7 +85,9 @@ async def test_after_compaction_it_is_told_again(tmp_path: Path) -> None:
         assert await say(mesh, "BeforeAgent") == ""
 
 
-async def test_one_that_listens_as_it_uses_tools_is_told_again_there(tmp_path: Path) -> None:
+async def test_context_is_repeated_at_tool_use_for_agents_that_read_it_there(
+    tmp_path: Path,
+) -> None:
     async with desk(tmp_path) as mesh:
         await say(mesh, "compact")
         assert (await mesh.do("hook", event="BeforeTool", tool="gemini"))["text"] == ""
@@ -94,7 +96,7 @@ async def test_one_that_listens_as_it_uses_tools_is_told_again_there(tmp_path: P
         assert await say(mesh, "PreToolUse") == ""
 
 
-async def test_of_many_tasks_some_are_named(tmp_path: Path) -> None:
+async def test_long_task_list_is_truncated(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         tasks = [await mesh.new(f"{number} {'long ' * 90}") for number in range(30)]
         for task in tasks:
@@ -107,7 +109,7 @@ async def test_of_many_tasks_some_are_named(tmp_path: Path) -> None:
         assert "22 more claims have ended. " in refusal and len(refusal) < CHARACTERS_MAX
 
 
-async def test_messages_come_once_and_refuse_nothing(tmp_path: Path) -> None:
+async def test_messages_are_delivered_once_and_block_nothing(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("tell", "boss", to="all", text='Stop "now"')
         found = await mesh.do("hook", event="PreToolUse", tool="claude")
@@ -117,7 +119,7 @@ async def test_messages_come_once_and_refuse_nothing(tmp_path: Path) -> None:
         assert "Stop" in (await mesh.do("hook", "b", event="stop", tool="cursor"))["text"]
 
 
-async def test_a_known_error_brings_its_fix(tmp_path: Path) -> None:
+async def test_known_error_returns_its_fix(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("error_add", text="error[E1]: no way /a:1", fix='say "please"')
         said = await say(mesh, "PostToolUseFailure", text="make\nerror[E1]: no way /b/c:77")
@@ -125,7 +127,7 @@ async def test_a_known_error_brings_its_fix(tmp_path: Path) -> None:
         assert await say(mesh, "PostToolUseFailure", text="error: other") == ""
 
 
-async def test_a_session_is_known_by_each_of_its_names(tmp_path: Path) -> None:
+async def test_session_is_recognized_by_each_of_its_names(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")
         await mesh.do("claim", "@node:1:2", node=task)
@@ -140,7 +142,7 @@ async def test_a_session_is_known_by_each_of_its_names(tmp_path: Path) -> None:
         assert "has ended: cancelled" in said, "also when it holds nothing any more"
 
 
-def test_every_agent_has_its_forms() -> None:
+def test_every_agent_has_hook_formats() -> None:
     assert {*DOCUMENTED, "opencode"} == set(TOOLS)
     assert json.loads(output("opencode", "use", Said("x", halts=True))) == {
         "text": "x",

@@ -1,4 +1,4 @@
-"""What an agent is told when it begins."""
+"""The context that an agent receives at the start of a session."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.mesh.features.documented import CHARACTERS_MAX
 from tests.mesh.features.tasks.test_lifecycle import desk
 
 
-async def test_whoever_goes_on_is_told_what_was_left(tmp_path: Path) -> None:
+async def test_resuming_agent_gets_the_previous_state(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         shop = await mesh.new("shop", kind="project")
         task = await mesh.new("Fix the login", under=shop)
@@ -40,7 +40,7 @@ async def test_whoever_goes_on_is_told_what_was_left(tmp_path: Path) -> None:
             assert fact in text
 
 
-async def test_what_was_said_of_the_work_comes_first(tmp_path: Path) -> None:
+async def test_notes_on_the_work_come_first(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x", under=await mesh.new("shop", kind="project"))
         await mesh.do("claim", node=task)
@@ -52,7 +52,7 @@ async def test_what_was_said_of_the_work_comes_first(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("letter", ["word ", "abcdef ", "ä", "漢", "🎉", "0x3f ", "\n# x\u202e "])
-async def test_however_much_there_is_the_text_is_short(tmp_path: Path, letter: str) -> None:
+async def test_output_length_is_bounded(tmp_path: Path, letter: str) -> None:
     async with desk(tmp_path) as mesh:
         long = letter * 200
         for number in range(12):

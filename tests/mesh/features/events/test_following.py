@@ -1,4 +1,4 @@
-"""What followers of a part of the tree are told."""
+"""Events delivered to subscribers of a subtree."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def followed(context: Context, node: str, *, key: str = "title") -> list[t
     return told
 
 
-def test_of_what_is_nowhere_any_more_everybody_hears() -> None:
+def test_events_of_items_without_a_location_reach_all_subscribers() -> None:
     """A fork may undo even that a Worknode was born, and with it where it stood."""
     stage = Stage()
     twin = stage.bob.twin()
@@ -54,7 +54,7 @@ def test_of_what_is_nowhere_any_more_everybody_hears() -> None:
     assert not concerns(store, event._replace(node=stage.top), stage.task)
 
 
-async def test_events_say_what_changed_in_the_words_of_the_other_commands(tmp_path: Path) -> None:
+async def test_events_describe_changes_in_the_terms_of_other_commands(tmp_path: Path) -> None:
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
         context = Context(node, is_running=True)
         there = (await do(context, "create", title="there"))["id"]
@@ -66,7 +66,7 @@ async def test_events_say_what_changed_in_the_words_of_the_other_commands(tmp_pa
         assert told[-2:] == [("node.moved", there), ("node.archived", TRASH_NAME)]
 
 
-async def test_who_follows_a_place_hears_of_what_leaves_it(tmp_path: Path) -> None:
+async def test_subscriber_sees_items_leave_its_subtree(tmp_path: Path) -> None:
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
         context = Context(node, is_running=True)
         here = (await do(context, "create", title="here", kind="project"))["id"]

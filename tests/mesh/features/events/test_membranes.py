@@ -1,4 +1,4 @@
-"""Who follows from outside hears what passes, and what is told of a place must be what it takes."""
+"""Membranes filter the events that leave a subtree and validate those published to it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def cursor_of(mesh: Desk) -> int:
         return events.cursor
 
 
-async def test_a_swarm_lets_out_what_came_of_its_tasks(tmp_path: Path) -> None:
+async def test_swarm_exposes_its_task_outcomes(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         swarm = await mesh.new("web", kind="swarm")
         begun = cursor_of(mesh)
@@ -42,7 +42,7 @@ async def test_a_swarm_lets_out_what_came_of_its_tasks(tmp_path: Path) -> None:
         assert "node.created" in within and "task.claimed" in within
 
 
-async def test_events_are_chosen_and_called_otherwise(tmp_path: Path) -> None:
+async def test_events_are_filtered_and_renamed(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         place = await mesh.new("web", kind="project")
         high, low = [await mesh.new(p, under=place, priority=p) for p in ("0", "3")]
@@ -75,7 +75,7 @@ async def test_events_are_chosen_and_called_otherwise(tmp_path: Path) -> None:
         await mesh.do("emit", type="x", about=high)
 
 
-async def test_mistakes_and_rights(tmp_path: Path) -> None:
+async def test_errors_and_permissions(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as members:
         place = await members.anna.new("web", kind="project")
         with pytest.raises(UsageError, match="root cannot have a membrane"):

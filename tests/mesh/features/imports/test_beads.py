@@ -1,4 +1,4 @@
-"""What an import of a tracker's export brings in."""
+"""Importing a Beads export."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.mesh.features.tracker import (
 MEDIUM = Path(__file__).parents[5] / "shared" / "data" / "tracker" / "medium.jsonl"
 
 
-def test_an_issue_comes_in_with_all_its_fields() -> None:
+def test_issue_is_imported_with_all_its_fields() -> None:
     node = a_node()
     plan = bring_in(
         node,
@@ -91,7 +91,7 @@ def test_states_are_mapped_and_kept(said: str, status: str) -> None:
     assert fields(node, plan, "a")["source_status"] == said
 
 
-def test_the_line_with_the_greatest_time_wins_whatever_its_zone() -> None:
+def test_latest_line_wins_regardless_of_time_zone() -> None:
     node = a_node()
     plan = bring_in(
         node,
@@ -105,13 +105,13 @@ def test_the_line_with_the_greatest_time_wins_whatever_its_zone() -> None:
     assert numbers(plan) == (1, 0, 0) and plan.report.superseded == 2
 
 
-def test_children_hang_under_their_parents_even_if_these_come_later() -> None:
+def test_children_attach_to_parents_that_appear_later() -> None:
     node = a_node()
     plan = bring_in(node, lines(child("c", "b"), child("b", "a"), issue("a")))
     assert place(node, plan, "c") == "/acme/beads import/Title of a/Title of b/Title of c"
 
 
-def test_the_first_parent_stands_and_the_others_become_links() -> None:
+def test_first_parent_wins_and_the_others_become_links() -> None:
     node = a_node()
     both = issue("c", dependencies=[link("c", "b"), link("c", "a")])
     plan = bring_in(node, lines(issue("a"), issue("b"), both))
@@ -165,7 +165,7 @@ def test_each_of_several_cycles_is_cut_once() -> None:
 
 
 @pytest.mark.parametrize("step", [1, -1])
-def test_a_chain_without_end_is_cut_into_pieces(step: int) -> None:
+def test_overlong_chain_is_split(step: int) -> None:
     node = a_node()
     rows = [child(f"{n}", f"{n + 1}") for n in range(300)][::step]
     plan = bring_in(node, lines(*rows))
@@ -176,7 +176,7 @@ def test_a_chain_without_end_is_cut_into_pieces(step: int) -> None:
     assert any("levels deep" in remark.reason for remark in plan.report.warnings)
 
 
-def test_long_ids_texts_and_many_comments_fit_the_bounds() -> None:
+def test_long_ids_texts_and_many_comments_fit_the_limits() -> None:
     node = a_node()
     comments = [{"text": f"{n}" * 100} for n in range(1_200)]
     long = issue("i" * 500, description="ü" * 60_000, notes="n" * 60_000, comments=comments)
@@ -189,7 +189,7 @@ def test_long_ids_texts_and_many_comments_fit_the_bounds() -> None:
     assert numbers(bring_in(node, lines(long))) == (0, 0, 1)
 
 
-def test_a_real_export_comes_in_whole() -> None:
+def test_real_export_is_imported_completely() -> None:
     if not MEDIUM.exists():
         pytest.skip(f"{MEDIUM} is not here")
     node = a_node()

@@ -1,4 +1,4 @@
-"""Exports that are imported on several machines while these are apart."""
+"""Concurrent Beads imports on partitioned machines."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def meet(first: Node, second: Node) -> None:
 @pytest.mark.parametrize("newer_first", [True, False])
 @pytest.mark.parametrize("together", [True, False])
 @pytest.mark.parametrize("is_closed", [True, False])
-def test_the_newer_export_stands_whenever_it_was_imported(
+def test_newer_export_wins_regardless_of_import_order(
     *, newer_first: bool, together: bool, is_closed: bool
 ) -> None:
     first, second = two()
@@ -68,7 +68,7 @@ def test_the_newer_export_stands_whenever_it_was_imported(
 
 
 @pytest.mark.parametrize("is_child", [True, False])
-def test_the_next_import_takes_out_what_only_an_older_export_has_said(*, is_child: bool) -> None:
+def test_next_import_removes_data_found_only_in_an_older_export(*, is_child: bool) -> None:
     first, second = two()
     others = issue("b"), issue("c")
     newer = issue("a", labels=["new", "both"], updated_at=LATER)
@@ -87,7 +87,7 @@ def test_the_next_import_takes_out_what_only_an_older_export_has_said(*, is_chil
     assert numbers(bring_in(first, lines(newer, *others))) == (0, 0, 3)
 
 
-def test_what_was_changed_here_after_the_source_stands_on_every_machine() -> None:
+def test_later_local_change_wins_on_every_machine() -> None:
     first, second = two()
     plan = bring_in(first, lines(issue("a")))
     second.receive(first.log()[3:])
@@ -102,7 +102,7 @@ def comment(text: str, at: str, author: str = "ann") -> dict[str, Any]:
     return {"author": author, "text": text, "created_at": at}
 
 
-def test_a_comment_with_the_same_words_and_author_is_the_same_one() -> None:
+def test_comments_with_equal_text_and_author_are_deduplicated() -> None:
     first, second = two()
     one, other = comment("hm", "2025-01-02T00:00:00Z"), comment("hm", "2025-01-05T00:00:00Z")
     plan = bring_in(first, lines(issue("a", comments=[one])))
@@ -113,7 +113,7 @@ def test_a_comment_with_the_same_words_and_author_is_the_same_one() -> None:
     assert numbers(bring_in(first, lines(issue("a", comments=[other])))) == (0, 0, 1)
 
 
-def test_what_has_left_the_file_is_named_and_stays() -> None:
+def test_issue_removed_from_the_file_is_reported_and_kept() -> None:
     node = a_node()
     plan = bring_in(node, lines(issue("a"), issue("b"), child("c", "b")))
     assert plan.report.absent == []

@@ -1,4 +1,4 @@
-"""What a second import changes, and what it leaves as people have made it."""
+"""Repeated Beads imports apply source changes and preserve local edits."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_a_second_import_writes_nothing() -> None:
     assert node.replica.state_hash() == before
 
 
-def test_an_import_cut_off_anywhere_is_finished_by_the_next() -> None:
+def test_interrupted_import_is_finished_by_the_next() -> None:
     data = sample_tracker(issues=30)
     whole = a_node()
     plan = bring_in(whole, data)
@@ -61,7 +61,7 @@ def test_an_import_cut_off_anywhere_is_finished_by_the_next() -> None:
             assert fields(node, plan, one.id) == fields(whole, plan, one.id)
 
 
-def test_what_the_source_changes_comes_in_and_what_is_changed_here_stays() -> None:
+def test_source_changes_apply_and_local_changes_are_kept() -> None:
     node = a_node()
     plan = bring_in(node, lines(issue("a", priority=1, labels=["x", "y"], notes="n"), issue("b")))
     task = plan.node("a")
@@ -79,7 +79,7 @@ def test_what_the_source_changes_comes_in_and_what_is_changed_here_stays() -> No
     assert found["priority"] == 0 and "notes" not in found
 
 
-def test_a_later_import_moves_instead_of_doubling() -> None:
+def test_later_import_moves_instead_of_duplicating() -> None:
     node = a_node()
     plan = bring_in(node, lines(issue("a"), issue("b"), child("c", "a")))
     count = node.replica.counts()["worknodes"]
@@ -100,7 +100,7 @@ def test_parent_and_child_may_change_places() -> None:
     assert place(node, plan, "a").endswith("import/Title of c/Title of b/Title of a")
 
 
-def test_what_was_moved_or_archived_here_stays_where_it_is() -> None:
+def test_local_moves_and_archiving_are_kept() -> None:
     node = a_node()
     plan = bring_in(node, lines(issue("a"), issue("b"), child("c", "a"), child("d", "a")))
     node.write(Move(plan.node("c"), node.replica.store.root), Move(plan.node("d"), TRASH))
@@ -109,7 +109,7 @@ def test_what_was_moved_or_archived_here_stays_where_it_is() -> None:
     assert place(node, plan, "d") == "/.trash/Title of d"
 
 
-def test_a_parent_that_was_put_below_its_child_here_is_reported() -> None:
+def test_parent_moved_below_its_child_locally_is_reported() -> None:
     node = a_node()
     plan = bring_in(node, lines(issue("a"), issue("b")))
     node.write(Move(plan.node("b"), plan.node("a")))
@@ -118,7 +118,7 @@ def test_a_parent_that_was_put_below_its_child_here_is_reported() -> None:
     assert place(node, plan, "b").endswith("/Title of a/Title of b")
 
 
-def test_an_older_export_takes_nothing_back() -> None:
+def test_older_export_reverts_nothing() -> None:
     node = a_node()
     new = issue("a", title="new", updated_at="2025-02-01T00:00:00Z")
     plan = bring_in(node, lines(new))
@@ -128,7 +128,7 @@ def test_an_older_export_takes_nothing_back() -> None:
     assert "older" in again.report.warnings[0].reason
 
 
-def test_a_link_that_dangled_becomes_a_link_when_its_target_comes() -> None:
+def test_dangling_link_resolves_when_its_target_is_imported() -> None:
     node = a_node()
     plan = bring_in(node, lines(child("a", "b")))
     assert fields(node, plan, "a")["external_links"] == ["parent-child b"]
@@ -139,7 +139,7 @@ def test_a_link_that_dangled_becomes_a_link_when_its_target_comes() -> None:
     assert numbers(bring_in(node, lines(child("a", "b")))) == (0, 0, 1)
 
 
-def test_two_nodes_that_import_at_once_hold_everything_once() -> None:
+def test_concurrent_imports_create_no_duplicates() -> None:
     mesh = new_mesh("acme")
     signers = [SeedSigner(seed(name)) for name in ("one", "other")]
     grants = [admit(mesh, signer.public) for signer in signers]
@@ -170,7 +170,7 @@ def test_a_damaged_shadow_only_costs_a_comparison(value: Any) -> None:
     assert numbers(bring_in(node, lines(issue("a", labels=["x"])))) == (0, 0, 1)
 
 
-def test_an_import_of_the_first_version_is_gone_on_with() -> None:
+def test_first_version_import_is_continued() -> None:
     """It kept one register, and the parent beside it."""
     node = a_node()
     data = lines(issue("a", labels=["x"]), child("b", "a"), issue("c"))
@@ -193,7 +193,7 @@ def test_an_import_of_the_first_version_is_gone_on_with() -> None:
     assert node.replica.counts()["worknodes"] == 4
 
 
-def test_a_shadow_reads_back() -> None:
+def test_shadow_round_trips() -> None:
     shadow = SourceDigests.of(5_000_000, {"a": 1, "b": None}, {"s": ["x", "y"], "none": []})
     assert SourceDigests.from_value(shadow.to_value()) == shadow
     child_of = evolve(shadow, parent="p")

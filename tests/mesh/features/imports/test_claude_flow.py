@@ -1,4 +1,4 @@
-"""Claude Flow's stores: what each row becomes, twice, while somebody writes, or why not."""
+"""Importing Claude Flow stores: row mapping, repeated imports, live stores and errors."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def expected() -> dict[str, dict[str, int]]:
 
 
 @pytest.mark.skipif(not STORES.is_dir(), reason=f"no sample stores of Claude Flow in {STORES}")
-def test_every_sample_imports_to_its_counts_and_twice_without_change() -> None:
+def test_every_sample_imports_its_expected_counts_idempotently() -> None:
     wanted = expected() | {
         "bench_hive.db": {"swarms": 3, "agents": 15},
         "hive-f6c9d11f.db": {
@@ -121,7 +121,7 @@ def write_json(path: Path, said: Any) -> None:
     path.write_text(json.dumps(said))
 
 
-def test_a_project_in_use_comes_whole_and_stays_as_it_is(tmp_path: Path) -> None:
+def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> None:
     project = tmp_path / "home/lamp"
     store = {"t9": {"taskId": "t9", "description": "New", "status": "pending", "assignedTo": []}}
     write_json(project / ".claude-flow/tasks/store.json", {"tasks": store, "version": "3"})
@@ -172,7 +172,7 @@ def test_a_project_in_use_comes_whole_and_stays_as_it_is(tmp_path: Path) -> None
         (b"SQLite format 3\0" + bytes(100), "damaged or cut off"),
     ],
 )
-def test_a_file_that_is_no_store_is_refused_with_the_reason(
+def test_file_that_is_not_a_store_is_refused_with_the_reason(
     tmp_path: Path, said: bytes, reason: str
 ) -> None:
     path = tmp_path / "some.db"

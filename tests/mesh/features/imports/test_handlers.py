@@ -1,4 +1,4 @@
-"""The operation that imports: others have their turn, and it ends where the state is another's."""
+"""The import operation yields to other calls and stops if the state is reloaded."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ async def bring(context: Context, data: bytes) -> Any:
     return await perform(context, OPERATIONS["import_beads"], given)
 
 
-def test_a_plan_that_finds_nothing_to_do_pauses_all_the_same() -> None:
+def test_plan_without_changes_still_yields() -> None:
     """10,000 issues that are as they were took a second, in which no heart beat."""
     node, data = a_node(), sample_tracker(issues=200)
     bring_in(node, data)
@@ -60,7 +60,7 @@ def test_a_plan_that_finds_nothing_to_do_pauses_all_the_same() -> None:
     assert list(again.steps()).count(()) >= 2 * (200 // 50)
 
 
-async def test_others_have_their_turn_while_nothing_is_found_to_do(
+async def test_other_calls_run_during_an_import_without_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turns, seen = 0, []
@@ -81,7 +81,7 @@ async def test_others_have_their_turn_while_nothing_is_found_to_do(
     assert seen[-1] - seen[0] >= 8
 
 
-async def test_an_import_ends_when_the_state_was_read_anew(
+async def test_import_stops_when_the_state_is_reloaded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What it goes by may show what a failed commit has taken back."""

@@ -1,4 +1,4 @@
-"""Lists as people keep them: what each becomes, and what is said where one may mean two things."""
+"""Importing task lists and spreadsheets, including ambiguous values."""
 
 from __future__ import annotations
 
@@ -55,14 +55,14 @@ def test_a_table_becomes_tasks() -> None:
         f"To do\n{TABLE}".encode(),
     ],
 )
-def test_however_it_was_saved_it_is_the_same(saved: bytes) -> None:
+def test_result_is_independent_of_how_the_file_was_saved(saved: bytes) -> None:
     wanted = [(item.id, said(item), item.links) for item in items_of(TABLE.encode(), "plan.csv")]
     found = [(item.id, said(item), item.links) for item in items_of(saved, "plan.csv")]
     assert found == wanted
 
 
 @pytest.mark.parametrize("delimiter", [";", "\t", "|"])
-def test_any_delimiter_will_do(delimiter: str) -> None:
+def test_any_delimiter_is_accepted(delimiter: str) -> None:
     text = "title,status\na,done\nb,open\n".replace(",", delimiter)
     assert titles(text) == ["a", "b"]
     assert titles(f"sep={delimiter}\n{text}") == ["a", "b"]
@@ -87,7 +87,7 @@ def test_a_german_table_is_understood() -> None:
     assert [item.fields["status"] for item in others] == ["pending", "cancelled"]
 
 
-def test_a_date_that_may_mean_two_days_is_told_by_its_column_or_refused() -> None:
+def test_ambiguous_date_is_resolved_by_its_column_or_refused() -> None:
     days = items_of(b"task,due\na,03/04/2026\nb,24/12/2026\n", "x.csv")
     (april,) = items_of(b"task,due\na,2026-04-03\n", "x.csv")
     assert days[0].fields["due"] == april.fields["due"]
@@ -96,17 +96,17 @@ def test_a_date_that_may_mean_two_days_is_told_by_its_column_or_refused() -> Non
     assert "2026-04-03" in caught.value.hint and "2026-03-04" in caught.value.hint
 
 
-def test_days_that_a_spreadsheet_saved_as_numbers_are_days() -> None:
+def test_spreadsheet_serial_numbers_become_dates() -> None:
     found = items_of(b"task,due\na,46380\nb,2026-12-24\n", "x.csv")
     assert found[0].fields["due"] == found[1].fields["due"]
 
 
-def test_progress_as_a_share_of_one_is_percent() -> None:
+def test_fractional_progress_becomes_percent() -> None:
     found = items_of(b"task;progress\na;0,5\nb;1\n", "x.csv")
     assert [item.fields["progress"] for item in found] == [50, 100]
 
 
-def test_what_is_blocked_by_a_row_is_free_after_it() -> None:
+def test_blocked_row_is_ready_after_its_dependency() -> None:
     text = "title,status,blocked by\na,open,\nb,Blocked,a\nc,Blocked,\nd,Blocked,the weather\n"
     found = items_of(text.encode(), "x.csv")
     assert [one.fields["status"] for one in found] == ["pending", "pending", "blocked", "blocked"]
@@ -123,14 +123,14 @@ def test_rows_that_only_have_a_number_are_left_out() -> None:
     ("heading", "cell", "seconds"),
     [("Estimate (h)", "2", 7200), ("Aufwand [Std]", "1,5", 5400), ("Effort (days)", "2h", 7200)],
 )
-def test_the_heading_says_in_brackets_what_numbers_mean(
+def test_bracketed_unit_in_a_heading_applies_to_its_numbers(
     heading: str, cell: str, seconds: int
 ) -> None:
     (found,) = items_of(f"Task;{heading};Prio (1-4)\na;{cell};1\n".encode(), "x.csv")
     assert (found.fields["estimate"], found.fields["priority"]) == (seconds, 1)
 
 
-def test_what_cannot_be_read_is_kept_and_told() -> None:
+def test_unparsable_value_is_kept_and_reported() -> None:
     (item,) = items_of(b"task,priority,estimate\na,9,soon\n", "x.csv")
     assert item.fields["source_extra"] == {"priority": "9", "estimate": "soon"}
     assert len(item.warnings) == 2
@@ -154,7 +154,7 @@ Some words on it.
 """
 
 
-def test_an_outline_keeps_what_stands_above() -> None:
+def test_outline_keeps_its_hierarchy() -> None:
     found = {item.title: item for item in items_of(OUTLINE.encode(), "plan.md")}
     assert list(found) == [
         *("House", "Kitchen", "Draw it", "Build it", "Buy wood", "Paint it", "Sell it"),
@@ -169,7 +169,7 @@ def test_an_outline_keeps_what_stands_above() -> None:
     )
 
 
-def test_a_table_in_markdown_is_one() -> None:
+def test_markdown_table_is_read_as_a_table() -> None:
     text = '# Plan\n\n| Task | Done |\n| --- | :-: |\n| a \\| b | x |\n| "c | |\n'
     found = items_of(text.encode(), "plan.md")
     assert [(item.title, item.fields.get("status")) for item in found] == [
@@ -225,7 +225,7 @@ def test_task_master_keeps_its_subtasks_and_tags() -> None:
         (b'{"name": "left-pad"}', "no tasks"),
     ],
 )
-def test_what_is_no_list_is_refused_with_the_reason(data: bytes, reason: str) -> None:
+def test_file_that_is_not_a_list_is_refused_with_the_reason(data: bytes, reason: str) -> None:
     with pytest.raises(UsageError, match=reason):
         items_of(data, "x.json" if data[:1] == b"{" else "x" if data == b"just words" else "x.csv")
 

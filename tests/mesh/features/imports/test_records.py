@@ -1,4 +1,4 @@
-"""Lines that are no issues: each is reported with its number and reason, and stops nothing."""
+"""Invalid records are reported with their line number and reason, and do not stop an import."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from tests.mesh.features.tracker import (
         (b'{"id":"' + b"a" * LINE_BYTES_MAX + b'"}', "longer than"),
     ],
 )
-def test_a_bad_line_is_reported_with_its_number_and_the_others_go_on(
+def test_bad_line_is_reported_with_its_number_and_the_rest_is_imported(
     line: bytes, reason: str
 ) -> None:
     data = lines(issue("ok-1")) + b"\n" + line + b"\r\n" + lines(issue("ok-2"))
@@ -65,9 +65,7 @@ def test_a_bad_line_is_reported_with_its_number_and_the_others_go_on(
         ("estimated_minutes", "long"),
     ],
 )
-def test_a_field_of_another_form_costs_no_issue_and_is_kept_as_it_stands(
-    key: str, value: Any
-) -> None:
+def test_field_of_an_unexpected_type_is_kept_verbatim(key: str, value: Any) -> None:
     issues, skipped = read_lines(lines({"id": "a", key: value}))
     assert not skipped
     assert len(issues[0].warnings) == 1 and key in issues[0].warnings[0]
@@ -75,11 +73,11 @@ def test_a_field_of_another_form_costs_no_issue_and_is_kept_as_it_stands(
 
 
 @pytest.mark.parametrize("said", [1, 1.0, "1", "1.0", "P1", "p1", "high", "High"])
-def test_a_priority_is_understood_as_people_and_programs_write_it(said: Any) -> None:
+def test_common_priority_spellings_are_parsed(said: Any) -> None:
     assert read_lines(lines(issue("a", priority=said)))[0][0].registers["priority"] == 1
 
 
-def test_what_no_value_can_hold_is_left_out_and_said() -> None:
+def test_unrepresentable_value_is_omitted_and_reported() -> None:
     issues, skipped = read_lines(lines(issue("a", title="", x=2**70, y=1)))
     assert not skipped
     assert issues[0].registers["title"] == "a"
@@ -118,7 +116,7 @@ def test_a_file_is_read_however_it_was_saved(data: bytes) -> None:
     assert [evolve(one, line=0) for one in issues] == [evolve(one, line=0) for one in expected]
 
 
-def test_a_byte_that_is_not_utf8_costs_no_issue() -> None:
+def test_invalid_utf8_byte_loses_no_issue() -> None:
     data = lines(issue("a", title="caf#"), issue("b")).replace(b"#", b"\xe9")
     issues, skipped = read_lines(data)
     assert not skipped and [one.id for one in issues] == ["a", "b"]
@@ -126,12 +124,12 @@ def test_a_byte_that_is_not_utf8_costs_no_issue() -> None:
     assert "not UTF-8" in issues[0].warnings[0] and not issues[1].warnings
 
 
-def test_half_of_a_pair_costs_a_character() -> None:
+def test_lone_surrogate_loses_one_character() -> None:
     issues, skipped = read_lines(b'{"id":"a","title":"x\\ud83d \\ud83d\\ude00"}')
     assert not skipped and issues[0].registers["title"] == "x\ufffd 😀"
 
 
-def test_of_an_array_an_item_that_is_broken_costs_itself() -> None:
+def test_broken_array_item_affects_only_itself() -> None:
     data = b'[\n  {"id":"a"},\n  {"id":,\n   "x":{}},\n  {"id":"c"}\n]'
     issues, skipped = read_lines(data)
     assert [(one.line, one.id) for one in issues] == [(2, "a"), (5, "c")]
@@ -154,7 +152,7 @@ def test_a_file_of_another_kind_is_named(data: bytes, remedy: str) -> None:
 
 @given(st.lists(st.binary(max_size=30)), st.integers(1, 40))
 @settings(max_examples=100, deadline=None)
-def test_how_a_file_is_cut_into_pieces_does_not_matter(rows: list[bytes], size: int) -> None:
+def test_result_is_independent_of_chunk_boundaries(rows: list[bytes], size: int) -> None:
     data = b"\n".join([*rows, b'{"id":"a"}'])
     pieces = [data[at : at + size] for at in range(0, len(data), size)]
     assert read_lines(pieces) == read_lines(data)

@@ -1,4 +1,4 @@
-"""Decisions, errors and notes: kept once, found by their words, and offered when they fit."""
+"""Decisions, errors and notes: deduplication, search and suggestions."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ async def test_a_note_is_forgotten_when_it_is_archived(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ['"', "NEAR(", "a AND", "*", "title:x", "' OR 1", "", "漢字", "-"])
-async def test_no_question_is_a_mistake(tmp_path: Path, text: str) -> None:
+async def test_no_query_raises_an_error(tmp_path: Path, text: str) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("remember", text="x")
         await mesh.do("recall", text=text)

@@ -1,4 +1,4 @@
-"""Messages reach whom they name, and the sender sees who has read them."""
+"""Messages reach their recipients, and the sender sees who has read them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ async def texts(mesh: Desk, session: str, **given: Any) -> list[str]:
     return [one["text"] for one in await mesh.do("inbox", session, **given)]
 
 
-async def test_a_message_is_read_once_and_the_sender_knows(tmp_path: Path) -> None:
+async def test_message_is_read_once_and_the_sender_sees_the_receipt(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("claim", "ada", node=await mesh.new("x"))
         told = await mesh.do("tell", "bob", to="ada", text="Look at\nthis")
@@ -33,14 +33,14 @@ async def test_a_message_is_read_once_and_the_sender_knows(tmp_path: Path) -> No
         assert sent["read_by"] == [f"ada at {mesh.context.node.name}"]
 
 
-async def test_one_can_be_acknowledged_by_itself(tmp_path: Path) -> None:
+async def test_single_message_can_be_acknowledged(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         first, _ = [await mesh.do("tell", "boss", to="all", text=text) for text in ("one", "two")]
         assert await texts(mesh, "ada", node=first["id"]) == ["one"]
         assert await texts(mesh, "ada") == ["two"]
 
 
-async def test_who_has_sent_one_can_be_answered(tmp_path: Path) -> None:
+async def test_sender_can_be_replied_to(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("tell", "boss", to="all", text="Who is here?")
         (asked,) = await mesh.do("inbox", "ada")
@@ -51,7 +51,7 @@ async def test_who_has_sent_one_can_be_answered(tmp_path: Path) -> None:
         assert await texts(mesh, "boss") == ["I am, boss", f"I am, {asked['from']}"]
 
 
-async def test_names_that_differ_only_in_case_are_two(tmp_path: Path) -> None:
+async def test_names_that_differ_only_in_case_are_distinct(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         for name in ("ada", "Ada"):
             await mesh.do("claim", name, node=await mesh.new("x"))
@@ -61,7 +61,7 @@ async def test_names_that_differ_only_in_case_are_two(tmp_path: Path) -> None:
         assert "hello" in await texts(mesh, "Ada")
 
 
-async def test_it_goes_with_a_task_to_whoever_holds_it(tmp_path: Path) -> None:
+async def test_task_message_goes_to_the_current_holder(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")
         told = await mesh.do("tell", "boss", to=task[:8], text="in blue")
@@ -71,7 +71,7 @@ async def test_it_goes_with_a_task_to_whoever_holds_it(tmp_path: Path) -> None:
         assert await texts(mesh, "a") == ["in blue"]
 
 
-async def test_each_reads_what_is_for_all(tmp_path: Path) -> None:
+async def test_broadcast_is_read_by_each_recipient(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         for to in ("all", mesh.context.node.name, "All", mesh.context.node.name.upper()):
             await mesh.do("tell", "boss", to=to, text="hello")
@@ -80,7 +80,7 @@ async def test_each_reads_what_is_for_all(tmp_path: Path) -> None:
                 assert await texts(mesh, session) == []
 
 
-async def test_nobody_is_a_mistake(tmp_path: Path) -> None:
+async def test_missing_recipient_is_an_error(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         with pytest.raises(NotFound, match="no recipient is named 'nobody'"):
             await mesh.do("tell", to="nobody", text="x")

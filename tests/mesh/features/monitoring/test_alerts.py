@@ -1,4 +1,4 @@
-"""Each cause is told once, to whom it concerns, with what to do."""
+"""Each alert is sent once, to the right recipients, with a remedy."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _told(alerts: Alerts, check: Check, found: list[Problem], now_s: float) -> l
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.name)
-def test_a_cause_is_told_once_and_again_when_it_comes_back_later(check: Check) -> None:
+def test_alert_fires_once_and_again_on_later_recurrence(check: Check) -> None:
     alerts, after = Alerts(), check.after_s
     times = (0, after, after + 9, after + 99)
     told = [is_over for now_s in times for is_over in _told(alerts, check, [PROBLEM], now_s)]
@@ -52,7 +52,7 @@ def test_a_cause_is_told_once_and_again_when_it_comes_back_later(check: Check) -
     assert _told(alerts, check, [PROBLEM], later) == ([] if after else [False])
 
 
-def test_one_that_comes_and_goes_is_not_told_each_time() -> None:
+def test_flapping_alert_is_suppressed() -> None:
     alerts, check = Alerts(), CHECKS[1]
     found = []
     for second in range(1, 60):
@@ -62,7 +62,7 @@ def test_one_that_comes_and_goes_is_not_told_each_time() -> None:
     assert _told(alerts, check, [PROBLEM], 1 + check.cool_down_s) == [False]
 
 
-def test_several_causes_of_one_check_are_told_apart() -> None:
+def test_causes_of_one_check_are_distinguished() -> None:
     alerts, check = Alerts(), CHECKS[6]
     both = [Problem(name, f"{name} has failed", "") for name in "ab"]
     assert [alert.problem.subject for alert in alerts.take(check, both, 0)] == ["a", "b"]
@@ -81,7 +81,7 @@ def _serving(server: socketserver.BaseServer) -> Iterator[int]:
         server.server_close()
 
 
-def test_a_file_and_a_web_address_get_the_same(tmp_path: Path) -> None:
+def test_file_and_webhook_get_the_same_alert(tmp_path: Path) -> None:
     taken: list[Any] = []
 
     class Hook(BaseHTTPRequestHandler):
@@ -110,7 +110,7 @@ def test_a_file_and_a_web_address_get_the_same(tmp_path: Path) -> None:
     assert len(hostile["content"]) == 2_000 and hostile["allowed_mentions"] == {"parse": []}
 
 
-def test_a_letter_says_what_to_do() -> None:
+def test_email_includes_the_remedy() -> None:
     lines: list[str] = []
 
     class Mailbox(socketserver.StreamRequestHandler):
@@ -139,7 +139,7 @@ def test_a_letter_says_what_to_do() -> None:
 
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is missing")
-def test_a_password_goes_only_to_a_mail_server_that_is_believed(
+def test_password_is_sent_only_to_a_trusted_mail_server(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make = (
@@ -173,6 +173,6 @@ def test_a_password_goes_only_to_a_mail_server_that_is_believed(
     assert logins == [b"\0ada@example.com\0a/b"]
 
 
-def test_what_is_no_channel_is_not_taken_for_one() -> None:
+def test_invalid_channel_is_refused() -> None:
     assert all(map(is_channel, ("console", "file:/x", "https://a.example/x", "mailto:a@b")))
     assert not any(map(is_channel, ("", "x", "file:x", "http://", "mailto:x", "ftp://a.example")))

@@ -1,4 +1,4 @@
-"""Each default alert is raised by its cause, once, and says what to do."""
+"""Each default alert is raised once by its cause and includes a remedy."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ async def raised(node: Node, name: str, folder: str = "") -> tuple[str, str]:
     return problem.found, problem.remedy
 
 
-async def test_a_disk_that_takes_nothing(tmp_path: Path) -> None:
+async def test_unwritable_disk_raises_an_alert(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node, disk_is_full(node):
         what, remedy = await raised(node, "storage")
         assert "cannot write to the disk" in what and "free up space" in remedy
 
 
-async def test_a_node_that_answers_nobody(tmp_path: Path) -> None:
+async def test_unresponsive_node_raises_an_alert(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node:
         driver, goes_on = node._parts.driver, trio.Event()
         in_thread = driver._in_thread
@@ -75,7 +75,7 @@ async def test_a_node_that_answers_nobody(tmp_path: Path) -> None:
         ("memory", ("MEMORY_BYTES_MAX", 1), "mesh down, mesh up"),
     ],
 )
-async def test_too_little_of_a_machine(
+async def test_low_machine_resources_raise_an_alert(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, bound: Any, said: str
 ) -> None:
     monkeypatch.setattr(checks, *bound)
@@ -83,7 +83,7 @@ async def test_too_little_of_a_machine(
         assert said in (await raised(node, name))[1]
 
 
-async def test_a_node_that_may_not_write(tmp_path: Path) -> None:
+async def test_node_that_may_not_write_raises_an_alert(tmp_path: Path) -> None:
     home = found(tmp_path / "a")
     with SqliteStore(Home(home).database_path) as store:
         store.commit([PutMeta(META_BLOCKED, b"it was copied")])
@@ -94,7 +94,7 @@ async def test_a_node_that_may_not_write(tmp_path: Path) -> None:
         )
 
 
-async def test_a_folder_for_back_ups_that_is_gone(tmp_path: Path) -> None:
+async def test_missing_backup_folder_raises_an_alert(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node:
         what, remedy = await raised(node, "backups", str(tmp_path / "gone"))
         assert "cannot make a backup" in what and "mount" in remedy

@@ -1,4 +1,4 @@
-"""How much a home grows in a day, by the stamps of its entries."""
+"""Estimating a home's daily growth from entry timestamps."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def node(*ago_h: float) -> Any:
 
 
 @pytest.mark.parametrize("at_once", [2, 4_096])
-def test_growth_is_that_of_the_last_days(at_once: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_growth_is_based_on_recent_days(at_once: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paged_index, "PAGE_ENTRIES", at_once)
     assert _daily_growth(node(48, 40, 24, 1), 100.0) == 200
     # Of a week the days before it are no part.
     assert _daily_growth(node(*([2_000] * 50), *([24] * 14)), 100.0) == 200
 
 
-def test_an_hour_says_nothing_of_a_day() -> None:
+def test_one_hour_of_data_gives_no_daily_estimate() -> None:
     assert _daily_growth(node(0.5, 0.1), 100.0) is None
     assert _daily_growth(node(), 0.0) is None

@@ -1,4 +1,4 @@
-"""A node that is gone is told of by its peers, once."""
+"""Peers report an unreachable node once."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _told(node: Node, event: str) -> int:
 
 
 @pytest.mark.usefixtures("_quick")
-async def test_one_of_its_peers_says_it_and_that_it_is_back(tmp_path: Path) -> None:
+async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> None:
     options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False, "beat_s": 0.2}
     async with AsyncExitStack() as stack:
         first = await stack.enter_async_context(open_node(founded(tmp_path / "a"), **options))
@@ -68,7 +68,7 @@ async def test_one_of_its_peers_says_it_and_that_it_is_back(tmp_path: Path) -> N
             nursery.cancel_scope.cancel()
 
 
-async def test_an_alert_ends_though_who_raised_it_was_started_again(tmp_path: Path) -> None:
+async def test_alert_clears_after_the_reporting_node_restarts(tmp_path: Path) -> None:
     options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False, "beat_s": 0.2}
     async with open_node(founded(tmp_path / "a"), **options) as first:
         prepare_join(tmp_path / "b", (await ticket_from(first)).encode(), "b", wall_ms())
@@ -85,7 +85,7 @@ async def test_an_alert_ends_though_who_raised_it_was_started_again(tmp_path: Pa
                 nursery.cancel_scope.cancel()
 
 
-async def test_an_alert_about_whom_nobody_knows_any_more_ends(tmp_path: Path) -> None:
+async def test_alert_about_an_unknown_member_clears(tmp_path: Path) -> None:
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
         # Itself is a member that is no peer of its.
         problem = Problem(node.node_key.hex(), "it is down", "look at it")

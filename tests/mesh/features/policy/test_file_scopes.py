@@ -1,4 +1,4 @@
-"""Which files a pattern means."""
+"""File scope patterns."""
 
 from __future__ import annotations
 
@@ -25,9 +25,7 @@ from mesh.features.policy.file_scopes import checked, committed, in_repository, 
         ("./docs/**/img/?.png", ["docs/img/a.png", "docs/x/y/img/b.png"], ["docs/img/ab.png"]),
     ],
 )
-def test_patterns_mean_what_git_takes_them_for(
-    pattern: str, inside: list[str], outside: list[str]
-) -> None:
+def test_patterns_match_as_in_git(pattern: str, inside: list[str], outside: list[str]) -> None:
     assert [path for path in inside if not is_within(path, [pattern])] == []
     assert [path for path in outside if is_within(path, [pattern])] == []
 
@@ -38,12 +36,12 @@ def test_no_pattern_takes_long(pattern: str, path: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", " , ", "/etc/passwd", "a/../../b", "x" * 300])
-def test_what_is_no_scope_is_refused(text: str) -> None:
+def test_invalid_scope_is_refused(text: str) -> None:
     with pytest.raises(UsageError):
         checked(text)
 
 
-def test_a_file_is_where_its_links_lead(tmp_path: Path) -> None:
+def test_symlinks_are_resolved(tmp_path: Path) -> None:
     top = tmp_path / "project"
     (top / ".git").mkdir(parents=True)
     (top / "src").mkdir()
@@ -56,7 +54,7 @@ def test_a_file_is_where_its_links_lead(tmp_path: Path) -> None:
     assert in_repository(str(tmp_path), "x") is None
 
 
-async def test_what_was_committed_since(tmp_path: Path) -> None:
+async def test_files_committed_since_a_revision_are_listed(tmp_path: Path) -> None:
     def git(*words: str, date: str = "2026-06-01T00:00:00Z") -> None:
         names = {"GIT_AUTHOR_DATE": date, "GIT_COMMITTER_DATE": date, "PATH": "/usr/bin:/bin"}
         who = ("-c", "user.name=a", "-c", "user.email=a@b")

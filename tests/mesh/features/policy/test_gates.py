@@ -1,4 +1,4 @@
-"""Who may only work can neither attest what he has made, nor change what is asked of it."""
+"""A worker can neither approve its own work nor change its gates."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def checked(worker: Member, validator: Member, task: str) -> str:
     return check
 
 
-async def test_a_worker_cannot_attest_his_own_work(tmp_path: Path) -> None:
+async def test_worker_cannot_attest_its_own_work(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as members:
         anna = members.anna
         await anna.do("gate_add", name="tests", run="make test")
@@ -51,7 +51,7 @@ async def test_a_worker_cannot_attest_his_own_work(tmp_path: Path) -> None:
         assert shown["fields"]["delivered"]["by"].startswith("ada at")
 
 
-async def test_what_goes_around_the_gates_is_named(tmp_path: Path) -> None:
+async def test_gate_bypass_is_reported(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")
         await mesh.do("claim", node=task)
@@ -82,7 +82,7 @@ async def test_findings_send_a_task_back_each_time(tmp_path: Path) -> None:
         assert [one["text"].split("- ")[1] for one in comments] == ["finding 1", "finding 2"]
 
 
-async def test_mistakes_in_gates_are_said(tmp_path: Path) -> None:
+async def test_invalid_gates_are_reported(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         for given in ({}, {"where": "due"}, {"coverage": 95}, {"run": "x", "where": "sttus = x"}):
             with pytest.raises(UsageError):
@@ -93,7 +93,7 @@ async def test_mistakes_in_gates_are_said(tmp_path: Path) -> None:
             await mesh.do("gate_verdict", node=await mesh.new("x"))
 
 
-async def test_a_field_opens_no_gate(tmp_path: Path) -> None:
+async def test_field_write_does_not_pass_a_gate(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="make test")
         task = await mesh.new("x")
@@ -104,7 +104,7 @@ async def test_a_field_opens_no_gate(tmp_path: Path) -> None:
         assert (await mesh.do("done", node=task))["status"] == "pending"
 
 
-async def test_a_check_is_done_when_something_was_checked(tmp_path: Path) -> None:
+async def test_check_completes_only_when_something_was_checked(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="make test")
         task = await mesh.new("x")

@@ -1,4 +1,4 @@
-"""What is outside of the plan is refused with the reason, kept, and told to who plans."""
+"""Plan violations are refused with a reason, recorded, and reported to the planner."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def refusal(mesh: Desk, folder: Path, path: str, session: str = "a") -> st
     return ""
 
 
-async def test_a_phase_says_which_files_may_be_changed(tmp_path: Path) -> None:
+async def test_phase_restricts_which_files_may_change(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         top = repository(tmp_path)
         assert await refusal(mesh, top, "src/a.py") == ""
@@ -62,7 +62,7 @@ async def test_each_agent_keeps_to_its_own_files_and_the_plans_of_its_tasks(tmp_
         assert await refusal(mesh, top, "setup.py", "bob") == "", "it has work that allows it"
 
 
-async def test_the_hook_refuses_each_time_and_who_plans_hears_of_it_once(tmp_path: Path) -> None:
+async def test_hook_refuses_each_time_and_the_planner_is_notified_once(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         top = repository(tmp_path)
         await mesh.do("plan_add", phase=PHASES)
@@ -80,7 +80,7 @@ async def test_the_hook_refuses_each_time_and_who_plans_hears_of_it_once(tmp_pat
         assert (await mesh.do("prime", "boss"))["broken"] == []
 
 
-async def test_who_may_not_plan_can_neither_change_nor_remove_a_plan(tmp_path: Path) -> None:
+async def test_non_planner_cannot_change_or_remove_a_plan(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as members:
         top = repository(tmp_path)
         plan = (await members.anna.do("plan_add", phase=PHASES))["id"]
@@ -100,7 +100,7 @@ async def test_who_may_not_plan_can_neither_change_nor_remove_a_plan(tmp_path: P
         assert "bob: src/a.py is outside" in told
 
 
-async def test_mistakes_in_plans_are_said(tmp_path: Path) -> None:
+async def test_invalid_plans_are_reported(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         with pytest.raises(NotFound, match="no plan"):
             await mesh.do("plan_phase", phase="x")
@@ -113,7 +113,7 @@ async def test_mistakes_in_plans_are_said(tmp_path: Path) -> None:
             await mesh.do("plan_phase", phase="test")
 
 
-async def test_an_alert_of_a_plan_is_none_of_a_machine(tmp_path: Path) -> None:
+async def test_plan_alert_is_not_a_machine_alert(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.do("plan_add", phase=PHASES)
         assert await refusal(mesh, repository(tmp_path), "src/a.py")

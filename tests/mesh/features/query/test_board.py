@@ -1,4 +1,4 @@
-"""The board: every task stands in one column, and says why."""
+"""The board puts every task in one column, with a reason."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.mesh.features.tasks.test_lifecycle import desk
 
 
-async def test_each_task_stands_where_it_belongs_and_says_why(tmp_path: Path) -> None:
+async def test_each_task_has_the_right_column_and_reason(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         project = await mesh.new("shop", kind="project")
         first = await mesh.new("first", under=project, priority="0")
@@ -54,7 +54,7 @@ async def test_each_task_stands_where_it_belongs_and_says_why(tmp_path: Path) ->
         assert columns["waiting"]["tasks"] == [], "the cards of one column were asked for"
 
 
-async def test_the_counts_are_those_of_the_backlog(tmp_path: Path) -> None:
+async def test_counts_match_the_backlog(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         tasks = [await mesh.new(str(number)) for number in range(8)]
         await mesh.do("update", node=tasks[0], set=[["status", "blocked"]])

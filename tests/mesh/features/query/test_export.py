@@ -1,4 +1,4 @@
-"""What other programs are given of the tree, and what titles cannot do there."""
+"""Exporting the tree, and escaping titles in each format."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def export(mesh: Desk, **given: Any) -> str:
     return str((await mesh.do("export", **given))["text"])
 
 
-async def test_a_title_stays_text_in_every_form(tmp_path: Path) -> None:
+async def test_title_is_escaped_in_every_format(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         project = await mesh.new("shop", kind="project")
         for title in (MARKUP, *FORMULAS):
@@ -53,7 +53,7 @@ async def test_a_title_stays_text_in_every_form(tmp_path: Path) -> None:
         assert outline[-1] == "  - [x] done, with\ufffd a bell"
 
 
-async def test_a_title_makes_no_part_of_an_outline(tmp_path: Path) -> None:
+async def test_title_cannot_inject_outline_structure(tmp_path: Path) -> None:
     titles = ("# Plan", "- [x] done", "+ more", "---", "1. first", "2) second", "=1+1", "3 ways")
     async with desk(tmp_path) as mesh:
         for title in titles:
@@ -63,7 +63,7 @@ async def test_a_title_makes_no_part_of_an_outline(tmp_path: Path) -> None:
         assert not [line for line in lines if re.match(r"\s*- (?:[#+-]|\d+[.)])", line)]
 
 
-async def test_much_comes_in_parts_or_not_at_all(
+async def test_large_export_is_paginated_or_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(outlets, "WORKNODES_MAX", 60)

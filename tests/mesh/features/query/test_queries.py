@@ -1,4 +1,4 @@
-"""Lists by condition, reports and SQL, over one small tree."""
+"""Filtered lists, reports and SQL queries over one small tree."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def planted(mesh: Desk) -> str:
     return project
 
 
-async def test_lists_by_condition_in_an_order(tmp_path: Path) -> None:
+async def test_list_filters_and_sorts(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await planted(mesh)
 
@@ -58,7 +58,7 @@ async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:
         assert dict((await mesh.do("sql", query=asked))["rows"]) == found["by_status"]
 
 
-async def test_sql_only_reads_and_comes_to_an_end(
+async def test_sql_is_read_only_and_terminates(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with desk(tmp_path) as mesh:
@@ -91,7 +91,7 @@ async def test_sql_has_a_memory_limit(tmp_path: Path, query: str) -> None:
         assert (await mesh.do("sql", query="SELECT 1e999, x'00ff'"))["rows"] == [["inf", "00ff"]]
 
 
-async def test_the_tables_are_kept_for_other_tools(tmp_path: Path) -> None:
+async def test_tables_are_saved_for_other_tools(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await planted(mesh)
         path = tmp_path / "tree.db"
@@ -119,5 +119,5 @@ async def test_the_tables_are_kept_for_other_tools(tmp_path: Path) -> None:
         ("last Fri", 1_799_366_400),
     ],
 )
-def test_spans_begin_where_people_mean(text: str, expected_s: int) -> None:
+def test_time_spans_start_at_the_expected_boundary(text: str, expected_s: int) -> None:
     assert begin_of(text, 1_800_000_000_000) == expected_s * 1_000

@@ -1,4 +1,4 @@
-"""What a long read shows when a commit fails meanwhile: what is on disk, and nothing else."""
+"""A long read shows only persisted state when a commit fails during it."""
 
 from __future__ import annotations
 
@@ -52,9 +52,7 @@ async def refusing_amid_a_read(
         assert disk.tries
 
 
-async def test_a_list_does_not_show_what_the_disk_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_list_omits_a_failed_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write = "update", {"node": "/acme/59", "set": [["title", "never"]]}
     async with refusing_amid_a_read(tmp_path / "a", monkeypatch, write) as context:
         shown = await perform(context, OPERATIONS["list"], {})
@@ -62,7 +60,7 @@ async def test_a_list_does_not_show_what_the_disk_refused(
         assert "never" not in {worknode["title"] for worknode in shown}
 
 
-async def test_a_history_does_not_show_what_the_disk_refused(
+async def test_history_omits_a_failed_commit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = "update", {"node": "/acme/first", "set": [["progress", 5]], "local": True}
@@ -72,7 +70,7 @@ async def test_a_history_does_not_show_what_the_disk_refused(
         assert "progress" not in {row["field"].rpartition(":")[2] for row in shown}
 
 
-def test_a_move_that_would_close_a_circle_is_told_apart() -> None:
+def test_move_that_would_create_a_cycle_is_distinguished() -> None:
     root, one, other = b"r" * 16, b"1" * 16, b"2" * 16
     store = Store(root, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8, "big"))
     for node in (one, other):

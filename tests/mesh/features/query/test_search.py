@@ -1,4 +1,4 @@
-"""Texts are found wherever they stand, the best first; questions are kept under a name."""
+"""Full-text search, ranking and saved queries."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ async def found(mesh: Desk, text: str, **given: object) -> list[str]:
     return [one["title"] for one in await mesh.do("search", text=text, **given)]
 
 
-async def test_what_is_nearest_to_a_title_comes_first(tmp_path: Path) -> None:
+async def test_closest_title_match_ranks_first(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         for title in ("The shopping cart", "cart", "A cart is full", "Cart: empty it", "Wheels"):
             await mesh.new(title, key=title)
@@ -40,7 +40,7 @@ async def test_languages_without_spaces_are_searched_too(tmp_path: Path) -> None
         assert await found(mesh, "δέλτα STRASSE") == ["ΔΈΛΤΑ Straße"]
 
 
-async def test_it_is_found_as_it_is_now_and_where_it_is_looked_for(tmp_path: Path) -> None:
+async def test_search_reflects_current_state_and_scope(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         project = await mesh.new("shop", kind="project")
         pay = await mesh.new("pay by card", under=project)
@@ -55,7 +55,7 @@ async def test_it_is_found_as_it_is_now_and_where_it_is_looked_for(tmp_path: Pat
         assert await found(mesh, "pay", archived=True) == ["pay by phone"]
 
 
-async def test_a_line_says_what_the_whole_view_says(tmp_path: Path) -> None:
+async def test_result_line_matches_the_full_view(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("pay", set=[["priority", 1]])
         await mesh.do("kind_add", name="idea", status="asked,told")
@@ -67,7 +67,7 @@ async def test_a_line_says_what_the_whole_view_says(tmp_path: Path) -> None:
         assert lines == [{name: view[name] for name in lines[0]} for view in whole]
 
 
-async def test_a_question_is_kept_for_everybody(tmp_path: Path) -> None:
+async def test_saved_query_is_shared_with_all_members(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         for priority, title in enumerate(("pay", "ship", "rest")):
             await mesh.new(title, set=[["priority", priority]])

@@ -1,4 +1,4 @@
-"""The steps that docs/guides/tasks.md has, each done on a node."""
+"""Each transition documented in docs/guides/tasks.md, run on a node."""
 
 from __future__ import annotations
 
@@ -40,14 +40,16 @@ async def do(mesh: Desk, task: str, typed: str) -> str:
     return str((await mesh.do("show", node=task))["status"])
 
 
-def test_every_stage_and_status_is_on_the_page() -> None:
+def test_every_stage_and_status_is_documented() -> None:
     section = PAGE.partition("## Stages")[2].partition("\n## ")[0]
     assert {*Stage, *TASK_STATUSES} <= set(re.findall(r"`(\w+)`", section))
     assert {before for before, _, _ in STEPS} == set(WAYS)
 
 
 @pytest.mark.parametrize(("before", "typed", "after"), STEPS)
-async def test_the_step_leads_there(before: str, typed: str, after: str, tmp_path: Path) -> None:
+async def test_transition_reaches_the_documented_stage(
+    before: str, typed: str, after: str, tmp_path: Path
+) -> None:
     async with desk(tmp_path) as mesh:
         retries = 0 if before == "failed" else 3
         task = await mesh.new("x", set=[["max_retries", retries]])

@@ -1,4 +1,4 @@
-"""What is offered to whom, and in which order."""
+"""Task eligibility and ordering."""
 
 from datetime import datetime, time, timedelta
 

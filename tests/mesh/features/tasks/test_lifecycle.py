@@ -1,4 +1,4 @@
-"""Taking, finishing and giving back work, as agents do it on one node."""
+"""Claiming, completing and releasing tasks on one node."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ async def desk(path: Path) -> AsyncIterator[Desk]:
         yield Desk(Context(node, is_running=True))
 
 
-async def test_a_task_is_held_by_one_and_completed_once(tmp_path: Path) -> None:
+async def test_task_has_one_holder_and_completes_once(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("build")
         held = await mesh.do("claim", node=task)
@@ -62,7 +62,7 @@ async def test_a_task_is_held_by_one_and_completed_once(tmp_path: Path) -> None:
             await mesh.do("claim", "b", node=task)
 
 
-async def test_ready_waits_for_what_comes_before(tmp_path: Path) -> None:
+async def test_ready_waits_for_dependencies(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         first = await mesh.new("first")
         second = await mesh.new("second", after=[first])
@@ -84,7 +84,7 @@ async def test_ready_waits_for_what_comes_before(tmp_path: Path) -> None:
         assert await mesh.ready() == ["second", "part"] or await mesh.ready() == ["part", "second"]
 
 
-async def test_the_urgent_comes_first_and_what_it_waits_for_with_it(tmp_path: Path) -> None:
+async def test_urgent_task_and_its_dependencies_come_first(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         await mesh.new("ordinary")
         await mesh.new("urgent", priority="1")
@@ -94,7 +94,7 @@ async def test_the_urgent_comes_first_and_what_it_waits_for_with_it(tmp_path: Pa
         assert await mesh.ready() == ["base", "urgent", "ordinary"]
 
 
-async def test_who_asks_for_the_best_gets_one_that_nobody_has(tmp_path: Path) -> None:
+async def test_claiming_the_next_task_picks_an_unclaimed_one(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         for title in "abc":
             await mesh.new(title, set=[["skills", "c"]] if title == "c" else [])
@@ -105,7 +105,7 @@ async def test_who_asks_for_the_best_gets_one_that_nobody_has(tmp_path: Path) ->
         }
 
 
-async def test_what_failed_waits_and_is_given_up_at_last(tmp_path: Path) -> None:
+async def test_failed_task_backs_off_until_retries_run_out(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("flaky", set=[["max_retries", "1"]])
         await mesh.do("claim", node=task)
@@ -121,7 +121,7 @@ async def test_what_failed_waits_and_is_given_up_at_last(tmp_path: Path) -> None
         assert await mesh.ready() == ["flaky"]
 
 
-async def test_what_others_have_marked_as_begun_is_left_to_them(tmp_path: Path) -> None:
+async def test_task_started_by_others_is_not_offered(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x", set=[["status", "doing"], ["assignees", "zoe"]])
         with pytest.raises(Conflict, match="is in_progress, by zoe") as caught:
@@ -130,7 +130,7 @@ async def test_what_others_have_marked_as_begun_is_left_to_them(tmp_path: Path) 
         assert (await mesh.do("claim", "zoe", node=task))["claim"]["won"]
 
 
-async def test_people_comment_on_what_others_do(tmp_path: Path) -> None:
+async def test_people_comment_on_tasks_of_others(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")
         said = await mesh.do("comment", node=task, text="It was\nthe cookie")
@@ -141,7 +141,7 @@ async def test_people_comment_on_what_others_do(tmp_path: Path) -> None:
             await mesh.do("comment", node=task, text=" ")
 
 
-async def test_given_back_it_is_offered_at_once(tmp_path: Path) -> None:
+async def test_released_task_is_offered_immediately(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")
         with pytest.raises(Precondition, match="nobody holds"):
@@ -153,7 +153,7 @@ async def test_given_back_it_is_offered_at_once(tmp_path: Path) -> None:
         assert await mesh.ready() == ["x"]
 
 
-async def test_who_was_freed_is_told_and_may_still_deliver(tmp_path: Path) -> None:
+async def test_force_released_holder_is_notified_and_may_still_deliver(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("x")
         await mesh.do("claim", node=task)
@@ -180,7 +180,7 @@ async def test_a_long_result_is_a_document_and_a_huge_one_is_refused(tmp_path: P
         assert "".join(fields.get(part, "") for part in parts) == text
 
 
-async def test_done_takes_the_next(tmp_path: Path) -> None:
+async def test_done_claims_the_next_task(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         one, other = await mesh.new("one"), await mesh.new("other")
         done = await mesh.do("done", node=one, claim_next=True)
@@ -188,7 +188,7 @@ async def test_done_takes_the_next(tmp_path: Path) -> None:
         assert (await mesh.do("done", node=other, claim_next=True))["next"] is None
 
 
-async def test_what_would_wait_for_itself_is_refused(tmp_path: Path) -> None:
+async def test_dependency_cycle_is_refused(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         first = await mesh.new("first")
         second = await mesh.new("second", after=[first])
@@ -203,7 +203,7 @@ async def test_what_would_wait_for_itself_is_refused(tmp_path: Path) -> None:
         await mesh.new("part", under=project, after=[third])
 
 
-async def test_a_circle_that_arose_while_apart_is_told(tmp_path: Path) -> None:
+async def test_cycle_created_during_a_partition_is_reported(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         one = await mesh.new("one")
         other = await mesh.new("other", after=[one])
@@ -243,7 +243,7 @@ async def _stir(mesh: Desk, rng: random.Random, tasks: list[str]) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_what_is_followed_equals_what_is_looked_up_anew(tmp_path: Path, seed: int) -> None:
+async def test_incremental_state_equals_a_fresh_computation(tmp_path: Path, seed: int) -> None:
     """The backlog follows the store; one that is made now reads everything."""
     rng = random.Random(seed)
     async with desk(tmp_path) as mesh:

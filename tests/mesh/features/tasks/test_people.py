@@ -1,4 +1,4 @@
-"""A person is no process: nobody typed for a week, and the task is still his."""
+"""A person's claim does not expire with inactivity, unlike a process's."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mesh.core.errors import Conflict
 from tests.mesh.features.members import mesh_of
 
 
-async def test_what_a_person_holds_stays_with_a_machine_that_is_off(tmp_path: Path) -> None:
+async def test_persons_claim_survives_while_the_machine_is_off(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, bob = mesh.anna, await mesh.join("bob")
         his, its = await bob.new("his"), await bob.new("its")

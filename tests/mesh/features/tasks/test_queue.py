@@ -1,4 +1,4 @@
-"""What people expect of a queue: dependencies, hand-over, limits, and tasks that failed."""
+"""Queue behaviour: dependencies, handover, limits and failed tasks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh.features.tasks.claim_reaper import give_back
 from tests.mesh.features.tasks.test_lifecycle import desk
 
 
-async def test_a_dependency_counts_until_it_is_waived(tmp_path: Path) -> None:
+async def test_dependency_applies_until_it_is_waived(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         build, ship = await mesh.new("build", set=[["max_retries", 0]]), await mesh.new("ship")
         assert (await mesh.do("dep_add", node=ship, on=build))["waits_for"] == [build]
@@ -31,7 +31,7 @@ async def test_a_dependency_counts_until_it_is_waived(tmp_path: Path) -> None:
             await mesh.do("dep_remove", node=ship, on=build)
 
 
-async def test_a_dependency_that_the_other_names_is_removed_too(tmp_path: Path) -> None:
+async def test_dependency_declared_by_the_other_task_is_removed_too(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         second = await mesh.new("second")
         first = await mesh.new("first", set=[["blocks", [second]]])
@@ -39,7 +39,7 @@ async def test_a_dependency_that_the_other_names_is_removed_too(tmp_path: Path) 
         assert (await mesh.do("dep_remove", node=second, on=first))["waits_for"] == []
 
 
-async def test_dependants_find_what_was_left_for_them(tmp_path: Path) -> None:
+async def test_dependants_get_the_results_of_their_dependencies(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         design = await mesh.new("design")
         build = await mesh.new("build", after=[design])
@@ -54,7 +54,7 @@ async def test_dependants_find_what_was_left_for_them(tmp_path: Path) -> None:
         assert {one["task"]["title"] for one in found} == {"design"}
 
 
-async def test_who_says_me_is_assigned_by_his_name(tmp_path: Path) -> None:
+async def test_assigning_to_me_uses_the_callers_name(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("milk")
         found = await mesh.do("assign", "@ana", node=task, who="me")
@@ -63,7 +63,7 @@ async def test_who_says_me_is_assigned_by_his_name(tmp_path: Path) -> None:
         assert await mesh.do("list", "@bert", mine=True) == []
 
 
-async def test_what_failed_for_good_is_offered_again(tmp_path: Path) -> None:
+async def test_permanently_failed_task_can_be_requeued(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         project = await mesh.new("project", kind="project")
         task = await mesh.new("flaky", under=project, set=[["max_retries", 0]])
@@ -79,7 +79,7 @@ async def test_what_failed_for_good_is_offered_again(tmp_path: Path) -> None:
             await mesh.do("redrive", node=task)
 
 
-async def test_a_task_is_handed_to_somebody_who_is_told(tmp_path: Path) -> None:
+async def test_handover_notifies_the_recipient(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task, other = await mesh.new("draft"), await mesh.new("other")
         await mesh.do("claim", "b", node=other)
@@ -106,7 +106,7 @@ async def test_a_coordinator_takes_a_task_from_its_holder(tmp_path: Path) -> Non
             await mesh.do("renew", "b", node=task)
 
 
-async def test_a_swarm_takes_so_much_and_no_more(tmp_path: Path) -> None:
+async def test_swarm_capacity_is_enforced(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         limits = [["tasks_max", 2], ["agents_max", 1], ["depth_max", 1]]
         swarm = await mesh.new("swarm", kind="swarm", set=limits)
@@ -124,7 +124,7 @@ async def test_a_swarm_takes_so_much_and_no_more(tmp_path: Path) -> None:
         await mesh.new("3", under=swarm)
 
 
-async def test_whoever_hangs_loses_the_task(tmp_path: Path) -> None:
+async def test_hung_agent_loses_its_task(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         task = await mesh.new("endless", set=[["max_duration", 0]])
         await mesh.do("claim", node=task)
@@ -134,7 +134,7 @@ async def test_whoever_hangs_loses_the_task(tmp_path: Path) -> None:
         assert (shown["claim"]["lease"], shown["claim"]["told"]) == ("over", "failed")
 
 
-async def test_who_waits_is_told_at_once_or_why_not(tmp_path: Path) -> None:
+async def test_waiting_caller_gets_an_immediate_answer_or_reason(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         first = await mesh.new("first")
         second = await mesh.new("second", after=[first])
@@ -149,7 +149,7 @@ async def test_who_waits_is_told_at_once_or_why_not(tmp_path: Path) -> None:
             await mesh.do("wait", node=first, **{"for": "compleatly"})
 
 
-async def test_the_time_of_a_task_is_foretold_from_those_beside_it(tmp_path: Path) -> None:
+async def test_task_duration_is_estimated_from_siblings(tmp_path: Path) -> None:
     async with desk(tmp_path) as mesh:
         project = await mesh.new("project", kind="project")
         for number in range(3):

@@ -1,4 +1,4 @@
-"""Where agents and tasks are, and who helps whom."""
+"""Regions of agents and tasks, and work stealing between them."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ async def test_a_region_is_named_in_one_line(tmp_path: Path) -> None:
             pass
 
 
-async def test_who_has_nothing_to_do_helps_where_more_is_ready_than_idle(tmp_path: Path) -> None:
+async def test_idle_agent_helps_a_region_with_surplus_work(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False, region="eu") as node:
         mesh = Desk(Context(node, is_running=True))

@@ -1,4 +1,4 @@
-"""Levels of single fields: of two who change one at once, one is told that he was late."""
+"""Per-field consistency levels: one of two concurrent writers gets a conflict."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def live(member: Member, node: str) -> str:
     return str((await member.do("show", node=node))["fields"]["live"])
 
 
-async def test_of_two_who_change_it_at_once_one_is_told(tmp_path: Path) -> None:
+async def test_one_of_two_concurrent_writers_gets_a_conflict(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         three = await voting(mesh)
         anna = three[0]
@@ -102,7 +102,7 @@ async def test_a_lock_is_taken_only_while_it_is_free(tmp_path: Path) -> None:
         assert ("decide", "one") in did
 
 
-async def test_what_was_decided_is_written_down_also_for_who_has_gone(
+async def test_decision_is_logged_even_if_its_requester_is_gone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with desk(tmp_path) as anna:
@@ -120,7 +120,7 @@ async def test_what_was_decided_is_written_down_also_for_who_has_gone(
         assert await live(anna, shop) == "2"
 
 
-async def test_what_no_majority_has_signed_changes_nothing(tmp_path: Path) -> None:
+async def test_write_without_a_quorum_certificate_changes_nothing(tmp_path: Path) -> None:
     async with desk(tmp_path) as anna:
         await anna.do("levels_set", field="live", level="consensus")
         shop = await anna.new("shop", kind="project", set=[["live", "1"]])
@@ -143,7 +143,7 @@ async def test_what_no_majority_has_signed_changes_nothing(tmp_path: Path) -> No
         assert await live(anna, shop) == "3", "it was written in between"
 
 
-async def test_who_is_named_later_decides_when_it_is_said_anew(tmp_path: Path) -> None:
+async def test_new_voters_decide_after_the_level_is_set_again(tmp_path: Path) -> None:
     async with desk(tmp_path) as anna:
         (said,) = await anna.do("levels_set", field="live", level="consensus")
         assert (said["decided_by"], said["can_decide"], said["as_named"]) == (["anna"], True, True)
@@ -152,7 +152,7 @@ async def test_who_is_named_later_decides_when_it_is_said_anew(tmp_path: Path) -
         assert (said["decided_by"], said["as_named"]) == (["anna"], False)
 
 
-async def test_a_field_has_voters_while_its_writers_get_in_each_others_way(tmp_path: Path) -> None:
+async def test_field_uses_voters_while_its_writers_contend(tmp_path: Path) -> None:
     async with desk(tmp_path) as anna:
         await anna.do("levels_set", field="live", level="auto")
         shop = await anna.new("shop", kind="project", set=[["live", "1"]])
@@ -170,7 +170,7 @@ async def test_a_field_has_voters_while_its_writers_get_in_each_others_way(tmp_p
         assert signed(anna.node.replica.store, id_bytes(shop))
 
 
-async def test_local_writes_wait_and_spread_together(tmp_path: Path) -> None:
+async def test_local_writes_are_buffered_and_replicated_together(tmp_path: Path) -> None:
     async with desk(tmp_path) as anna:
         await anna.do("levels_set", field="task.progress", level="local")
         task = await anna.new("count")
@@ -181,7 +181,7 @@ async def test_local_writes_wait_and_spread_together(tmp_path: Path) -> None:
         assert list(anna.node.replica.table.hlcs)[-1] == before, "nothing is signed yet"
 
 
-async def test_what_cannot_be_is_said(tmp_path: Path) -> None:
+async def test_invalid_settings_are_reported(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         with pytest.raises(Precondition, match="no voters are set"):
             await mesh.anna.do("levels_set", field="live", level="consensus")

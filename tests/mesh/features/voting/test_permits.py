@@ -1,4 +1,4 @@
-"""Permits of exclusive tasks that nobody has used: they keep nobody else from the task."""
+"""Unused quorum certificates of exclusive tasks do not block other claimants."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.voting.test_voters import claimed
 
 
-async def test_what_could_not_be_finished_is_free_for_others(tmp_path: Path) -> None:
+async def test_incomplete_claim_leaves_the_task_available(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, bert = mesh.anna, await mesh.join("bert")
         await anna.do("voters_add", who=anna.node.node_key.hex())
@@ -29,7 +29,7 @@ async def test_what_could_not_be_finished_is_free_for_others(tmp_path: Path) -> 
         assert await claimed(bert, task)
 
 
-async def test_two_sessions_of_a_node_do_not_take_it_from_each_other(
+async def test_sessions_of_one_node_do_not_steal_each_others_claim(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with mesh_of(tmp_path) as mesh:
@@ -66,7 +66,7 @@ async def two_tasks(anna: Member) -> tuple[str, str, bytes]:
     return task, other, record.seats[0].lot
 
 
-async def test_voters_leave_no_task_to_nobody_nor_by_the_name_of_another(tmp_path: Path) -> None:
+async def test_voters_refuse_anonymous_and_impersonated_claims(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, key = mesh.anna, mesh.anna.node.node_key
         task, other, lot = await two_tasks(anna)
@@ -83,7 +83,7 @@ async def test_voters_leave_no_task_to_nobody_nor_by_the_name_of_another(tmp_pat
         assert await claimed(anna, task)
 
 
-async def test_nobody_takes_a_task_by_the_name_of_another(tmp_path: Path) -> None:
+async def test_claim_under_another_identity_is_refused(tmp_path: Path) -> None:
     """Who may claim one of the two would keep everybody from the other."""
     async with mesh_of(tmp_path) as mesh:
         anna, key = mesh.anna, mesh.anna.node.node_key
@@ -93,7 +93,7 @@ async def test_nobody_takes_a_task_by_the_name_of_another(tmp_path: Path) -> Non
         assert await claimed(anna, task)
 
 
-async def test_who_hangs_up_while_voters_decide_blocks_nobody(
+async def test_disconnect_during_voting_blocks_nobody(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with mesh_of(tmp_path) as mesh:

@@ -1,4 +1,4 @@
-"""Exclusive tasks: held by one at a time, also while machines are parted."""
+"""Exclusive tasks have one holder at a time, even during a partition."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def claimed(member: Member, task: str) -> bool:
                 await trio.lowlevel.checkpoint()
 
 
-async def test_one_holds_it_and_the_next_gets_it_afterwards(tmp_path: Path) -> None:
+async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, bert, carl = await voting(mesh)
         found = await anna.do("voters_list")
@@ -75,7 +75,7 @@ async def test_one_holds_it_and_the_next_gets_it_afterwards(tmp_path: Path) -> N
         assert (await other.do("done", node=task))["status"] == "completed"
 
 
-async def test_a_minority_decides_nothing_and_goes_on_with_the_rest(tmp_path: Path) -> None:
+async def test_minority_cannot_decide_but_continues_other_work(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, _, _ = await voting(mesh)
         task, other = await anna.new("pay", exclusive=True), await anna.new("write")
@@ -90,7 +90,7 @@ async def test_a_minority_decides_nothing_and_goes_on_with_the_rest(tmp_path: Pa
         assert not (await anna.do("voters_list"))["can_decide"]
 
 
-async def test_what_no_majority_has_signed_holds_nowhere(tmp_path: Path) -> None:
+async def test_claim_without_a_quorum_certificate_is_invalid_everywhere(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, bert, carl = await voting(mesh)
         task = id_bytes(await anna.new("pay", exclusive=True))
@@ -113,7 +113,7 @@ async def test_what_no_majority_has_signed_holds_nowhere(tmp_path: Path) -> None
             assert one.node.replica.store.course(task).holder is None
 
 
-async def test_who_votes_is_named_first(tmp_path: Path) -> None:
+async def test_voters_must_be_configured_first(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         with pytest.raises(Precondition, match="no voters are set"):
@@ -132,7 +132,7 @@ async def test_who_votes_is_named_first(tmp_path: Path) -> None:
         assert found["voters"] == []
 
 
-async def test_another_leads_when_one_is_gone(tmp_path: Path) -> None:
+async def test_failed_leader_is_replaced(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         three = await voting(mesh)
         anna = three[0]
@@ -147,7 +147,7 @@ async def test_another_leads_when_one_is_gone(tmp_path: Path) -> None:
         assert await claimed(left, second)
 
 
-async def test_a_swarm_has_voters_while_its_agents_get_in_each_others_way(tmp_path: Path) -> None:
+async def test_swarm_uses_voters_while_its_agents_contend(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         swarm = await anna.new("crew", kind="swarm", set=[["exclusive", "auto"]])
@@ -172,7 +172,7 @@ async def test_a_swarm_has_voters_while_its_agents_get_in_each_others_way(tmp_pa
         assert (await anna.do("show", node=await anna.new("x", under=swarm)))["decided_by"] is None
 
 
-async def test_who_may_not_claim_keeps_nothing_from_others(tmp_path: Path) -> None:
+async def test_unauthorized_claimant_does_not_block_others(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, bert, carl = await voting(mesh)
         eve = await mesh.join("eve", role="observer")
