@@ -4,31 +4,27 @@ import { svg } from './dom.js';
 
 /** A diagram up to this width is scaled to fit a desktop window; a wider one scrolls. */
 const SHRUNK_WIDTH_MAX = 1550;
-const layouts = new Map();
+let latest;
 
 /**
- * Position `nodes` ({id, width, height, parent}) and `edges` ({from, to, width, height}) from left to right.
+ * Position `nodes` ({id, width, height}) and `edges` ({from, to}) from left to right.
  *
  * The layout is reused while the structure stays the same, so a change of stage moves nothing.
  */
-export async function layOut(name, nodes, edges, options) {
+export async function layOut(nodes, edges, options) {
   const key = JSON.stringify([nodes, edges]);
-  if (layouts.get(name)?.key === key) return layouts.get(name).graph;
+  if (latest?.key === key) return latest.graph;
   const { Graph, layout } = await import('./vendor/dagre.js');
-  const graph = new Graph({ compound: true, multigraph: true });
+  const graph = new Graph();
   graph.setGraph({ rankdir: 'LR', marginx: 16, marginy: 16, ...options });
-  for (const { id, parent, ...size } of nodes) {
-    graph.setNode(id, size);
-    if (parent) graph.setParent(id, parent);
-  }
-  edges.forEach(({ from, to, ...label }, index) => graph.setEdge(from, to, { labelpos: 'c', ...label }, String(index)));
+  for (const { id, ...size } of nodes) graph.setNode(id, size);
+  for (const { from, to } of edges) graph.setEdge(from, to, {});
   layout(graph);
-  layouts.set(name, { key, graph });
+  latest = { key, graph };
   return graph;
 }
 
-export function canvas(graph, label, ...content) {
-  const { width, height } = graph.graph();
+export function canvas({ width, height }, label, ...content) {
   return svg('svg.diagram', { width, height, viewBox: `0 0 ${width} ${height}`, 'data-shrinks': width <= SHRUNK_WIDTH_MAX, role: 'group', 'aria-label': label },
     svg('marker', { id: 'arrow', viewBox: '0 0 8 8', refX: 7, refY: 4, markerWidth: 8, markerHeight: 8, markerUnits: 'userSpaceOnUse', orient: 'auto' },
       svg('path', { d: 'M1 1l6 3-6 3z' })),
@@ -39,13 +35,13 @@ export function canvas(graph, label, ...content) {
 export const place = ({ x, y, width, height }) => `translate(${x - width / 2} ${y - height / 2})`;
 
 /** A smooth path through the points of an edge, from the side of one node to the side of the other. */
-export function curve(graph, { from, to }, index) {
+export function curve(graph, { from, to }) {
   const [source, target] = [graph.node(from), graph.node(to)];
   const direction = Math.sign(target.x - source.x);
-  const between = graph.edge(from, to, String(index)).points.slice(1, -1);
+  const between = graph.edge(from, to).points.slice(1, -1);
   const points = [
     { x: source.x + direction * source.width / 2, y: source.y },
-    ...(between.length > 1 || graph.edge(from, to, String(index)).width ? between : []),
+    ...(between.length > 1 ? between : []),
     { x: target.x - direction * target.width / 2, y: target.y },
   ];
   return points.map(({ x, y }, at) => {

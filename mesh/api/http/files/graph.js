@@ -23,7 +23,7 @@ export async function graph({ under, show = 'open' }) {
   const byId = new Map(tasks.map((task) => [task.id, task]));
   const allEdges = tasks.flatMap(({ id, needs }) => needs.filter((from) => from !== id).map((from) => ({ from, to: id })));
   const edges = allEdges.slice(0, EDGES_MAX);
-  const layout = await layOut('tasks', tasks.map(({ id }) => ({ id, ...SIZE })), edges, { nodesep: 16, ranksep: 44, ranker: 'tight-tree' });
+  const layout = await layOut(tasks.map(({ id }) => ({ id, ...SIZE })), edges, { nodesep: 16, ranksep: 44, ranker: 'tight-tree' });
   return [
     heading,
     found.blockers.length > 0 && h('section.blockers', { 'data-key': 'blockers', 'aria-label': 'Blocking the most' },
@@ -32,9 +32,9 @@ export async function graph({ under, show = 'open' }) {
         h('li', {}, stageIcon(task.stage), taskLink(task), h('span.meta', {}, plural(task.blocks, 'task')))))),
     (found.count > tasks.length || allEdges.length > edges.length) && h('p.meta', { 'data-key': 'cut' },
       `Showing ${tasks.length} of ${plural(found.count, 'task')} and ${edges.length} of their dependencies. Choose a project to narrow the graph.`),
-    h('div.canvas', { 'data-key': 'canvas' }, canvas(layout, 'Dependencies, from prerequisites on the left to dependants on the right',
-      svg('g', {}, edges.map((edge, index) => svg('path.edge', {
-        d: curve(layout, edge, index), 'marker-end': 'url(#arrow)', 'data-met': !byId.get(edge.from).blocks,
+    h('div.canvas', { 'data-key': 'canvas' }, canvas(layout.graph(), 'Dependencies, from prerequisites on the left to dependants on the right',
+      svg('g', {}, edges.map((edge) => svg('path.edge', {
+        d: curve(layout, edge), 'marker-end': 'url(#arrow)', 'data-met': !byId.get(edge.from).blocks,
       }))),
       tasks.map((task) => node(task, layout.node(task.id), task.id === found.blockers[0]))),
     // A graph that is larger than the window opens at its worst blocker.

@@ -26,7 +26,7 @@ export async function mesh(address) {
     viewHeading('Mesh', null, segments('since', PERIODS, since)),
     alertLine(),
     h('div.page', { 'data-key': 'mesh' },
-      await topology(status, regions, agents),
+      topology(status, regions, agents),
       summary ? charts(summary) : h('p.none', {}, 'Loading the charts…'),
       budgets.length > 0 && panel('Budgets', budgets.length, h('ul.rows.budgets', {}, budgets.map(budget))),
       table('Running now', ['Task', 'Agent', 'Progress', 'Started'], agents.map((one) => [

@@ -5,7 +5,7 @@ import { attachments, isAttachment } from './attachments.js';
 import { MERGED_FIELDS, mergedText } from './conflicts.js';
 import { answerForm } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
-import { button, draw, h, notify, showError } from './dom.js';
+import { button, draw, h, island, notify, showError } from './dom.js';
 import { openForm } from './form.js';
 import { compact, duration, money, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
@@ -62,7 +62,7 @@ export async function showTask({ task: node, tab, attempt }) {
     h('div.side', {}, properties(task), controls(task),
       related('Depends on', needs, (other) => waiver(task, other)),
       related('Blocks', neededBy),
-      related('Contains', children.slice(1).filter(({ id }) => !files.some((file) => file.id === id))))));
+      related('Contains', children.slice(1).filter(({ id }) => id !== task.result?.document && !files.some((file) => file.id === id))))));
   if (!sheet.open) sheet.showModal();
   // A screen reader starts with the title.
   if (isNew) sheet.querySelector('h2').focus();
@@ -106,7 +106,7 @@ function decision(task, review) {
     h('p.meta', {}, review.by ? `Delivered by ${review.by}` : 'Completed without passing its gates',
       review.commit && [' as ', h('code', {}, review.commit.slice(0, 10))], review.gates.length > 0 && ` · Gates: ${review.gates.join(', ')}`),
     review.result && markdown(review.result),
-    review.document && h('a.link', { href: toTask(review.document) }, 'Read the full result'),
+    review.document && longResult(review.document),
     composer('reject', task.id, 'What should the next attempt change?',
       [h('button', {}, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
 }
@@ -129,17 +129,26 @@ function tabs(task, files, chosen, attempt) {
   ];
 }
 
+const bodyParts = (fields) => Object.keys(fields).filter((name) => BODY.test(name))
+  .sort((a, b) => a.localeCompare(b, 'en', { numeric: true })).map((name) => plain(fields[name]));
+
+/** A result of several lines is stored as a document of its own. */
+const longResult = (node) => island('div.long-result', node, async (element) => {
+  element.tabIndex = 0;
+  draw(element, markdown(bodyParts((await call('show', { node })).fields).join('')));
+});
+
 function activity(task) {
   const { fields, result, alternates } = task;
-  const body = Object.keys(fields).filter((name) => BODY.test(name)).sort((a, b) => a.localeCompare(b, 'en', { numeric: true }));
+  const body = bodyParts(fields);
   const section = (name) => h('div.description', { 'data-key': `field ${name}` },
     name !== 'description' && name !== 'body' && h('h3', {}, sentence(name.replaceAll('_', ' '))),
-    name === 'body' && body.length > 1 ? markdown(body.map((part) => fields[part]).join('')) : mergedText(task.id, name, plain(fields[name])));
+    name === 'body' && body.length > 1 ? markdown(body.join('')) : mergedText(task.id, name, plain(fields[name])));
   return [
     MERGED_FIELDS.filter((name) => fields[name]).map(section),
     result && [result, ...alternates].map((one, index) => (one.text || one.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${one.by}, `, time(one.at))),
-      one.text ? markdown(one.text) : h('a.link', { href: toTask(one.document) }, 'Read the full result'))),
+      one.text ? markdown(one.text) : longResult(one.document))),
     timeline(task),
     composer('comment', task.id, 'Leave a comment', h('button', {}, 'Comment')),
   ];

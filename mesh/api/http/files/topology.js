@@ -1,11 +1,15 @@
 // The picture of the mesh as this node sees it: regions, machines, its own links, and work done for other regions.
 
-import { canvas, curve, layOut, place, shorten } from './diagram.js';
+import { canvas, shorten } from './diagram.js';
 import { h, svg } from './dom.js';
 import { ago, plural } from './format.js';
 
 const SIZE = { width: 176, height: 52 };
-const LABEL = { width: 132, height: 18 };
+const PADDING = 12;
+const ROW = SIZE.height + PADDING;
+const REGION_GAP = 28;
+const PEERS_X = 440;
+const HELP_WIDTH = 220;
 /** Further machines appear only in the table. Unreachable ones are drawn first. */
 const PEERS_MAX = 16;
 
@@ -28,43 +32,53 @@ export function otherMachines(peers, heartbeats) {
   return [...machines.values()];
 }
 
-export async function topology(status, regions, agents) {
+/** This machine is on the left. The others are in a column on the right, grouped by region, starting with its own. */
+export function topology(status, regions, agents) {
   const isReachable = (peer) => linkState(peer)[0] !== 'bad';
-  const peers = status.peers.toSorted((a, b) => isReachable(a) - isReachable(b)).slice(0, PEERS_MAX);
-  const machines = [status, ...peers.sort((a, b) => a.node_id.localeCompare(b.node_id))];
+  const peers = status.peers.toSorted((a, b) => isReachable(a) - isReachable(b)).slice(0, PEERS_MAX)
+    .sort((a, b) => machineName(a).localeCompare(machineName(b)));
   const regionOf = (machine) => machine.region ?? '';
-  const names = [...new Set(machines.map(regionOf))];
-  const firstIn = (name) => machines.find((machine) => regionOf(machine) === name)?.node_id;
-  const links = [
-    ...peers.map((peer) => [status.node_id, peer.node_id, ...linkState(peer)]),
-    ...regions.flatMap(({ region, helped }) => Object.entries(helped).map(([other, tasks]) =>
-      [firstIn(other), firstIn(region), 'accent', `${plural(tasks, 'task')} taken`])),
-  ].filter(([from, to]) => from && to && from !== to);
-  const edges = links.map(([from, to]) => ({ from, to, ...LABEL }));
-  const layout = await layOut('mesh', [
-    ...names.map((name) => ({ id: `region ${name}` })),
-    ...machines.map((machine) => ({ id: machine.node_id, parent: `region ${regionOf(machine)}`, ...SIZE })),
-  ], edges, { nodesep: 36, edgesep: 24, ranksep: 40, marginy: 28 });
-  const note = (machine) => {
-    const running = plural(agents.filter(({ node }) => node === machineName(machine)).length, 'task');
-    if (machine === status) return `This machine · ${running}`;
-    if (machine.state === 'connected' || machine.alive) return `${running} running`;
-    return machine.last_heard_s == null ? 'No heartbeat seen' : `Last heard ${ago(machine.last_heard_s)}`;
-  };
-  return h('div.canvas.topology', { 'data-key': 'topology', tabindex: '0' }, canvas(layout, 'Machines and links',
-    names.map((name) => {
-      const box = layout.node(`region ${name}`);
-      return svg('g.region', { transform: place(box) }, svg('rect', { width: box.width, height: box.height, rx: 12 }),
-        svg('text.note', { x: box.width - 4, y: -6, 'text-anchor': 'end' }, shorten(name || (names.length > 1 ? 'Region not known' : 'No regions set'), 30)));
+  const peersX = peers.length ? PEERS_X : 2 * PADDING;
+  const right = peersX + SIZE.width + PADDING;
+  const boxes = new Map();
+  let bottom = 0;
+  for (const name of new Set([status, ...peers].map(regionOf))) {
+    const members = peers.filter((peer) => regionOf(peer) === name);
+    const [x, y] = [boxes.size ? peersX - PADDING : PADDING, bottom + REGION_GAP];
+    bottom = y + Math.max(1, members.length) * ROW + PADDING;
+    boxes.set(name, { x, y, width: right - x, height: bottom - y, members });
+  }
+  const middle = ({ y, height }) => y + height / 2;
+  const ownY = middle(boxes.get(regionOf(status)));
+  const rows = [...boxes.values()].flatMap(({ y, members }) => members.map((peer, index) => [peer, y + PADDING + index * ROW + SIZE.height / 2]));
+  const help = regions.flatMap(({ region, helped }) => Object.entries(helped).map(([other, tasks]) => [other, region, tasks]))
+    .filter(([from, to]) => from !== to && boxes.has(from) && boxes.has(to));
+  const size = { width: right + (help.length ? HELP_WIDTH : PADDING), height: bottom + PADDING };
+  return h('div.canvas.topology', { 'data-key': 'topology', tabindex: '0' }, canvas(size, 'Machines and links',
+    [...boxes].map(([name, { x, y, width, height }]) => svg('g.region', {}, svg('rect', { x, y, width, height, rx: 12 }),
+      svg('text.note', { x: x + 4, y: y - 6 }, shorten(name || (boxes.size > 1 ? 'Region not known' : 'No regions set'), 30)))),
+    rows.map(([peer, y]) => {
+      const [tone, text] = linkState(peer);
+      const x = 2 * PADDING + SIZE.width;
+      return svg('g.link-line', { 'data-tone': tone }, svg('path.edge', { d: `M${x} ${ownY}C${x + 45} ${ownY} ${x + 25} ${y} ${x + 70} ${y}H${peersX}` }),
+        svg('text.note', { x: peersX - 2 * PADDING, y: y - 6, 'text-anchor': 'end' }, text));
     }),
-    links.map(([from, to, tone, text], index) => {
-      const { x, y } = layout.edge(from, to, String(index));
-      return svg('g.link-line', { 'data-tone': tone },
-        svg('path.edge', { d: curve(layout, { from, to }, index), 'marker-end': tone === 'accent' && 'url(#arrow)' }),
-        svg('text.note', { x, y: y - 6, 'text-anchor': 'middle' }, text));
+    help.map(([from, to, tasks], index) => {
+      const [start, end] = [middle(boxes.get(from)) - 14, middle(boxes.get(to)) + 14 * help.slice(0, index).filter((one) => one[1] === to).length];
+      return svg('g.link-line', { 'data-tone': 'accent' },
+        svg('path.edge', { d: `M${right} ${start}C${right + 44} ${start} ${right + 44} ${end} ${right} ${end}`, 'marker-end': 'url(#arrow)' }),
+        svg('text.note', { x: right + 40, y: end + 4 }, `${plural(tasks, 'task')} taken from ${shorten(from, 14)}`));
     }),
-    machines.map((machine) => svg('g.node', { transform: place(layout.node(machine.node_id)), 'data-tone': machine === status ? 'accent' : linkState(machine)[0] },
-      svg('rect', { ...SIZE, rx: 8 }), svg('circle', { cx: 17, cy: 17, r: 4 }),
-      svg('text', { x: 30, y: 21 }, shorten(machineName(machine), 20)),
-      svg('text.note', { x: 30, y: 39 }, note(machine))))));
+    machineBox(status, 2 * PADDING, ownY, 'accent', `This machine · ${running(status, agents)}`),
+    rows.map(([peer, y]) => machineBox(peer, peersX, y, linkState(peer)[0],
+      isReachable(peer) ? `${running(peer, agents)} running`
+        : peer.last_heard_s == null ? 'No heartbeat seen' : `Last heard ${ago(peer.last_heard_s)}`))));
 }
+
+const running = (machine, agents) => plural(agents.filter(({ node }) => node === machineName(machine)).length, 'task');
+
+const machineBox = (machine, left, middle, tone, note) =>
+  svg('g.node', { transform: `translate(${left} ${middle - SIZE.height / 2})`, 'data-tone': tone },
+    svg('rect', { ...SIZE, rx: 8 }), svg('circle', { cx: 17, cy: 17, r: 4 }),
+    svg('text', { x: 30, y: 21 }, shorten(machineName(machine), 20)),
+    svg('text.note', { x: 30, y: 39 }, note));
