@@ -1,10 +1,10 @@
 """
-The records of all Worknodes, of which those that rest are packed into bytes.
+The record cache: recently changed Worknodes as objects, and all others packed into bytes.
 
-A Worknode of ten fields is 3 KiB of Python objects and 0.5 KiB of bytes. Most of them rest, so what
-is not being changed is packed: at start-up everything, later the records that were changed longest
-ago (`cool`). Those of a snapshot rest in its pages (`mesh.worknode.pages`). Whoever reads gets a
-record made for the purpose; only what `warm` gives is changed.
+A Worknode with ten fields takes 3 KiB as Python objects and 0.5 KiB packed. Everything is packed at
+start-up, and `cool` later packs the least recently changed records. Records from a snapshot stay in
+its pages (`mesh.worknode.pages`). Readers get a temporary copy; only a record from `warm` may be
+changed.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ Record = TypeVar("Record")
 Part = TypeVar("Part")
 Packed = TypeVar("Packed", bytes, Page)
 
-#: What comes of bytes that are no record.
+#: The exceptions that decoding a damaged record can raise.
 _DISORDER: Final = (CrdtError, AttributeError, LookupError, OverflowError, TypeError, ValueError)
 
-#: Records that are kept unpacked. A guess: what a busy day works on, 50 MB at most.
+#: Records that are kept unpacked: about a busy day's work, and at most 50 MB.
 HOT_MAX: Final = 16_384
-#: Records that one `cool` packs, so that it takes 20 ms at most.
+#: Records that one `cool` packs, so that it takes at most 20 ms.
 COOLED_AT_ONCE: Final = 1_024
-#: Records that were read lately, so that one view does not unpack one Worknode ten times.
+#: Recently read records, so that one view does not unpack a Worknode ten times.
 _RECENT_MAX: Final = 256
-#: Each snapshot leaves a page that is not full; more than so many are put together. A guess.
+#: Each snapshot leaves a partly filled page. Beyond this many, they are merged.
 _SHORT_PAGES_MAX: Final = 8
 
 
 class Shelf(Generic[Record]):
-    """A mapping from Worknode to record; *pack* and *unpack* translate."""
+    """A mapping from Worknode to record, which *pack* and *unpack* convert to and from bytes."""
 
     __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack")
 
@@ -44,7 +44,7 @@ class Shelf(Generic[Record]):
         self._pack = pack
         self._unpack = unpack
         self._hot: dict[WorknodeId, Record] = {}
-        # What rests by itself, and what does in a page.
+        # Packed records outside pages, and those inside.
         self._loose: dict[WorknodeId, bytes] = {}
         self._paged: dict[WorknodeId, Page] = {}
         self._pages: dict[Page, None] = {}
@@ -57,7 +57,7 @@ class Shelf(Generic[Record]):
         return record
 
     def get(self, node: WorknodeId) -> Record | None:
-        """The record for reading; a change of it may be lost."""
+        """Return a record for reading. Changes to it may be lost."""
         record = self.seen(node)
         if record is None:
             packed = self.packed(node)
@@ -70,11 +70,11 @@ class Shelf(Generic[Record]):
         return record
 
     def seen(self, node: WorknodeId) -> Record | None:
-        """The record for reading, if it need not be unpacked."""
+        """Return a record for reading, if it is already unpacked."""
         return self._hot.get(node) or self._recent.get(node)
 
     def warm(self, node: WorknodeId) -> Record | None:
-        """The record for changing, until the next `cool`; None if there is none."""
+        """Return a record that may be changed until the next `cool`; None if there is none."""
         record = self._hot.get(node)
         if record is None:
             packed = self.packed(node)
@@ -86,7 +86,7 @@ class Shelf(Generic[Record]):
         return record
 
     def glance(self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
-        """What *part* reads from a record that rests; None of any other."""
+        """Return what *part* decodes from a packed record; None if it is not packed."""
         packed = self.packed(node)
         return None if packed is None else self._read(node, packed, part)
 
@@ -100,12 +100,12 @@ class Shelf(Generic[Record]):
             raise DamagedRecord.of(f"the Worknode {node.hex()}", error) from error
 
     def packed(self, node: WorknodeId) -> bytes | None:
-        """The bytes of a record that rests, None of any other."""
+        """Return a record's bytes; None if it is not packed."""
         page = self._paged.get(node)
         return self._loose.get(node) if page is None else self._read(node, page, Page.records)[node]
 
     def mark(self, node: WorknodeId) -> int | None:
-        """The first byte of a record that rests, None of any other; no page is opened for it."""
+        """Return a packed record's first byte without opening its page, else None."""
         if (page := self._paged.get(node)) is not None:
             return page.mark(node)
         packed = self._loose.get(node)
@@ -122,7 +122,7 @@ class Shelf(Generic[Record]):
         self._hot[node] = record
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Remove all records."""
         self._hot, self._loose, self._paged, self._recent, self._pages = {}, {}, {}, {}, {}
 
     def __contains__(self, node: object) -> bool:
@@ -138,15 +138,15 @@ class Shelf(Generic[Record]):
         return iter(self)
 
     def items(self) -> Iterator[tuple[WorknodeId, Record]]:
-        """Everything, unpacked one by one, for reading."""
+        """Yield all records for reading, unpacking one at a time."""
         return ((node, self[node]) for node in self)
 
     def hot(self) -> Mapping[WorknodeId, Record]:
-        """What does not rest; nothing may change meanwhile."""
+        """Return the unpacked records. Do not change the cache while iterating."""
         return self._hot
 
     def resting(self, is_wanted: Callable[[int], bool]) -> list[WorknodeId]:
-        """What rests with a first byte that *is_wanted*. Cost: 20 ns for each; none is opened."""
+        """Return the packed records whose first byte *is_wanted*. Cost: 20 ns each."""
         wanted = bytes(map(is_wanted, range(256)))
         found = [node for node, packed in self._loose.items() if wanted[packed[0]]]
         for page in self._pages:
@@ -155,22 +155,22 @@ class Shelf(Generic[Record]):
         return found
 
     def restore(self, pages: Iterable[Page]) -> None:
-        """Take the pages of a snapshot."""
+        """Load the pages of a snapshot."""
         for page in pages:
             self._pages[page] = None
             self._paged.update(dict.fromkeys(page.nodes, page))
 
     def put_packed(self, node: WorknodeId, packed: bytes) -> None:
-        """Put other bytes in the place of a record that rests."""
+        """Replace the bytes of a packed record."""
         self._take_out(node)
         self._loose[node] = packed
 
     def pages(self, leaves: Mapping[WorknodeId, bytes]) -> Iterator[Page]:
         """
-        Everything in pages, with its hash in *leaves*.
+        Yield all records as pages, with their hashes from *leaves*.
 
-        What is warm comes to rest if it fills a page, so nobody may hold a record that `warm` gave.
-        Cost: that of the pages in which something has changed since the last call.
+        Unpacked records are packed if they fill a page, so no record from `warm` may be in use.
+        Cost: that of the pages that have changed since the last call.
         """
         if len(self._hot) >= PAGE_RECORDS:
             self._rest(len(self._hot))
@@ -180,7 +180,7 @@ class Shelf(Generic[Record]):
             torn += short
         left = [node for page in torn for node in page.nodes if self._paged.get(node) is page]
         left += self._loose
-        # By their marks: what is over lies together, and nobody opens or tears its pages.
+        # Sort by flags, so that finished tasks share pages that nobody opens or changes.
         rows = sorted(((node, self.packed(node) or b"") for node in left), key=lambda r: r[1][0])
         fresh = paged(rows, leaves)
         for page in torn:
@@ -191,7 +191,7 @@ class Shelf(Generic[Record]):
         yield from paged(((n, self._pack(r)) for n, r in self._hot.items()), leaves, is_kept=False)
 
     def cool(self) -> None:
-        """Pack the oldest of what is over the bound. Nobody may hold a record that `warm` gave."""
+        """Pack the oldest records beyond the limit. No record from `warm` may be in use."""
         over = len(self._hot) - HOT_MAX
         if over > 0:
             self._rest(min(over, COOLED_AT_ONCE))

@@ -1,8 +1,8 @@
 """
-Roles: names for what a member may do, as templates that people read and edit.
+Roles: named, editable sets of permissions.
 
-A role that somebody has changed is a register `role:NAME` in the namespace `config` of the root
-Worknode. It is read when an invitation or a grant is made; what was granted before stays as it is.
+A customised role is the register `role:NAME` in the root's `config` namespace. It is read when an
+invitation or a grant is issued; existing grants do not change.
 """
 
 from __future__ import annotations
@@ -19,30 +19,30 @@ from mesh.core.errors import UsageError
 from mesh.worknode.fuzzy_match import alternatives, as_choice
 from mesh.worknode.store import Store
 
-#: Names of the registers, in the namespace `config` of the root, that define roles.
+#: The prefix of the registers that define roles.
 ROLE_PREFIX: Final = "role:"
 
 
 @frozen
 class Role:
-    """What whoever has it may do: permission bits, and the same in words for people."""
+    """A set of permission bits, with a description."""
 
     name: str
     perms: int
     help: str = ""
     is_shipped: bool = True
-    #: What agents of this role run on, if somebody has said so.
+    #: The model that agents in this role use, if one was set.
     model: str = ""
 
     def to_value(self) -> Value:
-        """What a `role:NAME` register holds."""
+        """Encode the role as the value of a `role:NAME` register."""
         allows = ",".join(p.names(self.perms)).lower()
         model = (("model", self.model),) if self.model else ()
         return (TAG_PAIRS, ("allows", allows), ("help", self.help), *model)
 
     @classmethod
     def from_value(cls, name: str, value: Value) -> Role | None:
-        """The role that a register defines; None if this version cannot read it."""
+        """Decode a role; None if this version cannot read it."""
         if not isinstance(value, tuple) or value[:1] != (TAG_PAIRS,):
             return None
         found = {pair[0]: pair[1] for pair in value[1:] if isinstance(pair, tuple)}
@@ -57,33 +57,33 @@ class Role:
 
 
 _WORKER: Final = p.READ | p.COMMENT | p.WRITE | p.CREATE | p.CLAIM | p.EXECUTE | p.OWN
-#: The three tiers of a swarm that governs itself: nobody attests what he has made himself.
+#: Three roles for separation of duties: nobody attests their own work.
 _EXECUTIVE: Final = p.READ | p.COMMENT | p.WRITE | p.CREATE | p.PLAN | p.DELEGATE | p.OWN
 _VALIDATION: Final = p.READ | p.COMMENT | p.CREATE | p.CLAIM | p.APPROVE | p.OWN
 _COORDINATOR: Final = _WORKER | p.APPROVE | p.DELEGATE | p.PLAN | p.ARCHIVE
 
-#: From the most to the least, but for `member`, which an invitation gives unless it says otherwise.
+#: The built-in roles: the default, `member`, and then by decreasing permissions.
 SHIPPED: Final[Mapping[str, Role]] = {
     role.name: role
     for role in (
         Role("member", p.MEMBER, "works on everything, and may invite others"),
-        Role("root", p.ALL, "everything, as the founder's key may, but for taking that back"),
-        Role("steward", _COORDINATOR | p.REVOKE, "looks after members: lets in, and puts out"),
-        Role("coordinator", _COORDINATOR, "plans, hands out work, frees what others hold"),
-        Role("worker", _WORKER, "takes tasks and does them; lets nobody in"),
+        Role("root", p.ALL, "does everything except revoke the founder"),
+        Role("steward", _COORDINATOR | p.REVOKE, "admits and revokes members"),
+        Role("coordinator", _COORDINATOR, "plans, assigns work and releases others' claims"),
+        Role("worker", _WORKER, "claims and finishes tasks; cannot invite"),
         Role("validator", p.READ | p.COMMENT | p.APPROVE, "reads, comments and approves"),
-        Role("executive", _EXECUTIVE, "plans and decides, calls people; takes no tasks"),
+        Role("executive", _EXECUTIVE, "plans, decides and escalates; claims no tasks"),
         Role(
-            "implementation", _WORKER & ~p.EXECUTE, "takes tasks below its project, and does them"
+            "implementation", _WORKER & ~p.EXECUTE, "claims and finishes the tasks of its project"
         ),
-        Role("validation", _VALIDATION, "checks what was delivered, and attests it"),
+        Role("validation", _VALIDATION, "checks and attests deliveries"),
         Role("observer", p.READ, "reads everything and changes nothing"),
     )
 }
 
 
 def roles_of(store: Store) -> dict[str, Role]:
-    """The roles of this mesh: those that ship, as changed here, and its own."""
+    """Return the built-in roles, with this mesh's changes and additions."""
     found = dict(SHIPPED)
     record = store.worknodes.get(store.root)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
@@ -96,7 +96,7 @@ def roles_of(store: Store) -> dict[str, Role]:
 
 
 def role_of(store: Store, name: str) -> Role:
-    """The role of that name, in whatever case of letters. Raises UsageError."""
+    """Return the role of that name, ignoring case. Raises UsageError."""
     roles = roles_of(store)
     role = roles.get(name) or roles.get(as_choice(name))
     if role is None:

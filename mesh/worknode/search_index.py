@@ -1,8 +1,8 @@
 """
-The catalogue: a line for each Worknode, ready to be listed, with its words, ready to be searched.
+The search index: a summary line and the searchable text of each Worknode.
 
-It follows the store, so that a question costs what has changed since the last one. A text is found
-wherever it stands in a word, whatever the language, and best where people look first: in titles.
+It follows the store, so a query costs only what has changed since the last one. It matches
+substrings in any language, and ranks matches in titles first.
 """
 
 from __future__ import annotations
@@ -25,34 +25,34 @@ from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import Json, id_text, to_json
 from mesh.worknode.view import Views, kind_of, status_of
 
-#: Words of one question that are looked for one by one.
+#: The most words of a query that are matched separately.
 WORDS_MAX: Final = 32
-#: Fields that a list shows by themselves.
+#: Fields that have their own column in a list.
 _ELSEWHERE: Final = frozenset({"title", "status"})
 
 
 @frozen
 class Line:
-    """What a list shows of a Worknode."""
+    """The columns of a Worknode in a list."""
 
     kind: str
     title: str
     status: Json
     priority: Json
-    #: Stamp of the last change.
+    #: The timestamp of the last change.
     changed: int
 
 
 @define(eq=False)
 class Catalogue:
-    """The lines of one store."""
+    """The index of one store."""
 
     store: Store
     _lines: dict[WorknodeId, Line] = field(factory=dict, repr=False)
-    #: `unaccented`: the title, on a line of its own, and all else that was written.
+    #: The title and, from the second line on, all other text, without accents.
     _texts: dict[WorknodeId, str] = field(factory=dict, repr=False)
     _changed: set[WorknodeId] = field(init=False, repr=False)
-    #: How often all lines were forgotten, and as of which time all were there again.
+    #: How often the index was cleared, and that count when it was last complete.
     _clears: int = 0
     _whole: int = -1
 
@@ -60,7 +60,7 @@ class Catalogue:
         self._changed = self.store.follow()
 
     def line(self, replica: Readable, node: WorknodeId, kinds: KindRegistry) -> Line:
-        """The line of *node* as it is now. Cost: a third of a view's, and nothing the next time."""
+        """Return the current line of *node*. Cost: a third of a view, and nothing once cached."""
         self._look_at_kinds()
         known = self._lines.get(node)
         has_waiting = replica.pending.touches(node)
@@ -70,7 +70,7 @@ class Catalogue:
             text = "\n".join((known.title, *texts(sight)))
             self._texts[node] = unaccented(redacted(replica, text))
             self._changed.discard(node)
-            # What waits may be dropped without a change of the store.
+            # A pending write can be dropped without a change of the store.
             if has_waiting:
                 self._lines.pop(node, None)
             else:
@@ -78,14 +78,14 @@ class Catalogue:
         return known
 
     def _look_at_kinds(self) -> None:
-        """Kinds are defined at the root, and say which status is the first."""
+        """Clear the index if the root has changed, since kinds define the default statuses."""
         if self.store.root in self._changed:
             self._lines.clear()
             self._changed.discard(self.store.root)
             self._clears += 1
 
     def refresh(self, replica: Readable) -> Iterator[None]:
-        """Read what is missing or has changed, one by one. Cost: O(these) once all was read."""
+        """Index what is missing or has changed, yielding after each Worknode."""
         self._look_at_kinds()
         kinds, clears = KindRegistry.from_store(self.store), self._clears
         if self._whole == clears:
@@ -100,9 +100,9 @@ class Catalogue:
 
     def search(self, text: str) -> list[WorknodeId]:
         """
-        Those that have *text*, best first; behind them those that have each of its words.
+        Return the Worknodes that contain *text*, best first, and then those with all of its words.
 
-        To be asked after a `refresh`. Whether they stand in the tree is not looked at.
+        Call `refresh` first. The result may include archived Worknodes.
         """
         wanted = unaccented(text)
         words = sorted(wanted.split(), key=len, reverse=True)[:WORDS_MAX] or [wanted]
@@ -120,7 +120,7 @@ class Catalogue:
 
 
 def brief(views: Views, node: WorknodeId, line: Line) -> dict[str, Json]:
-    """What people are shown of *node* in a list, of the keys of a view."""
+    """Return the keys of a view that a list displays."""
     short = short_id(views.replica, node)
     return {
         "id": id_text(node),
@@ -134,7 +134,7 @@ def brief(views: Views, node: WorknodeId, line: Line) -> dict[str, Json]:
 
 
 def _place(wanted: str, name: str) -> int:
-    """How near to the whole title *wanted* is, which is in it."""
+    """Rank how closely *wanted* matches the title that contains it; lower is better."""
     if wanted == name:
         return 0
     if name.startswith(wanted):
@@ -157,7 +157,7 @@ def _line(replica: Readable, node: WorknodeId, sight: Sight, kinds: KindRegistry
 
 
 def texts(sight: Sight) -> Iterator[str]:
-    """All that people and agents have written of a Worknode, but for its title."""
+    """Yield all text that users wrote in a Worknode, except its title."""
     for ns, name, type_code in sight.cell_keys():
         if ns not in {NS_PLAIN, NS_COMMENT} or name in _ELSEWHERE or name.startswith("_"):
             continue

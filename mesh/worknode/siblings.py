@@ -1,8 +1,8 @@
 """
-The order of siblings, kept: to sort a hundred thousand of them takes a second, to look at it none.
+A cache of sibling order, because sorting 100,000 siblings takes a second.
 
-What is remembered of a parent is a list of its children in order, with the set of those whose place
-in it may be another now. Whoever reads has these put in anew, one by one.
+For each parent it keeps the sorted children and the set of those whose position may have changed.
+The next read re-inserts only those.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import Any, Final
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 
-#: Parents whose order is kept; lists of all children together hold each Worknode once. A guess.
+#: Parents whose order is cached. Together, the lists hold each Worknode at most once.
 PARENTS_MAX: Final = 4_096
-#: Fewer children than these are sorted each time. A guess: 20 µs.
+#: Fewer children than this are sorted on every read, in about 20 µs.
 KEPT_MIN: Final = 16
-#: When more than one in so many has to be put in anew, all are sorted anew, which is cheaper.
+#: If more than one child in this many has changed, a full sort is cheaper.
 _RESORT_SHARE: Final = 16
 
 Place = Callable[[WorknodeId], Any]
@@ -28,17 +28,16 @@ Place = Callable[[WorknodeId], Any]
 @define
 class Siblings:
     """
-    Orders of children by parent; a cache of a pure function of the fold.
+    The sorted children of each parent, a pure function of the store.
 
-    Whoever changes the fold says so by `touch`: of each child that comes to a parent, and of each
-    whose place among its siblings may have changed. A child that goes need not be told of.
+    The store must `touch` each child that gets a new parent or position. Removals need no call.
     """
 
     _orders: dict[WorknodeId, list[WorknodeId]] = field(factory=dict)
     _touched: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
 
     def touch(self, parent: WorknodeId | None, child: WorknodeId) -> None:
-        """The place of *child* under *parent*, where it is now, has to be looked up anew."""
+        """Record that the position of *child* under *parent* may have changed."""
         if parent in self._orders:
             self._touched.setdefault(parent, set()).add(child)
 
@@ -46,9 +45,9 @@ class Siblings:
         self, parent: WorknodeId, children: AbstractSet[WorknodeId], place: Place
     ) -> list[WorknodeId]:
         """
-        *children*, all that stand under *parent*, by *place*; not to be changed.
+        Return all *children* of *parent*, sorted by *place*. Do not modify the list.
 
-        Cost: O(1), after changes O(children) without looking up the place of any but the touched.
+        Cost: O(1); after changes O(children), but *place* is called only for touched ones.
         """
         if len(children) < KEPT_MIN:
             self._orders.pop(parent, None)
@@ -64,7 +63,7 @@ class Siblings:
             order = [child for child in order if child in children and child not in touched]
             for child in sorted(touched & children):
                 insort(order, child, key=place)
-        assert len(order) == len(children), "a child came without a word"
+        assert len(order) == len(children), "a child was added without touch()"
         self._orders[parent] = order
         if len(self._orders) > PARENTS_MAX:
             oldest = next(iter(self._orders))

@@ -1,11 +1,11 @@
 """
-The state hash: what two replicas compare to know that they hold the same state.
+The state hash, which two replicas compare to verify that they hold the same state.
 
     leaf(node) = BLAKE2b-256(domain ‖ encode([id, creates, place, cells]))   if it is not empty
     state      = BLAKE2b-256(domain ‖ rules ‖ sum of all leaves mod 2**256)
 
-It is additive, so that a change costs one leaf, and lazy, so that a burst of writes costs one. It
-finds bugs; no decision about security rests on it, since sums of hashes can be forged.
+It is additive, so a change costs one leaf, and lazy, so a burst of writes costs one too. It detects
+bugs. No security decision may rely on it, because sums of hashes can be forged.
 
 Source: docs/internals/formats/state.md §State hash.
 """
@@ -23,7 +23,7 @@ from mesh.worknode.pages import apart
 from mesh.worknode.store import Store, Worknode
 
 _MODULUS = 1 << 256
-#: A field's value nests 13 deep and stands 5 deep in a leaf.
+#: A field's value nests up to 13 deep, and is itself 5 deep in a leaf.
 _DEPTH_MAX = 24
 
 
@@ -44,14 +44,14 @@ def _cells(store: Store, record: Worknode) -> Value:
                     else [(store.dot_id(at), hlc, value) for at, (hlc, value) in dots.items()]
                 )
             case CounterCell(total, writes):
-                # A sum may leave the range of the codec's integers: then it is text.
+                # A sum outside the codec's integer range is hashed as text.
                 content = (total if abs(total) <= INT_MAX else str(total), writes)
         rows.append((*key, content))
     return tuple(rows)
 
 
 def leaf(store: Store, node: WorknodeId) -> bytes | None:
-    """The hash of one Worknode; None when nothing of it is in the state."""
+    """Return the hash of one Worknode; None if it has no state."""
     record = store.worknodes.get(node)
     if record is None:
         return None
@@ -71,7 +71,7 @@ def leaf(store: Store, node: WorknodeId) -> bytes | None:
 
 @define
 class StateHash:
-    """The running sum over leaves; those of a snapshot are added when somebody asks."""
+    """The running sum of all leaves. Those from a snapshot are added on first use."""
 
     _total: int = 0
     _leaves: dict[WorknodeId, bytes] = field(factory=dict)
@@ -79,7 +79,7 @@ class StateHash:
 
     @property
     def leaves(self) -> dict[WorknodeId, bytes]:
-        """The leaf of each Worknode that has one."""
+        """The leaf hash of each Worknode that has one."""
         self._add_found()
         return self._leaves
 
@@ -93,12 +93,12 @@ class StateHash:
             self._total += sum(map(int.from_bytes, leaves))
 
     def find(self, nodes: Sequence[WorknodeId], leaves: bytes) -> None:
-        """Take over what a snapshot says of *nodes*, as a page has it."""
+        """Load the leaf hashes of *nodes* from a snapshot page."""
         self._found.append((nodes, leaves))
 
     def update(self, store: Store) -> None:
-        """Hash what was touched since the last call. Cost: O(touched Worknodes)."""
-        tree = store.tree  # brought up to date by this, which may make more of them dirty
+        """Hash the Worknodes that changed since the last call."""
+        tree = store.tree  # Applies queued moves, which may mark more Worknodes as dirty.
         assert tree is not None
         leaves = self.leaves
         for node in store.dirty:
@@ -113,6 +113,6 @@ class StateHash:
         self._total %= _MODULUS
 
     def value(self, rules: int) -> bytes:
-        """The state hash, labelled with the rules version."""
+        """Return the state hash for this rules version."""
         self._add_found()
         return digest(DOMAIN_STATE, encode(rules) + (self._total % _MODULUS).to_bytes(32, "big"))
