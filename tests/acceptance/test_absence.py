@@ -1,4 +1,4 @@
-"""Two agents who were apart and wrote thousands of times each: real processes, a real cable."""
+"""Convergence of two real nodes after thousands of writes on each side of a partition."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _entries(host: Host) -> int:
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("cuts", [0, CUTS])
-def test_long_absence(network: Networks, cuts: int) -> None:
+def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> None:
     hosts = a, b = network("ab")
     a.mesh("init", "--name", "a")
     a.up()

@@ -1,4 +1,4 @@
-"""The recipe for containers: the home on a volume, the node as the first process, any image."""
+"""The container recipe: the home on a volume and the node as PID 1, in any image."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def container(home: Path, name: str) -> Iterator[int]:
         process.wait()
 
 
-def test_the_next_container_is_the_same_node(tmp_path: Path) -> None:
+def test_replacement_container_keeps_the_node_identity(tmp_path: Path) -> None:
     if reason := why_not():
         pytest.skip(reason)
     # A volume belongs to its mount point; the home is a folder in it, as the recipe has it.

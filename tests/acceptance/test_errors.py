@@ -1,4 +1,4 @@
-"""What goes wrong on ordinary days: one clear line, a remedy, the right exit code, nothing lost."""
+"""Common failures give a one-line error, a hint and the right exit code, and lose no data."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_a_second_process_on_a_home_is_refused(machine: Machines) -> None:
     a.call("create", title="it still writes")
 
 
-def test_a_busy_port_is_named(machine: Machines) -> None:
+def test_busy_port_is_reported(machine: Machines) -> None:
     a, b = founded(machine("a")), machine("b")
     b.mesh("init", "--name", "b")
     where = a.status()["listen"][0]
@@ -107,7 +107,7 @@ def test_an_expired_ticket_is_refused_before_anything_is_sent(machine: Machines)
     assert not b.path.exists()
 
 
-def test_a_peer_of_another_mesh_is_not_talked_to(machine: Machines) -> None:
+def test_peer_of_another_mesh_is_rejected(machine: Machines) -> None:
     a, b = founded(machine("a")), founded(machine("b"))
     before = held(a), held(b)
     where = a.status()["listen"][0]
@@ -133,7 +133,7 @@ def test_a_peer_of_another_mesh_is_not_talked_to(machine: Machines) -> None:
     assert (held(a), held(b)) == before
 
 
-def test_an_unreachable_peer_is_tried_until_it_is_there(machine: Machines) -> None:
+def test_unreachable_peer_is_retried_until_it_connects(machine: Machines) -> None:
     a, b = founded(machine("a")), machine("b")
     ticket, where = ticket_of(a), a.status()["listen"][0]
     a.down()
@@ -150,7 +150,9 @@ def test_an_unreachable_peer_is_tried_until_it_is_there(machine: Machines) -> No
 
 
 @pytest.mark.parametrize("waits", [True, False], ids=["waits", "hour-later"])
-def test_entries_of_a_fast_clock_are_parked_and_drain(machine: Machines, *, waits: bool) -> None:
+def test_entries_from_a_fast_clock_are_deferred_then_applied(
+    machine: Machines, *, waits: bool
+) -> None:
     """A node an hour ahead is told so; what it writes is kept by all and counts in its time."""
     a = founded(machine("a"))
     b = joined(machine("b"), ticket_of(a))
@@ -184,7 +186,7 @@ def test_entries_of_a_fast_clock_are_parked_and_drain(machine: Machines, *, wait
     assert {row["title"] for row in b.call("list")} >= {"first", "at the right time"}
 
 
-def test_a_home_without_a_node_says_what_to_do(machine: Machines, tmp_path: Path) -> None:
+def test_home_without_a_node_gives_a_hint(machine: Machines, tmp_path: Path) -> None:
     nobody = machine("nobody")
     for arguments in (("status",), ("up",), ("create", "x"), ("down",)):
         outcome = nobody.attempt(*arguments)

@@ -1,4 +1,4 @@
-"""A real tracker's export, imported on one machine, is whole and right on all three."""
+"""A real tracker export, imported on one machine, replicates intact to all three."""
 
 from __future__ import annotations
 

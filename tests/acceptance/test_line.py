@@ -1,4 +1,4 @@
-"""A–B–C in a line: what A writes reaches C although the two never hear each other."""
+"""Relaying in a line topology A-B-C: writes from A reach C without a direct connection."""
 
 from __future__ import annotations
 

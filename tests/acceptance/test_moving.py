@@ -1,4 +1,4 @@
-"""A machine that comes into the network under another address is found, and tells its new one."""
+"""Rediscovery of a machine that rejoins the network with a new address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A machine that has no ticket is let in by two people who compare a code."""
+"""Pairing: two users admit a machine without a ticket by comparing a code."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def asks(host: Host) -> Callable[[], object]:
     return lambda: host.status()["requests"]
 
 
-def test_two_people_compare_a_code_and_the_machine_is_in(network: Networks) -> None:
+def test_pairing_admits_a_machine_after_code_comparison(network: Networks) -> None:
     a, b = network("ab")
     a.mesh("init", "--name", "acme", "--node-name", "anna")
     a.up()

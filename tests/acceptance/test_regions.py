@@ -1,4 +1,4 @@
-"""Machines of three regions: who has nothing to do helps, also while the link to him is cut."""
+"""Work sharing across three regions, including while a link between regions is down."""
 
 from __future__ import annotations
 
@@ -59,9 +59,7 @@ def at_work(log: Path) -> str:
     return f'echo "$MESH_TASK_ID $(basename "$MESH_HOME")" >> {log}; sleep {WORK_S}'
 
 
-def test_who_has_nothing_to_do_helps_and_everything_is_done_once(
-    network: Networks, tmp_path: Path
-) -> None:
+def test_idle_region_helps_and_each_task_completes_once(network: Networks, tmp_path: Path) -> None:
     """The first users' own case, with as many agents as a small machine can run."""
     hosts, log = network(REGIONS), tmp_path / "begun"
     swarms = up_in_regions(hosts)
@@ -80,7 +78,7 @@ def test_who_has_nothing_to_do_helps_and_everything_is_done_once(
     assert helped["eu"] == taken
 
 
-def test_a_cut_at_any_time_costs_one_start_at_most_and_no_task(
+def test_partition_costs_at_most_one_extra_start_and_loses_no_task(
     network: Networks, tmp_path: Path
 ) -> None:
     hosts, log = network(REGIONS), tmp_path / "begun"

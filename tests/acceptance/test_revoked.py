@@ -1,4 +1,4 @@
-"""A machine that is cut off writes on, and is put out meanwhile: real processes, a real cable."""
+"""Revocation of a real node that keeps writing during a partition."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ REASON = "stolen laptop"
 
 
 @pytest.mark.parametrize("offset_ms", [0, -DAY_MS], ids=["its clock is right", "a day behind"])
-def test_what_came_before_counts_and_what_came_later_counts_nowhere(
+def test_writes_before_revocation_stay_valid_and_later_ones_are_rejected(
     network: Networks, offset_ms: int
 ) -> None:
     a, b, c = hosts = network("abc")

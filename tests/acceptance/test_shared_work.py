@@ -1,4 +1,4 @@
-"""Three machines with four workers each share a real backlog, also when one dies or is cut off."""
+"""Three machines with four workers each share a real backlog, despite a crash and a partition."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_each_task_is_done_once(network: Networks, tmp_path: Path) -> None:
     assert len({task["result"]["by"].rpartition(" at ")[2] for task in shown}) == 3
 
 
-def test_a_dead_machine_and_one_that_is_cut_off_leave_nothing_undone(
+def test_all_tasks_complete_despite_a_crash_and_a_partition(
     network: Networks, tmp_path: Path
 ) -> None:
     hosts = network(["one", "two", "three"])

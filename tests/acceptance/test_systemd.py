@@ -1,4 +1,4 @@
-"""`mesh service` under a real systemd: killed, stopped and started again, with its agents."""
+"""`mesh service` under real systemd: the node and its agents restart after a kill or a stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three machines on one switch: join, work while the cables are out, and meet again."""
+"""Three machines on one switch join, work while disconnected, and converge on reconnection."""
 
 from __future__ import annotations
 
@@ -99,5 +99,5 @@ def test_links_down_then_up_lose_nothing(network: Networks) -> None:
     part_and_meet(network("abc"), cut=Host.unplug, heal=Host.plug_in, cut_s=0.0, seed=1)
 
 
-def test_a_silent_cut_loses_nothing(network: Networks) -> None:
+def test_silent_partition_loses_nothing(network: Networks) -> None:
     part_and_meet(network("abc"), cut=Host.drop, heal=Host.pass_all, cut_s=LONG_CUT_S, seed=2)

@@ -1,4 +1,4 @@
-"""A real node under everything that one bad peer can do at once, beside an honest one."""
+"""A real node stays available to an honest peer under combined load from a malicious one."""
 
 from __future__ import annotations
 

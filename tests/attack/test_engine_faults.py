@@ -1,4 +1,4 @@
-"""No member can make the engine raise: the driver would build it anew, and close every link."""
+"""Peer input must not raise in the engine: the driver would rebuild it and close every link."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.mesh.swarm.world import World
 
 
 @pytest.mark.parametrize("shown", ["garbage", "nothing", "no join", "another's"])
-def test_a_member_that_shows_no_chain_loses_its_membership(shown: str) -> None:
+def test_member_that_presents_no_grant_chain_loses_its_membership(shown: str) -> None:
     """Its chain is not looked at while it is a member, and must not be believed when it is none."""
     world = World()
     ann = world.hosts["ann"]

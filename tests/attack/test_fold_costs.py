@@ -1,4 +1,4 @@
-"""What a member writes costs about as much to fold as it has bytes, in whatever shape it comes."""
+"""The cost of applying a member's writes is roughly linear in their size, whatever their shape."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def chain(top: bytes, depth: int) -> list[Op]:
     return births
 
 
-def test_a_deep_chain_of_births_is_walked_once() -> None:
+def test_deep_creation_chain_is_walked_once() -> None:
     stage = Stage()
     births = chain(stage.task, DEPTH)
     deep = [create(births[-1].node, shared=b"x%d" % n) for n in range(1_000)]
@@ -49,7 +49,7 @@ def test_a_deep_chain_of_births_is_walked_once() -> None:
     assert work.calls < 4_000_000
 
 
-def test_operations_that_wait_are_not_judged_again_at_each_birth(
+def test_pending_operations_are_not_revalidated_on_each_creation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     stage = Stage()
@@ -71,7 +71,7 @@ def test_operations_that_wait_are_not_judged_again_at_each_birth(
     assert judged < 10_000
 
 
-def test_what_waits_below_one_end_of_a_chain_does_not_walk_it_each_time(
+def test_pending_operations_below_a_chain_do_not_rewalk_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Else 4,000 operations below a chain of 4,000 births took 2.2 s when their births came."""
@@ -95,7 +95,7 @@ def test_what_waits_below_one_end_of_a_chain_does_not_walk_it_each_time(
     assert stage.node.replica.held.fold.undecided == 0
 
 
-def test_what_waits_below_a_chain_under_many_grants_leaves_no_old_stops_behind() -> None:
+def test_pending_operations_under_many_grants_leave_no_stale_stops() -> None:
     """Before, each set of stops that there ever was stayed: 1 MB of entries took 243 MB."""
     stage, grants = Stage(), 20
     births = chain(stage.task, 40)
@@ -116,7 +116,7 @@ def test_what_waits_below_a_chain_under_many_grants_leaves_no_old_stops_behind()
     assert fold._stops is not None and len(fold._stops.nodes) > 64 * (grants - 1)
 
 
-def test_a_lane_that_is_required_no_more_is_decoded_one_entry_after_the_other() -> None:
+def test_lane_no_longer_required_is_decoded_entry_by_entry() -> None:
     """Before, all of it at once: 17 times its bytes, of a log of 6 MB 108 MB."""
     stage, held_max, decoded = Stage(), 0, list[ref[Data]]()
     carol, twin = hand(stage.mesh, "carol"), stage.bob.twin()
@@ -141,7 +141,7 @@ def test_a_lane_that_is_required_no_more_is_decoded_one_entry_after_the_other() 
     assert node.node not in stage.node.replica.store.births
 
 
-def test_births_of_what_has_children_climb_a_chain_once_in_a_batch() -> None:
+def test_creating_parents_of_existing_children_walks_a_chain_once_per_batch() -> None:
     """Else 4,000 of them below a chain of 4,000 births took 1.9 s."""
 
     class Counting(dict[bytes, bytes]):
@@ -165,7 +165,7 @@ def test_births_of_what_has_children_climb_a_chain_once_in_a_batch() -> None:
         assert births.looked_up < 2_000 + 10 * len(ends)
 
 
-def test_moves_in_the_past_redo_the_log_once_in_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backdated_moves_replay_the_log_once_per_batch(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage()
     nodes = [create(stage.task, shared=b"%d" % n) for n in range(40)]
     stage.node.receive([stage.bob.data(*nodes)])
@@ -194,7 +194,7 @@ def test_moves_in_the_past_redo_the_log_once_in_a_batch(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("others", [200, 20_000])
-def test_births_that_come_and_go_cost_the_others_nothing(others: int) -> None:
+def test_repeatedly_invalidated_creations_add_no_cost_to_others(others: int) -> None:
     """
     A fork of an own log that is pinned to and fro states a birth and takes it back.
 
@@ -218,7 +218,9 @@ def test_births_that_come_and_go_cost_the_others_nothing(others: int) -> None:
     assert work.calls < 400_000
 
 
-def test_an_end_that_moves_judges_only_what_stands_between(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_moving_a_lane_end_revalidates_only_the_affected_range(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """
     Of two keys of one member's one voids grants to the other, so that its log ends ever sooner.
 
@@ -257,7 +259,7 @@ def test_an_end_that_moves_judges_only_what_stands_between(monkeypatch: pytest.M
     assert node.replica.state_hash() == before
 
 
-def test_forks_of_one_message_fold_a_busy_worknode_again_once(
+def test_forks_in_one_message_rebuild_a_busy_worknode_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Before, each of them: with 4,000 entries on it, 300 bytes took 0.11 s, and a message 20 s."""

@@ -1,4 +1,4 @@
-"""Whoever fills the rooms of a node with many keys makes others wait, and loses them nothing."""
+"""Filling a node's pending buffers from many keys delays other authors but loses no entries."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def lane(stage: Stage, name: str, *, granted: bool) -> list[Entry]:
     return [grant, *(by.data(inc(stage.task, name, 1)) for _ in range(3))]
 
 
-def test_what_sub_keys_push_out_comes_in_order(stage: Stage) -> None:
+def test_entries_evicted_by_subkeys_arrive_in_order(stage: Stage) -> None:
     """Each key costs a grant; all of them wait with more than the honest author does."""
     admission = stage.node.replica.admission
     _, first, *later = lane(stage, "ann", granted=True)
@@ -45,7 +45,7 @@ def test_what_sub_keys_push_out_comes_in_order(stage: Stage) -> None:
     assert all(entry.id in stage.node.replica.table.number for entry in later)
 
 
-def test_what_made_up_keys_push_out_comes_with_its_grant(stage: Stage) -> None:
+def test_entries_evicted_by_unknown_keys_arrive_with_their_grant(stage: Stage) -> None:
     admission = stage.node.replica.admission
     grant, *said = lane(stage, "ann", granted=False)
     stage.node.receive(said[:1])

@@ -1,4 +1,4 @@
-"""One peer's flood does not stand before what others say, nor before this node's own writes."""
+"""Fair scheduling of the inbox: one peer's flood cannot starve other peers or local writes."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def spend(inbox: Inbox, count: int, costs_ms: dict[int, int]) -> list[int]:
     return served
 
 
-async def test_who_asks_dearly_waits_until_the_others_have_had_as_much() -> None:
+async def test_expensive_sender_waits_until_others_have_had_equal_time() -> None:
     inbox = Inbox()
     for number in range(200):
         await inbox.put(Received(1 + number % 2, b""))
@@ -75,7 +75,7 @@ async def test_one_link_leaves_room_for_the_others() -> None:
                 await trio.testing.wait_all_tasks_blocked()
 
 
-async def test_who_comes_back_has_saved_nothing_up_and_owes_what_it_owed() -> None:
+async def test_returning_sender_gains_no_credit_and_keeps_its_debt() -> None:
     inbox = Inbox()
     for _ in range(100):
         await inbox.put(Received(2, b""))
@@ -89,7 +89,7 @@ async def test_who_comes_back_has_saved_nothing_up_and_owes_what_it_owed() -> No
     assert spend(inbox, 3, {2: 1, 3: 10}).count(3) == 1
 
 
-async def test_what_is_put_back_is_first_whatever_its_source_has_had() -> None:
+async def test_requeued_message_is_first_regardless_of_its_source_usage() -> None:
     inbox = Inbox()
     for item in (SyncNow(1), SyncNow(2), Received(1, b"")):
         await inbox.put(item)
@@ -101,7 +101,7 @@ async def test_what_is_put_back_is_first_whatever_its_source_has_had() -> None:
     assert inbox.pop() == hint
 
 
-async def test_the_driver_tells_how_long_the_engine_worked(autojump_clock: object) -> None:
+async def test_driver_reports_engine_processing_time(autojump_clock: object) -> None:
     made = bench()
     at_ms = 0
 

@@ -1,4 +1,4 @@
-"""A member who signs long grants to others does not cut them off: a hello has a bound."""
+"""Long grants issued to a member cannot push its hello over the size limit and disconnect it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def long_scopes(mesh: Mesh) -> tuple[Scope, ...]:
 
 
 @pytest.mark.parametrize("own_first", [True, False])
-def test_a_long_grant_to_a_member_is_not_what_it_shows(*, own_first: bool) -> None:
+def test_member_does_not_present_an_oversized_grant_chain(*, own_first: bool) -> None:
     mesh = new_mesh()
     me, stranger = SeedSigner(seed("me")), SeedSigner(seed("stranger"))
     grants = []

@@ -1,4 +1,4 @@
-"""Who answers late and little keeps no lane from those who have it, too."""
+"""A slow peer cannot monopolize the repair of lanes that other peers can also serve."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class Asker:
         ]
 
 
-def test_a_trickle_does_not_keep_all_lanes_from_the_others() -> None:
+def test_slow_peer_does_not_monopolize_lane_repair() -> None:
     asker = Asker(1, 2)
     assert asker.asked_for_victim() == [1]
     asker.answer_late(1)
@@ -77,7 +77,7 @@ def test_a_trickle_does_not_keep_all_lanes_from_the_others() -> None:
     assert asker.asked_for_victim() == [2]
 
 
-def test_two_who_trickle_do_not_pass_the_lanes_to_each_other() -> None:
+def test_two_slow_peers_cannot_alternate_to_monopolize_lane_repair() -> None:
     asker = Asker(1, 2, 3)
     turns = []
     for _ in range(6):

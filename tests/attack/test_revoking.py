@@ -1,8 +1,7 @@
-"""
-What somebody may try against revocations, one test for each attack that is known.
+"""Known attacks on revocation, one test each.
 
-Each is written as its attacker would: by entries that are well signed and chained. What every
-member says of them is asked of ledgers that are told everything.
+Each attack uses correctly signed and chained entries, as an attacker would. The outcome for every
+member is read from ledgers that have received all entries.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ def test_backdated_operation_of_a_revoked_key(mesh: Mesh) -> None:
     assert judged(mesh, late) == void(Reason.REVOKED)
 
 
-def test_backdated_operation_beside_what_counts(mesh: Mesh) -> None:
+def test_backdated_operation_on_a_fork_of_valid_history(mesh: Mesh) -> None:
     """It takes the place of honest work, with a smaller number than that of the revocation."""
     (carl,) = let_in(mesh, "carl")
     carl.data("1")
@@ -77,7 +76,7 @@ def test_backdated_grant_of_a_revoked_key(mesh: Mesh) -> None:
     assert judged(mesh, written)[0] is not COUNTS[0]
 
 
-def test_two_who_revoke_each_other(mesh: Mesh) -> None:
+def test_mutual_revocation(mesh: Mesh) -> None:
     anna, ben = let_in(mesh, "anna", "ben")
     anna.cut(grant_to(mesh, ben))
     ben.cut(grant_to(mesh, anna))
@@ -88,14 +87,14 @@ def test_two_who_revoke_each_other(mesh: Mesh) -> None:
     assert judged(mesh, anna.data("goes on")) == COUNTS
 
 
-def test_three_who_revoke_each_other_in_a_circle(mesh: Mesh) -> None:
+def test_circular_revocation_among_three_keys(mesh: Mesh) -> None:
     three = let_in(mesh, "anna", "ben", "carl")
     for at, log in enumerate(three):
         log.cut(grant_to(mesh, three[(at + 1) % 3]))
     assert [judged(mesh, log.data("still here")) for log in three] == [COUNTS] * 3
 
 
-def test_a_revocation_that_is_withheld(mesh: Mesh) -> None:
+def test_withheld_revocation(mesh: Mesh) -> None:
     """Whoever hears of it late, and after much else, comes to the same."""
     carl, ben = let_in(mesh, "carl", "ben")
     honest = carl.data("before")
@@ -123,7 +122,7 @@ def test_a_revoked_key_that_revokes_others(mesh: Mesh) -> None:
     assert judged(mesh, erin.data("untouched")) == COUNTS
 
 
-def test_two_words_at_one_place(mesh: Mesh) -> None:
+def test_equivocation_at_one_log_position(mesh: Mesh) -> None:
     """Nobody can tell which is meant, until somebody above has said."""
     (carl,) = let_in(mesh, "carl")
     first = carl.data("1")
@@ -165,7 +164,7 @@ def test_an_entry_replayed_in_its_own_mesh(mesh: Mesh) -> None:
     assert before is not None and before[:2] == (3, entries[-1].id)
 
 
-def test_a_deputy_who_is_asked_to_use_his_own_rights() -> None:
+def test_confused_deputy() -> None:
     """An entry names one grant: what is allowed by another one does not help it."""
     stage = Stage()
     carol = hand(stage.mesh, "carol")
@@ -178,7 +177,7 @@ def test_a_deputy_who_is_asked_to_use_his_own_rights() -> None:
     assert stage.node.replica.state_hash() != before
 
 
-def test_honest_work_that_was_not_heard_of_in_time(mesh: Mesh) -> None:
+def test_honest_writes_that_arrive_after_the_revocation(mesh: Mesh) -> None:
     (carl,) = let_in(mesh, "carl")
     heard = carl.data("heard")
     mesh.root.cut(grant_to(mesh, carl), heard)
@@ -189,7 +188,7 @@ def test_honest_work_that_was_not_heard_of_in_time(mesh: Mesh) -> None:
     assert judged(mesh, evil) == void(Reason.REVOKED)
 
 
-def test_a_key_that_is_lost(mesh: Mesh) -> None:
+def test_lost_key(mesh: Mesh) -> None:
     """Whoever let it in lets in another; what the old one wrote stays."""
     (carl,) = let_in(mesh, "carl")
     before = carl.data("before")
@@ -197,7 +196,7 @@ def test_a_key_that_is_lost(mesh: Mesh) -> None:
     assert judged(mesh, before) == judged(mesh, again.data("goes on")) == COUNTS
 
 
-def test_a_founders_key_that_is_stolen() -> None:
+def test_stolen_founder_key() -> None:
     """The thief forks its log, so that whom it let in would be out; the recovery key decides."""
     mesh = Mesh(recovery=Mesh.kept("paper"))
     paper = mesh.log("paper")
@@ -215,7 +214,7 @@ def test_a_founders_key_that_is_stolen() -> None:
     assert judged(mesh, eve.data("by the thief"))[0] is not COUNTS[0]
 
 
-def test_a_founder_who_says_that_others_give_way_to_him() -> None:
+def test_founder_who_claims_to_supersede_others() -> None:
     mesh = Mesh(recovery=Mesh.kept("paper"))
     (carl,) = let_in(mesh, "carl")
     for log in (mesh.root, carl):
@@ -223,7 +222,7 @@ def test_a_founder_who_says_that_others_give_way_to_him() -> None:
     assert [judged(mesh, log.data("still here")) for log in (mesh.root, carl)] == [COUNTS] * 2
 
 
-def test_a_key_that_is_changed_loses_nothing(mesh: Mesh) -> None:
+def test_key_rotation_loses_nothing(mesh: Mesh) -> None:
     (carl,) = let_in(mesh, "carl")
     written = [carl.data(str(n)) for n in range(5)]
     let_in(mesh, "carl's new key")
@@ -243,7 +242,7 @@ def test_a_flood_of_revocations(mesh: Mesh) -> None:
     assert len(changes) == 300 and set(changes) == {Change()}
 
 
-def test_a_grant_that_has_expired_is_no_way_back(mesh: Mesh) -> None:
+def test_expired_grant_does_not_restore_access(mesh: Mesh) -> None:
     """The stamp decides, and the revoked key chooses it; so its issuer draws the line as well."""
     carl = mesh.log("carl")
     until_ms = mesh.now_ms + 50
@@ -261,7 +260,7 @@ def test_a_grant_that_has_expired_is_no_way_back(mesh: Mesh) -> None:
 
 
 @pytest.mark.parametrize("depth", [1, 3, 7])
-def test_each_entry_costs_one_signature_however_long_the_chain_behind_it(depth: int) -> None:
+def test_each_entry_costs_one_signature_check_regardless_of_chain_length(depth: int) -> None:
     stage, checked = Stage(), []
 
     def verify(public: bytes, data: bytes, signature: bytes) -> bool:

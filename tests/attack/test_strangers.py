@@ -1,4 +1,4 @@
-"""Keys are free: whoever has shown no grant costs a member nothing but a moment."""
+"""Keys are free to create, so a peer without a grant must cost a member only a little time."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.mesh.swarm.scenes import pair
 from tests.work import counted
 
 
-def test_strangers_who_say_nothing_do_not_keep_members_out() -> None:
+def test_idle_unauthenticated_peers_do_not_block_inbound_members() -> None:
     members = Membership(b"\0" * 32, (), Random(1))
     now = Now(1_000, TODAY_MS)
     for link in range(1, LINKS_MAX + 1):
@@ -38,7 +38,7 @@ def test_strangers_who_say_nothing_do_not_keep_members_out() -> None:
     assert members.holds(1_000)
 
 
-def test_strangers_who_say_nothing_do_not_keep_a_node_from_calling_members() -> None:
+def test_idle_unauthenticated_peers_do_not_block_outbound_dials() -> None:
     target = Target(seed("friend"), 0)
     target.add(("10.0.0.1", 7001))
     members = Membership(b"\0" * 32, ((target.node, target.encode()),), Random(1))
@@ -57,7 +57,7 @@ def test_strangers_who_say_nothing_do_not_keep_a_node_from_calling_members() -> 
     assert members.holds(1_000)
 
 
-def test_a_stranger_who_says_everything_but_hello_is_sent_away() -> None:
+def test_peer_that_never_sends_hello_is_disconnected() -> None:
     """Whoever had said anything at all could stay for ever."""
     world, ann, _, _ = pair()
     caller = Caller(ann, SeedSigner(seed("stranger")))
@@ -70,7 +70,7 @@ def test_a_stranger_who_says_everything_but_hello_is_sent_away() -> None:
     caller.close()
 
 
-def test_members_are_never_turned_out() -> None:
+def test_members_are_never_evicted() -> None:
     members = Membership(b"\0" * 32, (), Random(1))
     now = Now(1_000, TODAY_MS)
     for link in range(1, LINKS_MAX + 1):
@@ -83,7 +83,7 @@ def test_members_are_never_turned_out() -> None:
     assert all(members.holds(link) for link in range(1, LINKS_MAX + 1))
 
 
-def test_parked_entries_are_not_looked_through_for_each_deadline() -> None:
+def test_deferred_entries_are_not_scanned_for_each_deadline() -> None:
     stage = Stage()
     ahead = TODAY_MS + 2 * SKEW_MS_MAX
     parked = [stage.bob.data(inc(stage.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(1_000)]

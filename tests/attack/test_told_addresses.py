@@ -1,4 +1,4 @@
-"""A member that tells of others over and over does not aim this node's dials."""
+"""A member cannot steer a node's outbound connections by flooding peer exchange."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def linked(membership: Membership, replica: Replica, peer: bytes) -> Introductio
     return machine
 
 
-def test_what_one_link_tells_in_a_while_is_bounded() -> None:
+def test_peer_exchange_is_rate_limited_per_link() -> None:
     mesh = new_mesh()
     me, other = SeedSigner(seed("me")), SeedSigner(seed("other"))
     node = node_of(mesh, me, [admit(mesh, me.public), admit(mesh, other.public)])
@@ -44,7 +44,7 @@ def test_what_one_link_tells_in_a_while_is_bounded() -> None:
     assert machine.links[LINK].told == 1, "after the while it is heard again"
 
 
-def test_a_stranger_that_is_told_of_is_not_dialled() -> None:
+def test_advertised_non_member_is_not_dialled() -> None:
     mesh = new_mesh()
     me, stranger = SeedSigner(seed("me")), SeedSigner(seed("stranger"))
     node = node_of(mesh, me, [admit(mesh, me.public)])
@@ -55,7 +55,7 @@ def test_a_stranger_that_is_told_of_is_not_dialled() -> None:
     assert membership.peers_view() == ()
 
 
-def test_who_is_told_of_before_its_grant_has_come_is_dialled_when_it_has() -> None:
+def test_advertised_peer_is_dialled_once_its_grant_arrives() -> None:
     """A node that joins hears of all others before it knows who is a member, and only then."""
     mesh = new_mesh()
     me, other = SeedSigner(seed("me")), SeedSigner(seed("other"))
@@ -73,7 +73,7 @@ def test_who_is_told_of_before_its_grant_has_come_is_dialled_when_it_has() -> No
     assert machine.links[LINK].unmet == {}
 
 
-def test_members_beyond_what_is_heard_in_a_while_are_dialled_after_it() -> None:
+def test_members_over_the_rate_limit_are_dialled_in_the_next_window() -> None:
     mesh = new_mesh()
     me = SeedSigner(seed("me"))
     keys = [SeedSigner(seed(f"{number}")).public for number in range(PEERS_TOLD_MAX + 3)]
@@ -89,7 +89,7 @@ def test_members_beyond_what_is_heard_in_a_while_are_dialled_after_it() -> None:
     assert {view.node for view in membership.peers_view()} - met == set(keys) - met
 
 
-def test_strangers_that_one_link_tells_of_are_bounded() -> None:
+def test_advertised_non_members_are_limited_per_link() -> None:
     mesh = new_mesh()
     me = SeedSigner(seed("me"))
     node = node_of(mesh, me, [admit(mesh, me.public)])

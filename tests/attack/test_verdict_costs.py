@@ -1,4 +1,4 @@
-"""What a plain member signs costs everybody little, however much of it there is."""
+"""Validating an ordinary member's entries stays cheap, however many it signs."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def _forked_member(mesh: Mesh) -> tuple[Log, Ledger, Entry]:
 
 
 @pytest.mark.parametrize("by", ["mal", "other"])
-def test_pins_that_bind_nobody_judge_nothing_anew(mesh: Mesh, judged: list[int], by: str) -> None:
+def test_ineffective_pins_cause_no_revalidation(mesh: Mesh, judged: list[int], by: str) -> None:
     mal, ledger, tip = _forked_member(mesh)
     other = mesh.log("other")
     deliver(ledger, [mesh.root.grant(other, perms=MEMBER)])
@@ -78,7 +78,9 @@ def test_pins_that_bind_nobody_judge_nothing_anew(mesh: Mesh, judged: list[int],
     assert len(judged) <= 2 * PINS
 
 
-def test_entries_that_only_such_pins_name_judge_nothing_anew(mesh: Mesh, judged: list[int]) -> None:
+def test_entries_named_only_by_ineffective_pins_cause_no_revalidation(
+    mesh: Mesh, judged: list[int]
+) -> None:
     mal, ledger, _ = _forked_member(mesh)
     other = mesh.log("other")
     deliver(ledger, [mesh.root.grant(other, perms=MEMBER)])
@@ -89,7 +91,7 @@ def test_entries_that_only_such_pins_name_judge_nothing_anew(mesh: Mesh, judged:
     assert len(judged) <= 2 * PINS
 
 
-def test_a_join_key_that_goes_on_writing_makes_its_inviter_sign_one_pin(mesh: Mesh) -> None:
+def test_join_key_that_keeps_writing_costs_its_inviter_one_pin(mesh: Mesh) -> None:
     """Else a bearer of a ticket could use up the inviter's authority lane, which has an end."""
     ann, door = mesh.log("ann"), mesh.log("door")
     mesh.root.grant(ann)
@@ -107,9 +109,7 @@ def test_a_join_key_that_goes_on_writing_makes_its_inviter_sign_one_pin(mesh: Me
     assert not ledger.join_keys.provisional(mesh.log("guest").author)
 
 
-def test_grants_to_a_key_that_has_written_much_do_not_go_through_its_log(
-    mesh: Mesh, looked_at: list[int]
-) -> None:
+def test_grants_to_a_key_do_not_scan_its_log(mesh: Mesh, looked_at: list[int]) -> None:
     """Anybody may sign them, and each session has one: 160 ms each with 100,000 entries before."""
     ann, mal = mesh.log("ann"), mesh.log("mal")
     mesh.root.grant(ann)
@@ -131,7 +131,7 @@ def test_grants_to_a_key_that_has_written_much_do_not_go_through_its_log(
 
 
 @pytest.mark.parametrize("members", [4, 400])
-def test_pins_on_a_fork_of_an_own_sub_key_judge_only_what_they_bear_on(
+def test_pins_on_a_forked_subkey_revalidate_only_affected_entries(
     mesh: Mesh, judged: list[int], members: int
 ) -> None:
     """
@@ -174,7 +174,7 @@ def compared(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return count
 
 
-def test_entries_of_a_forked_lane_do_not_go_through_all_grants_to_its_author(
+def test_entries_of_a_forked_lane_do_not_scan_all_grants_to_the_author(
     mesh: Mesh, compared: list[int]
 ) -> None:
     """Before, each of 2,000 took 1 ms with 2,000 grants to the key, which its owner may sign."""
@@ -197,7 +197,7 @@ def test_entries_of_a_forked_lane_do_not_go_through_all_grants_to_its_author(
 
 
 @pytest.mark.parametrize("perms", [MEMBER, ALL])
-def test_pins_by_many_grants_are_not_held_against_many_grants(
+def test_pins_under_many_grants_are_not_checked_against_every_grant(
     mesh: Mesh, compared: list[int], perms: int
 ) -> None:
     """Before, each of 200 pins by 200 grants, on a fork of a key with 200 grants, took 40 ms."""
@@ -231,7 +231,7 @@ def chosen(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return count
 
 
-def test_pins_on_a_fork_of_ones_own_do_not_choose_a_branch_each(
+def test_pins_on_own_fork_do_not_each_trigger_branch_selection(
     mesh: Mesh, chosen: list[int]
 ) -> None:
     """Before, 800 pins that a fork decides about chose 801 times, by all 800, at each change."""
@@ -265,9 +265,7 @@ def test_pins_on_a_fork_of_ones_own_do_not_choose_a_branch_each(
     assert len(chosen) <= 4
 
 
-def test_a_tip_that_anybody_claims_or_pins_does_not_go_through_all_grants(
-    mesh: Mesh, compared: list[int]
-) -> None:
+def test_claimed_or_pinned_tip_does_not_scan_all_grants(mesh: Mesh, compared: list[int]) -> None:
     mal, ledger, _ = _forked_member(mesh)
     other = mesh.log("other")
     deliver(ledger, [mesh.root.grant(other, perms=MEMBER)])
@@ -281,7 +279,7 @@ def test_a_tip_that_anybody_claims_or_pins_does_not_go_through_all_grants(
     assert ledger.awaits(mal.author, 0, far.header.seq, far.id)
 
 
-def test_grants_that_are_cited_before_they_come_do_not_go_through_the_whole_log(
+def test_grants_cited_before_arrival_do_not_scan_the_whole_log(
     mesh: Mesh, looked_at: list[int]
 ) -> None:
     """A log of 10,000 entries, of which 50 cite such grants, was gone through for each of them."""
@@ -301,7 +299,7 @@ def test_grants_that_are_cited_before_they_come_do_not_go_through_the_whole_log(
     assert len(looked_at) <= 3 * GRANTS
 
 
-def test_grants_that_are_voided_one_by_one_do_not_go_through_the_whole_log(
+def test_grants_voided_one_by_one_do_not_scan_the_whole_log(
     mesh: Mesh, looked_at: list[int]
 ) -> None:
     """Of two keys of one member's one voids grants to the other by forking, ever further down."""
@@ -327,7 +325,9 @@ def test_grants_that_are_voided_one_by_one_do_not_go_through_the_whole_log(
     assert ledger.end(sub.author, LANE_DATA) is None
 
 
-def test_void_grants_to_a_forked_key_choose_no_branch(mesh: Mesh, chosen: list[int]) -> None:
+def test_void_grants_to_a_forked_key_trigger_no_branch_selection(
+    mesh: Mesh, chosen: list[int]
+) -> None:
     """Whose own log has forked may sign any number of grants to whoever else's has."""
     mal, ledger, tip = _forked_member(mesh)
     two = mesh.log("two")
@@ -340,7 +340,7 @@ def test_void_grants_to_a_forked_key_choose_no_branch(mesh: Mesh, chosen: list[i
     assert len(chosen) <= 1
 
 
-def test_whom_many_grants_let_read_nothing_is_told_from_a_member_at_once(
+def test_key_with_many_grants_but_no_read_access_is_classified_quickly(
     mesh: Mesh, compared: list[int]
 ) -> None:
     """Peers name up to 64 whom they have met, again and again: 0.28 ms each with 2,000 grants."""

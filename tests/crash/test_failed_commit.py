@@ -1,4 +1,4 @@
-"""A commit that fails: nothing of its batch happened, everybody is told so, and work goes on."""
+"""A failed commit has no effects, is reported to every caller, and does not stop the node."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ async def test_no_effect_of_a_failed_batch_happens(autojump_clock: object) -> No
         assert made.watch.early == []
 
 
-async def test_after_a_failed_commit_the_same_can_be_done_again(autojump_clock: object) -> None:
+async def test_write_can_be_retried_after_a_failed_commit(autojump_clock: object) -> None:
     async with running() as made:
         await made.link_up()
         told: list[object] = []
@@ -124,7 +124,7 @@ async def test_after_a_failed_commit_the_same_can_be_done_again(autojump_clock: 
         assert made.driver._load(made.driver._clock()).replica.state_hash() == state
 
 
-async def test_links_of_before_do_not_reach_the_engine_of_after(autojump_clock: object) -> None:
+async def test_old_links_do_not_reach_the_rebuilt_engine(autojump_clock: object) -> None:
     async with running() as made:
         await made.link_up()
         made.watch.next_number = LINK + 1
@@ -201,7 +201,7 @@ async def test_a_full_disk_loses_nothing_and_shows_peers_nothing(tmp_path: Path)
             assert alpha.replica.forked() == beta.replica.forked() == []
 
 
-async def test_nobody_reads_what_is_not_on_disk(autojump_clock: object) -> None:
+async def test_uncommitted_data_is_never_read(autojump_clock: object) -> None:
     """Neither while a commit is under way, nor after it has failed."""
     async with running() as made:
         seen: list[int] = []
@@ -226,7 +226,7 @@ async def test_nobody_reads_what_is_not_on_disk(autojump_clock: object) -> None:
         assert seen == [1] * 6
 
 
-async def test_readers_are_refused_while_nobody_knows_what_is_on_disk(
+async def test_reads_are_refused_while_the_disk_state_is_unknown(
     autojump_clock: object,
 ) -> None:
     async with running() as made:

@@ -1,8 +1,7 @@
-"""
-kill -9 in a storm of writes: what was acknowledged is there, nothing forks, peers agree. In the
-long run the power goes, too, with every other kill.
+"""SIGKILL under heavy writes: acknowledged writes survive, no log forks, and peers converge.
 
-The long run keeps count of the campaigns that are done, so that it may be stopped and resumed.
+The long run also simulates power loss on every other kill. It records completed campaigns, so it
+can be stopped and resumed.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ def kills_of(seed: int, *, points: tuple[str, ...], at_random: int, outages: int
 
 
 @pytest.mark.parametrize("storms", ["founder", "member"])
-async def test_what_was_acknowledged_survives_kill_9(tmp_path: Path, storms: str) -> None:
+async def test_acknowledged_writes_survive_sigkill(tmp_path: Path, storms: str) -> None:
     seed = 48213 if storms == "founder" else 48214
     # Every other crash point here, the rest in the other case.
     points = crashpoints.NAMES[storms == "founder" :: 2]

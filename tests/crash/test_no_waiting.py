@@ -1,4 +1,4 @@
-"""LOCAL and EVENTUAL writes never wait for the network, be it dead or only silent."""
+"""LOCAL and EVENTUAL writes never wait for the network, whether it is down or unresponsive."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def linked(engine: Engine, peer: bytes, now: Now) -> None:
 
 @pytest.mark.parametrize("level", [LOCAL, EVENTUAL])
 @pytest.mark.parametrize("network", ["none", "dead", "silent"])
-def test_the_answer_needs_nothing_but_the_disk(level: str, network: str) -> None:
+def test_write_response_needs_only_the_disk(level: str, network: str) -> None:
     mesh, peer = new_mesh(), SeedSigner(seed("peer"))
     grant = admit(mesh, peer.public)
     world = node_of(mesh, mesh.root, [grant])
@@ -90,7 +90,7 @@ async def write_often(node: Node, *, times: int) -> None:
             await node.submit([Append(root, 1, "trace", number)], level=LOCAL)
 
 
-async def test_peers_that_accept_and_never_answer_delay_nobody(tmp_path: Path) -> None:
+async def test_unresponsive_peers_delay_no_write(tmp_path: Path) -> None:
     home = found(tmp_path / "a")
     # Nobody accepts, so the kernel does; and nobody is at the last one.
     holes = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=8)
@@ -125,7 +125,7 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
             await child.wait()
 
 
-async def test_a_linked_peer_that_freezes_delays_nobody(tmp_path: Path) -> None:
+async def test_frozen_connected_peer_delays_no_write(tmp_path: Path) -> None:
     home = found(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
         await invite(node, tmp_path / "b")

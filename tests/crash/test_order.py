@@ -1,4 +1,4 @@
-"""Nothing that rests on a record is seen by anybody before the record is on disk."""
+"""No effect of a record is visible before the record is durable."""
 
 from __future__ import annotations
 

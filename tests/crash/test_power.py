@@ -1,8 +1,7 @@
-"""
-Loss of power, down to the sync: what was acknowledged is there, whatever else is lost or torn.
+"""Power loss at fsync granularity: acknowledged writes survive lost and torn writes.
 
-Each process here runs under a trace; what an outage would have left at many places of it is then
-laid out as a home and opened again.
+Each process runs under a trace. The disk state that an outage would have left at many points of
+the trace is then reconstructed as a home and reopened.
 """
 
 from __future__ import annotations
@@ -124,11 +123,11 @@ def test_commits_survive_an_outage_at_any_write(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("synchronous", ["NORMAL", "OFF"])
-def test_without_a_sync_in_each_commit_they_do_not(tmp_path: Path, synchronous: str) -> None:
+def test_commits_are_lost_without_fsync(tmp_path: Path, synchronous: str) -> None:
     assert lost(tmp_path, synchronous, every=12) > 10
 
 
-def test_new_home_is_there_whole_or_can_be_made(tmp_path: Path) -> None:
+def test_interrupted_init_leaves_a_complete_home_or_can_be_repeated(tmp_path: Path) -> None:
     """Also the names: a file whose folder was not synced may have none."""
     folder = tmp_path / "folder"
     folder.mkdir()
@@ -169,7 +168,7 @@ async def test_outage_in_a_repair_loses_nothing(tmp_path: Path) -> None:
             assert done.aside is None, "it was over, and stays so"
 
 
-async def test_outage_in_a_change_of_key_leaves_the_old_home_or_the_new_one(tmp_path: Path) -> None:
+async def test_outage_during_rekey_leaves_the_old_or_the_new_home(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     async with up(a) as alpha:
         ticket = await ticket_of(alpha)
@@ -196,7 +195,7 @@ async def test_outage_in_a_change_of_key_leaves_the_old_home_or_the_new_one(tmp_
 
 
 @pytest.mark.parametrize("storms", ["founder", "member"])
-async def test_storms_survive_outages(tmp_path: Path, storms: str) -> None:
+async def test_write_bursts_survive_outages(tmp_path: Path, storms: str) -> None:
     """Processes that are killed and lose power at once; their peer holds what they had sent."""
     async with yard(tmp_path, storms=storms) as made:
         for number, point in enumerate(["in_commit:20", ""]):
@@ -205,13 +204,13 @@ async def test_storms_survive_outages(tmp_path: Path, storms: str) -> None:
         assert made.acknowledged > 10 * made.rounds
 
 
-async def test_disk_that_is_full_at_any_write(tmp_path: Path) -> None:
+async def test_disk_full_at_sampled_writes(tmp_path: Path) -> None:
     """Wherever it begins, and for however long; then the power goes."""
     await _full(tmp_path, [(number, 1 + number % 40) for number in (3, 50, 151)])
 
 
 @pytest.mark.slow
-async def test_disk_that_is_full_at_each_write(tmp_path: Path) -> None:
+async def test_disk_full_at_every_write(tmp_path: Path) -> None:
     await _full(tmp_path, [(number, 1 + number % 40) for number in range(1, 240, 3)])
 
 

@@ -1,4 +1,4 @@
-"""What the fuzzer has found so far, run through every target: nothing breaks what it once broke."""
+"""Regression run of the saved fuzz corpus through every target."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CORPUS_BYTES_MAX = 500_000
 
 
 @pytest.mark.parametrize("name", sorted(MODULES))
-def test_what_is_kept_breaks_nothing(name: str) -> None:
+def test_corpus_inputs_cause_no_failure(name: str) -> None:
     target = find(name)
     inputs = kept(name)
     assert inputs, "a target without a corpus"
@@ -22,14 +22,14 @@ def test_what_is_kept_breaks_nothing(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(MODULES))
-def test_what_is_kept_allocates_no_more_than_its_bound(name: str) -> None:
+def test_corpus_inputs_stay_within_the_allocation_limit(name: str) -> None:
     target = find(name)
     for path in kept(name)[:12]:
         run_measured(target, path.read_bytes())
 
 
 @pytest.mark.parametrize("name", sorted(MODULES))
-def test_the_first_inputs_of_a_target_fit(name: str) -> None:
+def test_seed_inputs_fit_their_target(name: str) -> None:
     target = find(name)
     assert target.name == name
     assert all(len(data) <= target.size_max for data in target.seeds())
@@ -41,7 +41,7 @@ def test_the_corpus_stays_small() -> None:
     )
 
 
-def test_a_mutation_keeps_messagepack_in_shape() -> None:
+def test_mutation_preserves_messagepack_structure() -> None:
     value = [1, b"\x93\x01\x02\xc4\x01x", ["a", None]]
     data = packed.pack(value)
     opened = packed.unpack(data)

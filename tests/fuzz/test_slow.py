@@ -1,4 +1,4 @@
-"""Ten minutes of the fuzzer for every target: nothing is found."""
+"""Ten minutes of fuzzing for each target."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.fuzz.target import MODULES
 @pytest.mark.slow
 @pytest.mark.timeout(20 * SECONDS + 120)
 @pytest.mark.parametrize("name", MODULES)
-def test_nothing_is_found(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_fuzzer_finds_no_failure(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Resumable: what a target had of its minutes on this code it need not have again."""
     if find_spec("atheris") is None:
         pytest.skip("there is no atheris here: pip install atheris")

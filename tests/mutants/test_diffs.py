@@ -1,4 +1,4 @@
-"""What a mutant changes is told as its author would see it."""
+"""A mutant's change is shown as a readable diff."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def x_tick__mutmut_1() -> int:
 """
 
 
-def test_lines_taken_and_given_stand_under_the_names_of_the_code(tmp_path: Path) -> None:
+def test_diff_shows_removed_and_added_lines_under_source_names(tmp_path: Path) -> None:
     (tmp_path / "sub").mkdir()
     (tmp_path / "sub" / "hlc.py").write_text(GENERATED)
     keys = ("xǁClockǁobserve__mutmut_1", "xǁClockǁobserve__mutmut_2", "x_tick__mutmut_1")

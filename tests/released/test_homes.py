@@ -1,4 +1,4 @@
-"""What a released version wrote, today's opens whole and goes on with."""
+"""The current version opens and extends homes written by released versions."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def home(release: str, tmp_path: Path) -> Path:
     return tmp_path / "home"
 
 
-def test_all_is_shown_as_it_was(release: str, home: Path) -> None:
+def test_released_home_shows_the_same_state(release: str, home: Path) -> None:
     before: dict[str, Any] = json.loads((HERE / f"{release}.json").read_text())
     now = views(home)
     assert now["status"]["state_hash"] == before["status"]["state_hash"]
     assert differences(before, now) == []
 
 
-def test_it_is_written_to_and_opened_again(release: str, home: Path) -> None:
+def test_released_home_can_be_written_and_reopened(release: str, home: Path) -> None:
     old = views(home)
     some = next(each["id"] for each in old["list"] if each["title"] == "Read it")
     perform(home, "update", {"node": some, "set": [["status", "completed"]]})
@@ -47,7 +47,7 @@ def test_it_is_written_to_and_opened_again(release: str, home: Path) -> None:
     assert views(home) == once
 
 
-def test_once_upgraded_it_is_still_read_without_its_first_page(home: Path) -> None:
+def test_upgraded_home_is_readable_without_its_first_page(home: Path) -> None:
     """Tables that came later stand elsewhere in it than in a new home, which lends that page."""
     entries = views(home)["status"]["entries"]
     with (home / "mesh.db").open("r+b") as file:
@@ -55,7 +55,7 @@ def test_once_upgraded_it_is_still_read_without_its_first_page(home: Path) -> No
     assert len(salvage(home / "mesh.db").entries) == entries
 
 
-async def test_the_course_of_its_tasks_is_what_was_written_by_hand(home: Path) -> None:
+async def test_task_history_matches_the_expected_values(home: Path) -> None:
     """Its snapshot knows no courses, so it is folded anew."""
     async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
         store, found = node.replica.store, []

@@ -1,4 +1,4 @@
-"""What real nodes did together replays through the engine: the same effects, the same state."""
+"""Recorded inputs of real nodes replay through the engine with the same effects and state."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def inputs_of(record: Path) -> list[object]:
 
 
 @pytest.mark.parametrize("nodes", [2, 3])
-async def test_what_real_nodes_did_replays_to_the_same(tmp_path: Path, nodes: int) -> None:
+async def test_recorded_run_replays_identically(tmp_path: Path, nodes: int) -> None:
     runs = await run_together(tmp_path, nodes=nodes)
     kinds = {type(item) for _, record in runs for item in inputs_of(record)}
     assert {Submit, Received, LinkOpened, LinkClosed, Tick} <= kinds
@@ -121,7 +121,7 @@ async def test_what_real_nodes_did_replays_to_the_same(tmp_path: Path, nodes: in
     assert len(hashes) == 1
 
 
-async def test_a_run_in_which_the_disk_refused_replays_too(tmp_path: Path) -> None:
+async def test_run_with_disk_errors_replays_identically(tmp_path: Path) -> None:
     home, record = found(tmp_path / "0"), tmp_path / "rec"
     async with recorded(home, record) as node:
         root = root_worknode(node.mesh_id)

@@ -1,4 +1,4 @@
-"""A home that was restored from a back-up: whole, and no harm to the mesh that went on."""
+"""A home restored from a backup is complete and does not harm the running mesh."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def may_write(node: Node) -> None:
     await until(lambda: not node.replica.writer.blocked, "it may write again")
 
 
-async def test_what_was_written_since_comes_back_before_it_writes(tmp_path: Path) -> None:
+async def test_restored_node_recovers_later_entries_before_writing(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     async with up(a) as alpha:
         async with up(b, alpha) as beta:
@@ -54,7 +54,7 @@ async def test_what_was_written_since_comes_back_before_it_writes(tmp_path: Path
             assert alpha.replica.forked() == beta.replica.forked() == []
 
 
-async def test_it_does_not_write_while_the_original_does(tmp_path: Path) -> None:
+async def test_restored_node_does_not_write_while_the_original_does(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     file = backed_up(b, tmp_path / "b.backup")
     again = restored(file, tmp_path / "again").home
@@ -76,7 +76,7 @@ async def test_it_does_not_write_while_the_original_does(tmp_path: Path) -> None
             assert alpha.replica.forked() == []
 
 
-async def test_back_up_in_a_storm_of_writes_is_a_state_that_the_log_had(tmp_path: Path) -> None:
+async def test_backup_under_heavy_writes_is_a_consistent_snapshot(tmp_path: Path) -> None:
     home = found(tmp_path / "a")
     async with up(home) as node:
         written: list[str] = []
@@ -108,7 +108,7 @@ async def test_back_up_in_a_storm_of_writes_is_a_state_that_the_log_had(tmp_path
         await write(node, "and on")
 
 
-def test_a_damaged_one_is_refused_with_the_reason(tmp_path: Path) -> None:
+def test_corrupt_backup_is_refused_with_the_reason(tmp_path: Path) -> None:
     file = backed_up(found(tmp_path / "a"), tmp_path / "a.backup")
     whole = file.read_bytes()
     assert file.stat().st_mode & 0o077 == 0
@@ -139,9 +139,7 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
         restored(file, home)
 
 
-def test_a_restore_that_was_killed_is_begun_anew(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_killed_restore_can_be_restarted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = backed_up(found(tmp_path / "a"), tmp_path / "a.backup")
     with monkeypatch.context() as patch:
         patch.setattr("mesh.node.restore.sync_folder", _killed)
@@ -160,7 +158,7 @@ def _killed(_: Path) -> None:
     raise KeyboardInterrupt
 
 
-def test_one_that_is_sealed_opens_with_its_passphrase_alone(tmp_path: Path) -> None:
+def test_encrypted_backup_needs_its_passphrase(tmp_path: Path) -> None:
     home, secret, wrong = found(tmp_path / "a"), tmp_path / "secret", tmp_path / "wrong"
     secret.write_text("correct horse\n")
     wrong.write_text("battery staple")

@@ -1,4 +1,4 @@
-"""A peer that stops reading, a flood of entries before a gap, and a home with a long name."""
+"""Resource limits: a stalled peer, a flood of out-of-order entries, and a long home path."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 @pytest.mark.slow
-def test_hundred_thousand_deferred_entries_stay_within_their_room() -> None:
+def test_hundred_thousand_deferred_entries_stay_within_the_buffer_limit() -> None:
     _flood(FLOOD)
 
 
-def test_more_deferred_entries_than_there_is_room_for() -> None:
+def test_deferred_entries_overflow_the_buffer() -> None:
     _flood(DEFERRED_ENTRIES_MAX + 2_000)
 
 
@@ -90,7 +90,7 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
             await child.wait()
 
 
-async def test_peer_that_stops_reading_holds_up_nobody(tmp_path: Path) -> None:
+async def test_peer_that_stops_reading_blocks_no_other(tmp_path: Path) -> None:
     """A stopped process: its kernel takes what fits, then nothing."""
     a, b, c = await pair(tmp_path, "b", "c")
     async with up(a) as alpha, up(c, alpha) as gamma:

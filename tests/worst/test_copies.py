@@ -1,4 +1,4 @@
-"""A home that was restored from a back-up, or runs twice: detected, and led out of."""
+"""Detection and recovery of a home that was restored from a backup or runs twice."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def blocked(home: Path, *peers: Node) -> str:
         return caught.value.message
 
 
-async def test_restored_home_gets_its_own_entries_back_and_goes_on(tmp_path: Path) -> None:
+async def test_restored_home_recovers_its_own_entries_and_resumes(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     copy_home(b, tmp_path / "backup")
     async with up(a) as alpha:
@@ -58,7 +58,7 @@ async def test_restored_home_gets_its_own_entries_back_and_goes_on(tmp_path: Pat
         assert repair_home(Home(b)).reason == ""
 
 
-async def test_what_was_written_off_line_since_is_signed_anew(tmp_path: Path) -> None:
+async def test_offline_writes_after_a_restore_are_signed_again(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     copy_home(b, tmp_path / "backup")
     async with up(a) as alpha:
@@ -98,7 +98,7 @@ async def test_what_was_written_off_line_since_is_signed_anew(tmp_path: Path) ->
             assert beta.replica.writer.blocked == ""
 
 
-async def test_repair_that_was_cut_off_signs_anew_all_the_same(
+async def test_interrupted_repair_still_signs_writes_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What nobody has must not stay where the peers hold something else."""
@@ -123,7 +123,7 @@ async def test_repair_that_was_cut_off_signs_anew_all_the_same(
             assert tokens(alpha).count("off line") == tokens(alpha).count("after the back-up") == 1
 
 
-async def test_damage_in_a_restored_home_is_no_reason_for_a_new_key(tmp_path: Path) -> None:
+async def test_corruption_in_a_restored_home_needs_no_new_key(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     copy_home(b, tmp_path / "backup")
     async with up(a) as alpha:
@@ -156,7 +156,7 @@ def _last_cursor(home: Path) -> int:
         return store.last_cursor()
 
 
-async def test_it_waits_for_the_one_member_that_knows_more(tmp_path: Path) -> None:
+async def test_recovery_waits_for_the_member_with_later_entries(tmp_path: Path) -> None:
     a, b, c = await pair(tmp_path, "b", "c")
     copy_home(b, tmp_path / "backup")
     # Only C hears of it; then A and the restored B meet without C.
@@ -180,7 +180,7 @@ async def test_it_waits_for_the_one_member_that_knows_more(tmp_path: Path) -> No
             assert alpha.replica.forked() == []
 
 
-async def test_word_of_one_member_is_taken_if_the_operator_says_so(tmp_path: Path) -> None:
+async def test_operator_can_accept_confirmation_from_one_member(tmp_path: Path) -> None:
     a, b, _ = await pair(tmp_path, "b", "c")
     copy_home(b, tmp_path / "backup")
     async with up(a) as alpha:

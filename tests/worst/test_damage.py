@@ -1,4 +1,4 @@
-"""Pages of the database that are not what was written: named, and led out of by `mesh doctor`."""
+"""Corrupt database pages are reported, and `mesh doctor` repairs them."""
 
 from __future__ import annotations
 
@@ -97,7 +97,9 @@ ON_READ = {
 
 
 @pytest.mark.parametrize("place", PLACES)
-async def test_damage_is_named_and_what_had_spread_comes_back(tmp_path: Path, place: str) -> None:
+async def test_corruption_is_reported_and_replicated_data_is_recovered(
+    tmp_path: Path, place: str
+) -> None:
     a, b = await pair(tmp_path)
     path = settle(b)
     flip(path, *PLACES[place](path))
@@ -137,7 +139,7 @@ def _doctor(machine: Machine) -> list[dict[str, Any]]:
     return found
 
 
-async def test_own_entries_that_nobody_has_survive_damage_beside_them(tmp_path: Path) -> None:
+async def test_unreplicated_entries_survive_nearby_corruption(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     async with up(b) as beta:
         for number in range(3):
@@ -157,7 +159,7 @@ async def test_own_entries_that_nobody_has_survive_damage_beside_them(tmp_path: 
         assert alpha.replica.forked() == []
 
 
-async def test_damage_anywhere_is_named_or_harmless(tmp_path: Path) -> None:
+async def test_corruption_anywhere_is_reported_or_harmless(tmp_path: Path) -> None:
     """Random flips: the same state as before, or an error that names the file and the way out."""
     _, b = await pair(tmp_path, count=8)
     path = settle(b)
@@ -183,7 +185,7 @@ async def test_damage_anywhere_is_named_or_harmless(tmp_path: Path) -> None:
     assert all(error.hint and str(path) in error.message for error in named)
 
 
-async def test_repair_that_was_cut_off_is_taken_up_again(tmp_path: Path) -> None:
+async def test_interrupted_repair_resumes(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     path = settle(b)
     good = path.read_bytes()
@@ -205,7 +207,7 @@ async def test_repair_that_was_cut_off_is_taken_up_again(tmp_path: Path) -> None
     assert path.read_bytes() != damaged != good
 
 
-async def test_founder_alone_goes_on_if_nobody_is_missed(tmp_path: Path) -> None:
+async def test_sole_founder_resumes_if_no_member_is_missing(tmp_path: Path) -> None:
     """Whether there was ever another member a damaged home cannot say; the operator can."""
     home = found(tmp_path / "a")
     async with up(home) as alpha:
@@ -225,7 +227,7 @@ async def test_founder_alone_goes_on_if_nobody_is_missed(tmp_path: Path) -> None
     assert repair_home(Home(home)).reason == ""
 
 
-async def test_the_last_that_is_left_of_a_mesh_goes_on(tmp_path: Path) -> None:
+async def test_last_surviving_node_resumes(tmp_path: Path) -> None:
     """Nobody can say any more what others held, nor give a ticket for a new key."""
     a, _gone = await pair(tmp_path)
     path = settle(a)
@@ -252,7 +254,7 @@ def test_home_may_have_any_name(tmp_path: Path) -> None:
     assert list(folder.iterdir()) == [home]
 
 
-async def test_damaged_schema_is_named_and_repaired(tmp_path: Path) -> None:
+async def test_corrupt_schema_is_reported_and_repaired(tmp_path: Path) -> None:
     _, b = await pair(tmp_path)
     path = settle(b)
     at = path.read_bytes().index(b"value BLOB NOT NULL) WITHOUT ROWID")
@@ -271,9 +273,7 @@ async def test_damaged_schema_is_named_and_repaired(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("beside", ["row", "proof", META_KEPT, META_STRANDED, META_REISSUED])
-async def test_what_stands_beside_the_log_is_read_without_what_is_damaged(
-    tmp_path: Path, beside: str
-) -> None:
+async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, beside: str) -> None:
     """None of it has a hash, and a node does not start on what does not decode."""
     a, b = await pair(tmp_path)
     path = settle(b)
@@ -312,7 +312,7 @@ async def test_what_stands_beside_the_log_is_read_without_what_is_damaged(
         ("locking_mode = EXCLUSIVE", "database is locked", "another process holds the file"),
     ],
 )
-async def test_whole_home_that_cannot_be_used_now_is_not_repaired(
+async def test_intact_but_unavailable_home_is_not_repaired(
     tmp_path: Path, pragma: str, words: str, remedy: str
 ) -> None:
     a, b = await pair(tmp_path)

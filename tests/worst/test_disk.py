@@ -1,4 +1,4 @@
-"""A disk that is full, read-only, slow, or that forgets what was not synced."""
+"""Disks that are full, read-only or slow, or that lose unsynced data."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ async def _fill(node: Node) -> tuple[int, StorageError]:
 
 
 @pytest.mark.parametrize("leave", [0, 4096, 20_000, 60_000])
-async def test_full_disk_refuses_writes_loses_nothing_and_goes_on(
+async def test_full_disk_refuses_writes_loses_nothing_and_recovers(
     tmp_path: Path, disk: Path, leave: int
 ) -> None:
     a, b = await pair(tmp_path)
@@ -109,7 +109,7 @@ async def test_full_disk_refuses_writes_loses_nothing_and_goes_on(
             assert tokens(beta).count("after") == 1
 
 
-def test_commands_on_a_full_disk_say_what_to_do(tmp_path: Path, disk: Path) -> None:
+def test_commands_on_a_full_disk_give_a_hint(tmp_path: Path, disk: Path) -> None:
     machine = Machine(disk / "a")
     machine.ok("init", "--name", "acme")
     machine.ok("create", "first")
@@ -121,7 +121,7 @@ def test_commands_on_a_full_disk_say_what_to_do(tmp_path: Path, disk: Path) -> N
     assert sorted(titles) == ["first", "third"]
 
 
-def test_read_only_home_is_named(tmp_path: Path, disk: Path) -> None:
+def test_read_only_home_is_reported(tmp_path: Path, disk: Path) -> None:
     machine = Machine(disk / "a")
     machine.ok("init", "--name", "acme")
     machine.ok("create", "first")
@@ -142,7 +142,7 @@ SLOW_TURNS = 20
 HELD_UP_S = 30
 
 
-async def test_slow_fsync_does_not_stall_heart_beats(
+async def test_slow_fsync_does_not_stall_heartbeats(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b = await pair(tmp_path)

@@ -1,4 +1,4 @@
-"""A home that ran twice, or ahead of its time, goes on under a new key with the work of the old."""
+"""Rekeying: a duplicated or future-dated home continues under a new key and keeps its writes."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ async def said_again(node: Node, *peers: Node) -> None:
     await agree(node, *peers)
 
 
-async def test_work_of_a_doubled_home_is_said_again_by_a_new_key(tmp_path: Path) -> None:
+async def test_writes_of_a_duplicated_home_are_reissued_under_a_new_key(tmp_path: Path) -> None:
     a, c, b, copy = await doubled(tmp_path)
     async with up(a) as alpha, up(c, alpha) as gamma:
         # A and C hold one branch each; when they meet everybody knows of the fork.
@@ -99,7 +99,7 @@ async def test_work_of_a_doubled_home_is_said_again_by_a_new_key(tmp_path: Path)
                 assert total(alpha) == 5
 
 
-async def test_loose_writes_keep_their_time_and_the_rest_is_stamped_now(tmp_path: Path) -> None:
+async def test_loose_writes_keep_their_timestamps_and_others_get_new_ones(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     async with up(b) as beta:
         made = await write(beta, "off line")
@@ -125,7 +125,9 @@ async def test_loose_writes_keep_their_time_and_the_rest_is_stamped_now(tmp_path
             assert alpha.replica.forked() == []
 
 
-async def test_it_waits_for_each_member_before_it_says_what_is_stranded(tmp_path: Path) -> None:
+async def test_rekey_waits_for_every_member_before_reissuing_stranded_writes(
+    tmp_path: Path,
+) -> None:
     """C holds what the old key wrote, and is away: said again now, it would stand there twice."""
     a, c, b, copy = await doubled(tmp_path)
     async with up(a) as alpha:
@@ -150,7 +152,7 @@ async def test_it_waits_for_each_member_before_it_says_what_is_stranded(tmp_path
     del b
 
 
-async def test_one_members_word_will_do_if_the_operator_says_so(tmp_path: Path) -> None:
+async def test_operator_can_accept_confirmation_from_one_member(tmp_path: Path) -> None:
     a, _, _, copy = await doubled(tmp_path)
     async with up(a) as alpha:
         rekey_home(Home(copy), await ticket_of(alpha), wall_ms(), accept_absent=True)
@@ -188,7 +190,7 @@ trio.run(main)
 
 
 @pytest.mark.parametrize("is_sent", [True, False])
-async def test_log_that_ran_ahead_is_ended_and_said_again(
+async def test_future_dated_log_is_ended_and_reissued(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_sent: bool
 ) -> None:
     a, b = await pair(tmp_path)
@@ -224,7 +226,7 @@ async def test_log_that_ran_ahead_is_ended_and_said_again(
         assert alpha.replica.state_hash() == before
 
 
-async def test_change_of_key_that_was_cut_off_is_finished(tmp_path: Path) -> None:
+async def test_interrupted_rekey_is_completed(tmp_path: Path) -> None:
     a, _, _, copy = await doubled(tmp_path)
     async with up(a) as alpha:
         ticket = await ticket_of(alpha)
@@ -245,9 +247,7 @@ async def test_change_of_key_that_was_cut_off_is_finished(tmp_path: Path) -> Non
         await agree(alpha, other)
 
 
-async def test_steps_that_were_cut_off_go_on_where_they_stood(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     a, b = await pair(tmp_path)
     names = [f"off {number}" for number in range(12)]
     async with up(b) as beta:
@@ -270,7 +270,7 @@ async def test_steps_that_were_cut_off_go_on_where_they_stood(
             assert alpha.replica.forked() == []
 
 
-async def test_key_that_was_changed_twice_is_not_waited_for(tmp_path: Path) -> None:
+async def test_key_replaced_twice_is_not_awaited(tmp_path: Path) -> None:
     """The first of the two new keys never met anybody, and nobody ever will meet it."""
     a, b = await pair(tmp_path)
     async with up(b) as beta:
@@ -286,7 +286,7 @@ async def test_key_that_was_changed_twice_is_not_waited_for(tmp_path: Path) -> N
             assert set(beta.replica.recovery.absent()) <= {alpha.node_key}
 
 
-async def test_what_is_refused_changes_nothing(tmp_path: Path) -> None:
+async def test_refused_rekey_changes_nothing(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     foreign, _ = await pair(tmp_path / "elsewhere")
     async with up(a) as alpha, up(foreign) as stranger:
@@ -348,7 +348,7 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
             machine.end()
 
 
-def test_doctor_names_a_log_that_ran_ahead(tmp_path: Path) -> None:
+def test_doctor_reports_a_future_dated_log(tmp_path: Path) -> None:
     machine = Machine(tmp_path / "a")
     machine.ok("init", "--name", "acme")
     machine.ok("create", "from the future", **{OFFSET_VARIABLE: str(3_600_000)})

@@ -1,4 +1,4 @@
-"""Copies and changes of key together: what the old key wrote is there once, whoever says it."""
+"""Rekeying combined with restored copies: each write of the old key is applied exactly once."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.worst.test_rekey import count, said_again, total
 
 
 @pytest.mark.parametrize("stop", [0, 5])
-async def test_home_put_back_to_before_the_work_was_said_again_does_not_say_it_twice(
+async def test_home_restored_to_before_the_reissue_does_not_reissue_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stop: int
 ) -> None:
     a, b = await pair(tmp_path)
@@ -61,7 +61,7 @@ async def test_home_put_back_to_before_the_work_was_said_again_does_not_say_it_t
 
 @pytest.mark.parametrize("is_sealed", [False, True])
 @pytest.mark.parametrize("has_grown", [False, True])
-async def test_local_row_that_the_original_has_sealed_is_not_written_again_by_a_new_key(
+async def test_local_row_signed_by_the_original_is_not_rewritten_by_a_new_key(
     tmp_path: Path, is_sealed: bool, has_grown: bool
 ) -> None:
     """Whether the row waits still in the copy, or an operation has sealed it off line."""

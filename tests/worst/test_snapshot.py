@@ -1,4 +1,4 @@
-"""A snapshot whose checksum is right, and one of whose records is none."""
+"""Recovery from a snapshot with a valid checksum and an invalid record."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def shown(node: Node, worknode: bytes) -> object:
                 await trio.sleep(0.05)
 
 
-async def test_a_node_mends_lost_pages_of_its_entry_table_unasked(
+async def test_node_repairs_lost_entry_table_pages_automatically(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.state.paged_index.PAGE_ENTRIES", 1)
@@ -86,7 +86,7 @@ async def test_a_node_mends_lost_pages_of_its_entry_table_unasked(
 
 
 @pytest.mark.parametrize("how", ["read", "written"])
-async def test_log_is_folded_again_when_a_record_is_none(tmp_path: Path, how: str) -> None:
+async def test_log_is_replayed_when_a_record_is_invalid(tmp_path: Path, how: str) -> None:
     a, b, node, before = await with_task(tmp_path)
     async with up(b) as beta:
         whole = await show(beta, node)

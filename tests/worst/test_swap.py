@@ -1,4 +1,4 @@
-"""A change of key that the disk refuses at any of its writes, or a person cuts off."""
+"""Rekeying that fails at any disk write or is interrupted by the user."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ def held_or_kept(home: Path) -> set[bytes]:
         return held | {e.id for e in decode_kept(store.meta("stranded") or encode_kept(()))}
 
 
-async def test_full_disk_in_a_change_of_key_leaves_a_home_that_goes_on(tmp_path: Path) -> None:
+async def test_full_disk_during_rekey_leaves_a_usable_home(tmp_path: Path) -> None:
     """While the old home is read, and at the last writes, which decide."""
     await _full_in_a_change(tmp_path, lambda writes: {writes // 8, writes - 1, writes})
 
 
 @pytest.mark.slow
-async def test_full_disk_at_each_write_of_a_change_of_key(tmp_path: Path) -> None:
+async def test_full_disk_at_every_write_of_a_rekey(tmp_path: Path) -> None:
     await _full_in_a_change(tmp_path, lambda writes: set(range(1, writes + 1)))
 
 
@@ -85,7 +85,7 @@ def interrupt(*_: object, **__: object) -> None:
     raise KeyboardInterrupt
 
 
-async def test_interrupt_before_the_mark_leaves_the_old_home(
+async def test_interrupt_before_the_marker_leaves_the_old_home(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b = await pair(tmp_path)
@@ -107,7 +107,7 @@ async def test_interrupt_before_the_mark_leaves_the_old_home(
 
 
 @pytest.mark.parametrize("text", [b"", b"\0" * 40, b"../elsewhere/mesh.db.old-1 key", b"\xff"])
-async def test_damaged_mark_is_named_with_the_remedy(tmp_path: Path, text: bytes) -> None:
+async def test_corrupt_marker_is_reported_with_a_hint(tmp_path: Path, text: bytes) -> None:
     _, b = await pair(tmp_path)
     home = Home(b)
     aside = keep_aside(home)

@@ -1,4 +1,4 @@
-"""Damage in the write-ahead log: before the last acknowledged fsync, and after it."""
+"""Corruption in the write-ahead log, before and after the last acknowledged fsync."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def flipped(data: bytes, at: int) -> bytes:
     return data[:at] + bytes([data[at] ^ 0x41]) + data[at + 1 :]
 
 
-def test_whole_log_is_not_suspected(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
+def test_intact_wal_is_not_reported(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
     path = lay(tmp_path, killed)
     assert lost_commits(path) == 0
     with SqliteStore(path) as store:
@@ -59,7 +59,7 @@ def test_whole_log_is_not_suspected(tmp_path: Path, killed: tuple[bytes, bytes])
 
 
 @pytest.mark.parametrize("where", ["magic", "salt", "page", "frame salt", "checksum", "data"])
-def test_damage_before_the_last_commit_is_named(
+def test_corruption_before_the_last_commit_is_reported(
     tmp_path: Path, killed: tuple[bytes, bytes], where: str
 ) -> None:
     frame = 32 + 10 * FRAME
@@ -75,7 +75,7 @@ def test_damage_before_the_last_commit_is_named(
 
 
 @pytest.mark.parametrize("block", [512, 4096, 8192])
-def test_damaged_block_is_named_and_what_stands_behind_it_is_read(
+def test_corrupt_block_is_reported_and_later_frames_are_read(
     tmp_path: Path, killed: tuple[bytes, bytes], block: int
 ) -> None:
     """A disk loses whole blocks, which do not end where frames do."""
@@ -92,7 +92,9 @@ def test_damaged_block_is_named_and_what_stands_behind_it_is_read(
         assert last == f"{COMMITS - 1:03}"
 
 
-def test_damage_is_named_behind_a_link_too(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
+def test_corruption_is_reported_through_a_symlink(
+    tmp_path: Path, killed: tuple[bytes, bytes]
+) -> None:
     """As of a home whose database was moved to a larger disk."""
     path = lay(tmp_path, (killed[0], flipped(killed[1], 32 + 10 * FRAME + 500)))
     link = tmp_path / "home" / "mesh.db"
@@ -102,7 +104,7 @@ def test_damage_is_named_behind_a_link_too(tmp_path: Path, killed: tuple[bytes, 
         SqliteStore(link)
 
 
-def test_without_the_look_sqlite_loses_them_silently(
+def test_sqlite_silently_loses_commits_without_the_check(
     tmp_path: Path, killed: tuple[bytes, bytes]
 ) -> None:
     path = lay(tmp_path, (killed[0], flipped(killed[1], 32 + 100 * FRAME + 500)))
@@ -112,7 +114,7 @@ def test_without_the_look_sqlite_loses_them_silently(
     assert left < COMMITS
 
 
-def test_healed_copy_has_every_commit(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
+def test_repaired_copy_has_every_commit(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
     source = random.Random(11)
     for _ in range(20):
         path = lay(tmp_path, (killed[0], flipped(killed[1], source.randrange(len(killed[1])))))
@@ -124,7 +126,7 @@ def test_healed_copy_has_every_commit(tmp_path: Path, killed: tuple[bytes, bytes
 
 
 @pytest.mark.parametrize("torn", [1, 2_000, FRAME + 1])
-def test_torn_tail_of_an_unacknowledged_commit_is_no_damage(
+def test_torn_tail_of_an_unacknowledged_commit_is_not_corruption(
     tmp_path: Path, killed: tuple[bytes, bytes], torn: int
 ) -> None:
     path = lay(tmp_path, (killed[0], killed[1][:-torn] + b"\0" * torn))
