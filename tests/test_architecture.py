@@ -1,4 +1,4 @@
-"""The rules a machine can check, run over every file; and proof that each of them can fail."""
+"""Architecture rules checked on every file, with tests that each check can fail."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_the_walk_sees_every_package() -> None:
     assert "tests.test_architecture" in modules()
 
 
-def test_nothing_below_the_drivers_touches_the_world() -> None:
+def test_layers_below_the_drivers_are_pure() -> None:
     pure = [module for name, module in shipped().items() if rules.is_pure(name)]
     assert [v for module in pure for v in rules.purity_violations(module)] == []
 
@@ -66,7 +66,7 @@ def test_client_commands_start_without_trio_and_the_server() -> None:
     assert rules.heavy_at_import("cli.main", modules(), rules.HEAVY_FOR_CLIENTS) == []
 
 
-def test_what_agents_call_at_every_turn_loads_next_to_nothing() -> None:
+def test_frequent_agent_commands_import_almost_nothing() -> None:
     banned = rules.HEAVY_FOR_CLIENTS | {"attrs", "click", "msgpack", "nacl", "subprocess"}
     for name in (
         "cli.main",
@@ -103,7 +103,7 @@ def test_simulations_never_load_an_event_loop() -> None:
     assert loaded + written == []
 
 
-def test_the_project_speaks_of_itself_alone() -> None:
+def test_project_contains_no_forbidden_words() -> None:
     found = []
     for path in files_of_the_project():
         content = path.read_bytes()
@@ -143,7 +143,7 @@ def test_impurity_is_found(source: str) -> None:
     assert rules.purity_violations(Module.parse("capability.keys", source))
 
 
-def test_purity_allows_what_is_handed_in() -> None:
+def test_purity_check_allows_injected_dependencies() -> None:
     source = (
         "from random import Random\nfrom datetime import datetime\nimport nacl.bindings\n"
         "def f(random: Random, open, at: datetime) -> int:\n"
@@ -199,11 +199,11 @@ def test_a_lazy_name_is_not_forced_at_import() -> None:
         ("Makefile", "# FIX" + "ME"),
     ],
 )
-def test_words_are_found(path: str, text: str) -> None:
+def test_forbidden_words_are_found(path: str, text: str) -> None:
     assert len(rules.word_violations(path, text)) == 1
 
 
-def test_words_leave_the_innocent_alone() -> None:
+def test_word_check_has_no_false_positives() -> None:
     assert rules.word_violations("docs/a.md", "/acme/wo" + "rk/x and a.lib" + "rary") == []
     assert rules.word_violations("mesh/a.py", "# TO" + "DO(#12): later") == []
     assert rules.word_violations("tests/vectors/a.json", '{"title": "TO' + 'DO"}') == []

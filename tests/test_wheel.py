@@ -1,4 +1,4 @@
-"""What is installed beside other projects: neither takes a name from the other."""
+"""The installed wheel does not clash with other projects' package names."""
 
 from __future__ import annotations
 
@@ -88,13 +88,13 @@ def installed(wheel: Path, tmp_path: Path) -> Environment:
     return found
 
 
-def test_the_wheel_takes_no_name_that_others_may_have(wheel: Path) -> None:
+def test_wheel_installs_no_generic_top_level_names(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         names = {Path(name).parts[0] for name in archive.namelist()}
     assert all("worknode_mesh" in name for name in names)
 
 
-def test_another_projects_packages_and_ours_do_not_meet(installed: Environment) -> None:
+def test_wheel_does_not_clash_with_another_projects_packages(installed: Environment) -> None:
     packages(installed.site, "cli")
     elsewhere = packages(installed.folder / "project", "simulations", "crdt")
     (installed.site / "editable.py").write_text(EDITABLE.format(folder=str(elsewhere)))
@@ -114,13 +114,13 @@ def test_a_folder_with_packages_of_these_names_does_not_break_the_command(
     assert "stopped" in installed.mesh("down", at=here)
 
 
-def test_who_has_no_such_packages_is_offered_ours(installed: Environment) -> None:
+def test_short_package_names_resolve_to_ours_when_unused(installed: Environment) -> None:
     code = "import crdt, capability, mesh; print(crdt.encode(1), mesh.open_node.__name__)"
     assert "open_node" in installed.run("-c", code)
     assert "virtual time" in installed.run("-m", "simulations", "--help")
 
 
-def test_each_python_finds_the_offer_in_its_own_form() -> None:
+def test_short_package_names_resolve_on_each_python_version() -> None:
     # Python 3.15 and later read the second, which must name what the first calls.
     name = (ROOT / "worknode_mesh.start").read_text().strip()
     module, _, function = name.partition(":")
@@ -146,7 +146,7 @@ def test_a_script_called_mesh_runs_once(installed: Environment) -> None:
     assert installed.run(str(script)) == "connect\n"
 
 
-def test_a_clash_with_a_users_own_module_is_named(installed: Environment) -> None:
+def test_clash_with_a_users_own_module_is_reported(installed: Environment) -> None:
     project = packages(installed.folder / "project", "mesh", "mesh/core")
     with pytest.raises(AssertionError, match=r"defines mesh\.core"):
         installed.run("-c", "import worknode_mesh; worknode_mesh.connect", at=project)

@@ -62,7 +62,7 @@ def placed(folder: Path, page: str) -> Place:
     return Place(folder)
 
 
-async def test_the_night_goes_as_the_page_says(tmp_path: Path, clock: Clock) -> None:
+async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) -> None:
     page = PAGE.read_text()
     place, stop = placed(tmp_path, page), trio.Event()
     once, work, *_, morning = (text for text in BLOCK.findall(page) if "#!" not in text)

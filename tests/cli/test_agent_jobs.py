@@ -1,4 +1,4 @@
-"""Agents that know nothing but what `mesh prime` has told them."""
+"""Agents that rely only on the output of `mesh prime`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ time.sleep(60)
 """
 
 
-def test_another_machine_goes_on_where_an_agent_was_killed(
+def test_another_machine_resumes_the_task_of_a_killed_agent(
     running: Machine, machine: Callable[[str], Machine], tmp_path: Path
 ) -> None:
     two = machine("two")
@@ -90,7 +90,7 @@ class Reader:
         return done.stdout
 
 
-def test_ten_jobs_by_nothing_but_what_it_was_told(running: Machine) -> None:
+def test_ten_jobs_complete_using_only_prime_output(running: Machine) -> None:
     for title in ("Draw", "Write", "Print"):
         running.ok("create", title)
     running.ok("error", "add", "error: no ink in /dev/lp0:3", "--fix", "buy ink")

@@ -1,4 +1,4 @@
-"""What coding agents are told and keep, by the commands that they type."""
+"""The commands that give coding agents context and store their notes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.cli.machine import Machine
 
 
-def test_outside_of_a_mesh_it_says_nothing(tmp_path: Path) -> None:
+def test_prime_is_silent_outside_a_mesh(tmp_path: Path) -> None:
     nowhere = Machine(tmp_path / "nowhere")
     for word in ("prime", "continue"):
         run = nowhere.run(word)
@@ -15,7 +15,7 @@ def test_outside_of_a_mesh_it_says_nothing(tmp_path: Path) -> None:
     assert nowhere.ok("prime") is None
 
 
-def test_it_is_told_and_keeps_what_it_learns(running: Machine, tmp_path: Path) -> None:
+def test_agent_gets_context_and_stores_what_it_learns(running: Machine, tmp_path: Path) -> None:
     running.ok("create", "Fix the login")
     task = running.ok("ready", "--claim")
     text = running.run("prime").stdout
@@ -37,7 +37,7 @@ def test_it_is_told_and_keeps_what_it_learns(running: Machine, tmp_path: Path) -
     assert running.fails(2, "error", "find")["message"] == "the error message is missing"
 
 
-def test_where_the_work_is_goes_with_the_task(founded: Machine, tmp_path: Path) -> None:
+def test_work_location_is_stored_with_the_task(founded: Machine, tmp_path: Path) -> None:
     (tmp_path / "repository" / ".git").mkdir(parents=True)
     (tmp_path / "repository" / ".git" / "HEAD").write_text("ref: refs/heads/fix/login\n")
     founded.ok("create", "x")

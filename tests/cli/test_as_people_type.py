@@ -1,4 +1,4 @@
-"""Words, dates and files as people have them, through the whole command."""
+"""End-to-end handling of everyday text, dates and files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def mine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     made.end()
 
 
-def test_a_task_takes_words_and_a_day(mine: Machine) -> None:
+def test_task_accepts_a_multiword_title_and_a_date(mine: Machine) -> None:
     made = mine.ok(
         *("create", "Plan", "--kind", "Task", "-p", "P1", "--set", "due=2026-12-24"),
         *("--set", "status=In progress", "--set", "labels=a, b"),
@@ -36,7 +36,7 @@ def test_a_task_takes_words_and_a_day(mine: Machine) -> None:
     assert [each["id"] for each in found] == [made["id"]]
 
 
-def test_accents_are_found_however_they_are_coded(mine: Machine) -> None:
+def test_search_matches_accents_in_any_normalization(mine: Machine) -> None:
     made = mine.ok("create", "Caf\u00e9 au lait")
     assert [each["id"] for each in mine.ok("search", "CAFE\u0301")] == [made["id"]]
     assert mine.ok("show", "Cafe\u0301 au lait")["id"] == made["id"]
@@ -45,7 +45,7 @@ def test_accents_are_found_however_they_are_coded(mine: Machine) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_text_comes_from_a_file_whatever_the_locale(
+def test_text_is_read_from_a_file_in_any_locale(
     mine: Machine, tmp_path: Path, encoding: str
 ) -> None:
     file = tmp_path / "text"
@@ -55,13 +55,13 @@ def test_a_text_comes_from_a_file_whatever_the_locale(
     assert "Größe:\t10 €" in mine.run("show", made["id"]).stdout
 
 
-def test_json_is_utf8_whatever_the_terminal_is(mine: Machine) -> None:
+def test_json_is_utf8_in_any_terminal(mine: Machine) -> None:
     mine.ok("create", "10 €")
     run = mine.run("--json", "show", "10 €", PYTHONIOENCODING="latin-1:strict")
     assert json.loads(run.stdout)["data"]["title"] == "10 €"
 
 
-def test_a_kind_is_registered_and_grows(mine: Machine) -> None:
+def test_kind_is_registered_and_extended(mine: Machine) -> None:
     added = mine.ok(
         *("kind", "add", "Recipe", "--field", "servings:int", "--field", "taste=sweet,sour"),
         *("--status", "draft,tested", "--about", "how to cook"),
@@ -80,7 +80,7 @@ def test_a_kind_is_registered_and_grows(mine: Machine) -> None:
         mine.fails(2, "kind", "add", "other", "--field", text)
 
 
-def test_an_import_prints_all_that_it_has_to_say(mine: Machine, tmp_path: Path) -> None:
+def test_import_prints_its_full_report(mine: Machine, tmp_path: Path) -> None:
     file = tmp_path / "issues.json"
     rows = [{"id": "w-1", "title": "Long", "description": "x" * 100_000}, {"id": "w-2"}, {}]
     file.write_bytes(codecs.BOM_UTF8 + json.dumps(rows, indent=1).encode())

@@ -1,4 +1,4 @@
-"""What people type on the way through a task, and what they are told of it."""
+"""Input and output of the commands that a user runs while working on a task."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from mesh.core.errors import NotFound
 from tests.cli.machine import Machine
 
 
-def test_words_behind_a_task_are_no_second_task(founded: Machine) -> None:
+def test_words_after_a_task_are_not_a_second_task(founded: Machine) -> None:
     task = founded.ok("create", "Fix the login")["short"]
     founded.ok("claim", task)
     error = founded.fails(3, "done", task, "it was the cookie")
@@ -21,7 +21,7 @@ def test_words_behind_a_task_are_no_second_task(founded: Machine) -> None:
     assert founded.ok("show", task)["status"] == "claimed"
 
 
-def test_progress_takes_the_sign_that_people_add(founded: Machine) -> None:
+def test_progress_accepts_a_percent_sign(founded: Machine) -> None:
     task = founded.ok("create", "Fix the login")["short"]
     founded.ok("claim", task)
     founded.ok("progress", task, "40%")
@@ -29,7 +29,7 @@ def test_progress_takes_the_sign_that_people_add(founded: Machine) -> None:
     assert "0<=x<=100" in founded.run("progress", task, "140%").stderr
 
 
-def test_a_long_result_is_named_by_its_words_and_shown_where_it_is(founded: Machine) -> None:
+def test_long_result_is_summarized_and_its_location_shown(founded: Machine) -> None:
     task = founded.ok("create", "Write it")["short"]
     founded.ok("claim", task)
     text = "10% reading\n90 % nearly\nThe second draft\n" + "word " * 5_000
@@ -39,7 +39,7 @@ def test_a_long_result_is_named_by_its_words_and_shown_where_it_is(founded: Mach
     assert f"result    mesh show {document[:8]}" in founded.run("show", task).stdout
 
 
-def test_a_field_that_others_call_otherwise_is_found(founded: Machine) -> None:
+def test_field_name_from_another_tool_gets_a_warning(founded: Machine) -> None:
     created = founded.run("create", "Fix it", "--set", "due_by=2030-01-02", "--json")
     envelope = json.loads(created.stdout)
     assert envelope["data"]["fields"]["due_by"] == "2030-01-02"
@@ -48,7 +48,7 @@ def test_a_field_that_others_call_otherwise_is_found(founded: Machine) -> None:
     assert f"mesh: warning: {warning}" in created.stderr
 
 
-def test_a_program_that_cannot_run_is_said_why(
+def test_program_that_cannot_run_is_reported_with_the_cause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -79,5 +79,5 @@ def test_a_program_that_cannot_run_is_said_why(
         (("-s", "--", "x"), "script"),
     ],
 )
-def test_a_shell_for_one_command_is_nobody(words: tuple[str, ...], what: str) -> None:
+def test_one_shot_shell_is_not_a_session(words: tuple[str, ...], what: str) -> None:
     assert _reads(words) == what

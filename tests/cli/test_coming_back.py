@@ -1,4 +1,4 @@
-"""A person who comes back after a week, and remembers titles and not ids."""
+"""A user who returns after a week and remembers titles but not ids."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesh.operations.specs import OPERATIONS
 from tests.mesh.node.test_node import founded
 
 
-def test_a_title_will_do_at_a_terminal(
+def test_title_is_accepted_at_a_terminal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     app = App()
@@ -41,7 +41,7 @@ def test_a_title_will_do_at_a_terminal(
     assert made["path"].endswith("/House/House") and len(made["fields"]["depends_on"]) == 2
 
 
-def test_who_comes_back_finds_out_where_he_stands(
+def test_returning_user_sees_their_current_work(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     app = App()

@@ -1,4 +1,4 @@
-"""What holds for every command: form of the answer, exit codes, help, and a quick start."""
+"""Properties of every command: output format, exit codes, help and fast startup."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def command(name: str) -> click.Command:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_every_command_is_listed_with_its_own_words(name: str) -> None:
+def test_every_command_is_listed_with_its_own_summary(name: str) -> None:
     loaded = command(name)
     leaves = loaded.commands.values() if isinstance(loaded, click.Group) else [loaded]
     for leaf in leaves:
@@ -41,13 +41,13 @@ def test_every_command_is_listed_with_its_own_words(name: str) -> None:
         assert {"--json", "--home", "--session"} <= options
 
 
-def test_the_global_options_stand_before_and_after_any_name(founded: Machine) -> None:
+def test_global_options_are_accepted_before_and_after_any_command(founded: Machine) -> None:
     for words in (["--json", "import", "beads"], ["import", "--json", "beads"]):
         run = founded.run(*words, "-", stdin="")
         assert json.loads(run.stdout)["data"]["created"] == 0, run
 
 
-def test_the_text_of_others_does_not_steer_the_terminal(shared: Machine) -> None:
+def test_untrusted_text_cannot_control_the_terminal(shared: Machine) -> None:
     made = shared.ok(
         "create", "red \x1b[31m and \x9b2J and a bell \x07", "--set", "remark=a\n\x1b]0;b"
     )
@@ -109,13 +109,13 @@ def test_the_version_is_that_of_the_distribution() -> None:
         (5, ["archive", "/"]),
     ],
 )
-def test_a_mistake_has_its_exit_code_and_one_line_with_a_remedy(
+def test_usage_error_has_its_exit_code_and_a_one_line_hint(
     shared: Machine, code: int, words: list[str]
 ) -> None:
     shared.fails(code, *words)
 
 
-def test_what_needs_a_running_node_says_so(founded: Machine) -> None:
+def test_command_that_needs_a_running_node_reports_it(founded: Machine) -> None:
     for words in (["invite"], ["sync"], ["watch"]):
         assert "mesh up" in founded.fails(5, *words)["hint"]
 
@@ -171,7 +171,7 @@ def test_json_is_one_document_and_nothing_else(shared: Machine, words: list[str]
     assert words[0] == "watch" or len(before.stdout.splitlines()) == 1
 
 
-def test_unique_prefixes_are_enough_and_others_are_named(shared: Machine) -> None:
+def test_unique_prefixes_resolve_and_ambiguous_ones_are_reported(shared: Machine) -> None:
     made = [shared.ok("create", "Same name")["id"] for _ in range(2)]
     assert shared.ok("show", made[0][:10])["id"] == made[0]
     error = shared.fails(2, "show", "/Same name")
@@ -203,7 +203,7 @@ def test_lists_are_filtered_and_bounded(shared: Machine) -> None:
     assert [item["depth"] for item in shared.ok("tree", "--depth", "0")] == [0]
 
 
-def test_several_at_once_are_done_one_by_one(shared: Machine) -> None:
+def test_multiple_targets_are_processed_individually(shared: Machine) -> None:
     first, second = (shared.ok("create", "Old")["id"] for _ in range(2))
     run = shared.run("--json", "archive", first, "nonsense", second)
     done, refused, also = json.loads(run.stdout)["data"]
@@ -215,7 +215,7 @@ def test_several_at_once_are_done_one_by_one(shared: Machine) -> None:
     assert shared.ok("archive", first)["id"] == first
 
 
-def test_a_command_that_does_not_exist_is_refused_with_the_nearest(shared: Machine) -> None:
+def test_unknown_command_is_refused_with_a_suggestion(shared: Machine) -> None:
     assert "`mesh create`" in shared.fails(2, "craete", "x")["hint"]
     assert "`mesh archive`" not in shared.fails(2, "archiv", "x")["hint"], "it is destructive"
 
@@ -231,7 +231,7 @@ def test_a_command_that_does_not_exist_is_refused_with_the_nearest(shared: Machi
         ("create Two words", "quotes"),
     ],
 )
-def test_what_other_programs_call_it_leads_to_what_it_is_called_here(
+def test_command_names_of_other_tools_point_to_the_equivalent(
     shared: Machine, words: str, instead: str
 ) -> None:
     assert instead in shared.fails(2, *words.split())["hint"]
@@ -249,7 +249,7 @@ def test_text_comes_from_standard_input(shared: Machine) -> None:
     assert made["fields"]["description"] == "one\ntwo\n"
 
 
-def test_an_import_runs_twice_and_doubles_nothing(shared: Machine) -> None:
+def test_repeated_import_creates_no_duplicates(shared: Machine) -> None:
     lines = [
         {"id": "a-1", "title": "One", "priority": 1, "updated_at": "2025-01-01T00:00:00Z"},
         {"id": "a-2", "title": "Two", "updated_at": "2025-01-01T00:00:00Z"},
@@ -289,7 +289,7 @@ def test_a_client_command_loads_no_event_loop_and_no_server(running: Machine) ->
 SLOW = "{'attr', 'click', 'hashlib', 'msgpack', 'shutil', 'socket', 'subprocess', 'traceback'}"
 
 
-def test_what_agents_ask_all_day_loads_next_to_nothing(running: Machine) -> None:
+def test_frequent_agent_commands_import_almost_nothing(running: Machine) -> None:
     program = (
         "import sys, atexit\n"
         f"atexit.register(lambda: print(sorted({SLOW} & set(sys.modules)), file=sys.stderr))\n"
@@ -312,7 +312,7 @@ def test_what_agents_ask_all_day_loads_next_to_nothing(running: Machine) -> None
         assert run.stderr.splitlines()[-1] == "[]", words
 
 
-def test_output_that_nobody_reads_is_no_error(shared: Machine) -> None:
+def test_broken_pipe_is_not_an_error(shared: Machine) -> None:
     run = subprocess.run(
         f"{sys.executable} -m cli --home {shared.home} tree | true; echo ${{PIPESTATUS[0]}}",
         shell=True,
@@ -326,7 +326,7 @@ def test_output_that_nobody_reads_is_no_error(shared: Machine) -> None:
     assert (run.stdout, run.stderr) == ("0\n", "")
 
 
-def test_a_closed_standard_output_is_no_traceback(shared: Machine) -> None:
+def test_closed_stdout_gives_no_traceback(shared: Machine) -> None:
     run = subprocess.run(
         f"{sys.executable} -m cli --home {shared.home} tree >&-",
         shell=True,
@@ -339,7 +339,7 @@ def test_a_closed_standard_output_is_no_traceback(shared: Machine) -> None:
     assert "Traceback" not in run.stderr, run
 
 
-def test_who_of_a_node_wrote_is_said(shared: Machine) -> None:
+def test_writing_session_is_shown(shared: Machine) -> None:
     node = shared.ok("create", "By many")["short"]
     for name in ("ada", "bo"):
         shared.ok("--session", name, "update", node, "--set", f"description={name}")
@@ -351,7 +351,7 @@ def test_who_of_a_node_wrote_is_said(shared: Machine) -> None:
     assert "updated description" in seen[-1] and "bo at acme (" in seen[-1]
 
 
-def test_a_field_has_one_name_in_history_before_and_after_its_seal(shared: Machine) -> None:
+def test_field_has_the_same_name_in_history_before_and_after_signing(shared: Machine) -> None:
     node = shared.ok("create", "Local")["id"]
     shared.ok("--session", "smith", "update", node, "--set", "progress=5", "--local")
     (waiting,) = [row for row in shared.ok("history", node) if row["entry"] is None]

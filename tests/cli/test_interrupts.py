@@ -1,4 +1,4 @@
-"""Ctrl-C ends a command soon, with its exit code and without a traceback, whenever it comes."""
+"""Ctrl-C at any time ends a command promptly, with its exit code and without a traceback."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def soon(attempt: Callable[[], float]) -> None:
     assert took[-1] <= END_S_MAX, took
 
 
-def test_a_node_in_the_foreground(founded: Machine) -> None:
+def test_interrupt_stops_a_foreground_node(founded: Machine) -> None:
     def attempt() -> float:
         node = begin(founded.home, "up", "--foreground", *APART)
         assert node.stdout is not None
@@ -68,7 +68,7 @@ def test_a_node_in_the_foreground(founded: Machine) -> None:
     assert founded.ok("down")["was_running"] is False
 
 
-def test_a_node_in_the_foreground_that_somebody_watches(founded: Machine) -> None:
+def test_interrupt_stops_a_foreground_node_with_a_watcher(founded: Machine) -> None:
     """A stream has no end of its own for which a stop would have to wait."""
 
     def attempt() -> float:
@@ -89,7 +89,7 @@ def test_a_node_in_the_foreground_that_somebody_watches(founded: Machine) -> Non
     soon(attempt)
 
 
-def test_watching(running: Machine) -> None:
+def test_interrupt_ends_a_watch(running: Machine) -> None:
     running.ok("create", "Seen")
 
     def attempt() -> float:
@@ -119,7 +119,7 @@ main()
 
 
 @pytest.mark.parametrize("words", [("up", "--foreground", *APART), ("watch",), ("list",)])
-def test_while_the_command_is_being_loaded(founded: Machine, words: Sequence[str]) -> None:
+def test_interrupt_during_command_loading(founded: Machine, words: Sequence[str]) -> None:
     """Python's own start is not ours; from then on nothing else is ever said."""
     expected = [(0, ""), (1, "mesh: interrupted")]
     if words[0] != "up":
@@ -201,19 +201,19 @@ SAID = "mesh: interrupted\n"
         ),
     ],
 )
-def test_what_an_interrupt_does(program: str, code: int, out: str, err: str | None) -> None:
+def test_interrupt_handler_behaviour(program: str, code: int, out: str, err: str | None) -> None:
     run = execute(INSTALL + program)
     assert (run.returncode, run.stdout) == (code, out)
     assert err is None or run.stderr == err
 
 
-def test_without_installation_an_interrupt_is_python_s() -> None:
+def test_python_handles_interrupts_until_the_handler_is_installed() -> None:
     run = execute(f"{BEGIN}\nwith interrupts.ending(0): {INTERRUPT}")
     assert run.returncode == -signal.SIGINT
     assert "KeyboardInterrupt" in run.stderr
 
 
-def test_a_file_that_took_the_place_of_standard_error_is_left_alone(tmp_path: Path) -> None:
+def test_file_that_replaced_stderr_is_left_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "file"
     program = f"assert os.open({str(file)!r}, os.O_CREAT | os.O_WRONLY) == 2\n{INTERRUPT}"
     run = execute(INSTALL + program, preexec_fn=lambda: os.close(2))
@@ -235,7 +235,7 @@ def execute(program: str, **more: Any) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_under_json_the_answer_is_one_document(founded: Machine) -> None:
+def test_interrupted_json_output_is_one_document(founded: Machine) -> None:
     """It is asked for at the start of the work, and never begun to be given."""
     slow = (
         "import os, signal\nfrom cli import interrupts\n"
@@ -251,7 +251,7 @@ def test_under_json_the_answer_is_one_document(founded: Machine) -> None:
 @pytest.mark.parametrize(
     ("name", "code"), [("list", 0), ("status", 0), ("doctor", 1), ("create", 0)]
 )
-def test_after_its_answer_a_command_has_its_own_exit_code(
+def test_interrupt_after_the_response_keeps_the_exit_code(
     founded: Machine, name: str, code: int
 ) -> None:
     """And nothing follows the one document: what was answered has happened."""
@@ -269,7 +269,7 @@ def test_after_its_answer_a_command_has_its_own_exit_code(
     assert json.loads(run.stdout)["data"] is not None
 
 
-def test_while_the_node_starts_behind_it_that_is_said(founded: Machine) -> None:
+def test_interrupt_reports_a_node_still_starting_in_background(founded: Machine) -> None:
     program = (
         "import os, signal\nfrom cli import interrupts\n"
         "from cli.daemon import spawn\ninterrupts.install()\n"
@@ -281,7 +281,7 @@ def test_while_the_node_starts_behind_it_that_is_said(founded: Machine) -> None:
     assert run.stderr.startswith("mesh: interrupted; the node continues starting in the background")
 
 
-def test_a_node_that_ends_at_its_start_is_said_to_have(
+def test_node_that_exits_during_startup_is_reported(
     founded: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """And not to be slow: its end of the pipe closes a moment before the system has its code."""
@@ -291,7 +291,7 @@ def test_a_node_that_ends_at_its_start_is_said_to_have(
             spawn.start(Options(home=str(founded.home), listen=(), peers=()))
 
 
-def test_who_is_to_ignore_interrupts_does(running: Machine) -> None:
+def test_ignored_sigint_stays_ignored(running: Machine) -> None:
     """As a shell asks of what it starts in the background."""
     running.ok("create", "Seen")
     watch = begin(running.home, "watch", "--cursor", "0", preexec_fn=ignore_interrupts)

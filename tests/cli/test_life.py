@@ -1,4 +1,4 @@
-"""One node's life, from its beginning to its stop, as the commands show it."""
+"""The lifecycle of one node, from `mesh init` to `mesh down`."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_the_same_commands_work_without_a_running_node(founded: Machine) -> None
     assert founded.ok("search", "PLA")[0]["id"] == place["id"]
 
 
-def test_the_socket_is_for_the_owner_alone(running: Machine) -> None:
+def test_socket_is_accessible_only_to_the_owner(running: Machine) -> None:
     path = running.home / "run" / "node.sock"
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert stat.S_IMODE(path.parent.stat().st_mode) == 0o700
@@ -89,7 +89,7 @@ def test_a_second_process_on_a_home_is_refused(running: Machine) -> None:
     assert running.ok("status")["running"] is True
 
 
-def test_a_busy_port_is_said_in_one_line(founded: Machine) -> None:
+def test_busy_port_is_reported_in_one_line(founded: Machine) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         listen = f"127.0.0.1:{taken.getsockname()[1]}"
         error = founded.fails(1, "up", "--no-mdns", "--listen", listen)
@@ -97,7 +97,7 @@ def test_a_busy_port_is_said_in_one_line(founded: Machine) -> None:
     founded.ok("up", *APART)
 
 
-def test_a_killed_node_is_started_again_over_its_dead_socket(running: Machine) -> None:
+def test_killed_node_restarts_despite_its_stale_socket(running: Machine) -> None:
     import os
     import signal
 
@@ -116,7 +116,7 @@ def test_a_session_is_another_claimant_of_the_same_node(running: Machine) -> Non
     assert len(sessions) == 2 and None not in sessions
 
 
-def test_down_ends_a_watch_that_is_under_way(running: Machine) -> None:
+def test_down_ends_a_running_watch(running: Machine) -> None:
     import json
     import subprocess
     import sys
@@ -147,7 +147,7 @@ def test_down_ends_a_watch_that_is_under_way(running: Machine) -> None:
         assert watch.returncode == 7 and "the node has stopped" in said and "--cursor" in said
 
 
-def test_a_node_that_tells_no_address_is_not_said_to_be_stopped(founded: Machine) -> None:
+def test_node_without_an_address_is_not_reported_as_stopped(founded: Machine) -> None:
     founded.ok("up", *APART, "--advertise", "none")
     error = founded.fails(5, "invite")
     assert "advertises no address" in error["message"] and "--no-address" in error["hint"]

@@ -1,4 +1,4 @@
-"""The logs of a real run: two nodes' lines of one link can be joined, and no secret is in them."""
+"""Logs of real nodes can be correlated by link and contain no secrets."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def spellings(secret: bytes) -> Iterator[str]:
     yield repr(secret)[4:-4]
 
 
-def test_logs_of_two_nodes_are_joined_by_the_link_and_hold_no_secret(
+def test_logs_of_two_nodes_correlate_by_link_and_contain_no_secret(
     running: Machine, machine: Callable[[str], Machine]
 ) -> None:
     other = machine("two")

@@ -1,4 +1,4 @@
-"""A person is one claimant, whatever terminal he types into."""
+"""A user is one claimant across all terminals."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def above(monkeypatch: pytest.MonkeyPatch, *commands: str, first: int = 70, user
     return find_session()[0]
 
 
-def test_who_is_meant_wherever_somebody_types(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_caller_identity_is_resolved_in_every_context(monkeypatch: pytest.MonkeyPatch) -> None:
     root = above(monkeypatch, "-bash", "login")
     assert sessions.label(root) == "root"
     # By `ssh HOST mesh …`, with or without a shell: that process ends with the command.
@@ -85,7 +85,7 @@ def test_who_is_meant_wherever_somebody_types(monkeypatch: pytest.MonkeyPatch) -
     assert find_session() == ("@ana", "")
 
 
-def test_what_an_earlier_version_gave_to_the_shell_is_still_theirs() -> None:
+def test_user_keeps_claims_that_an_earlier_version_gave_to_the_shell() -> None:
     app, asked = App(), []
     app.session = "@ana"
 

@@ -1,4 +1,4 @@
-"""A home that the user may not touch: one line, the cause and the remedy, from real processes."""
+"""File permission errors in a home give one line with the cause and a hint."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def ticket(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
 @pytest.mark.parametrize("below", ["", "below"], ids=["the home", "a folder above it"])
-def test_a_home_that_may_not_be_looked_into(
+def test_unreadable_home_is_reported(
     locked: Path, ticket: str, words: Sequence[str], below: str
 ) -> None:
     """It is not said that no node is there: nobody can say."""
@@ -78,7 +78,7 @@ def test_a_home_that_may_not_be_looked_into(
 
 
 @pytest.mark.parametrize("words", [("init",), ("join", "TICKET")], ids=" ".join)
-def test_a_folder_in_which_no_home_can_be_made(
+def test_unwritable_parent_folder_is_reported(
     tmp_path: Path, ticket: str, words: Sequence[str]
 ) -> None:
     folder = tmp_path / "closed"
@@ -93,7 +93,7 @@ def test_a_folder_in_which_no_home_can_be_made(
 
 
 @pytest.mark.parametrize("name", ["mesh.db", "node.lock", "identity.key"])
-def test_a_file_that_may_not_be_touched(founded: Machine, name: str) -> None:
+def test_inaccessible_file_is_reported(founded: Machine, name: str) -> None:
     path = founded.home / name
     path.chmod(0o000)
     for words in (("up", *APART), ("status",), ("create", "x")):
@@ -105,7 +105,7 @@ def test_a_file_that_may_not_be_touched(founded: Machine, name: str) -> None:
         assert " — " in last
 
 
-def test_doctor_does_not_take_a_closed_database_for_a_damaged_one(founded: Machine) -> None:
+def test_doctor_does_not_report_an_unreadable_database_as_corrupt(founded: Machine) -> None:
     (founded.home / "mesh.db").chmod(0o000)
     done = run(founded.home, ["--json", "doctor"])
     checks = {each["check"]: each for each in json.loads(done.stdout)["data"]}
@@ -114,7 +114,7 @@ def test_doctor_does_not_take_a_closed_database_for_a_damaged_one(founded: Machi
     assert "--repair" not in checks["integrity"]["remedy"]
 
 
-def test_doctor_does_not_take_a_read_only_home_for_a_damaged_one(founded: Machine) -> None:
+def test_doctor_does_not_report_a_read_only_home_as_corrupt(founded: Machine) -> None:
     founded.home.chmod(0o500)
     done = run(founded.home, ["--json", "doctor"])
     founded.home.chmod(0o700)

@@ -1,4 +1,4 @@
-"""A plan is kept to where files change: by coding agents, by git, and when a task is finished."""
+"""Plan enforcement in agent hooks, in git hooks, and when a task is finished."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_an_edit_outside_of_the_plan_is_refused_by_every_agents_hook(
         assert "plan_violation" not in run.stdout
 
 
-def test_a_commit_outside_is_refused_and_one_that_went_around_is_caught_at_the_end(
+def test_commit_outside_the_plan_is_refused_and_a_bypass_is_caught_at_done(
     running: Machine, repository: Path, git: Git
 ) -> None:
     running.ok("install-hooks", "--", "true", cwd=repository)
@@ -81,7 +81,7 @@ def test_a_commit_outside_is_refused_and_one_that_went_around_is_caught_at_the_e
     assert running.ok("--session", "ada", "done", task, cwd=repository)["status"] == "completed"
 
 
-def test_who_types_a_path_is_told(running: Machine, repository: Path) -> None:
+def test_path_argument_is_checked_against_the_plan(running: Machine, repository: Path) -> None:
     running.ok("plan", "add", "--phase", "all: docs/**")
     (repository / "docs").mkdir()
     assert running.ok("plan", "check", "x.md", "y.md", cwd=repository / "docs") == [

@@ -1,4 +1,4 @@
-"""Debian's Prometheus scrapes a node, and finds what the node says of itself."""
+"""Debian's Prometheus scrapes the metrics of a node."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _asked(port: int, query: str) -> dict[str, float]:
     return {one["metric"]["__name__"]: float(one["value"][1]) for one in found}
 
 
-def test_it_finds_the_figures_of_a_node(founded: Machine, tmp_path: Path) -> None:
+def test_prometheus_scrapes_node_metrics(founded: Machine, tmp_path: Path) -> None:
     node_port, port = _free_port(), _free_port()
     founded.ok("config", "set", "metrics", f"127.0.0.1:{node_port}")
     founded.ok("up", *APART)

@@ -1,4 +1,4 @@
-"""What is ready of a real tracker, against a computation from its file alone."""
+"""Ready tasks of a real tracker export, against an independent computation from the file."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def startable(issues: dict[str, dict[str, Any]]) -> set[str]:
 
 
 @pytest.mark.parametrize("name", ["small", "medium"])
-def test_ready_is_what_the_file_says(founded: Machine, name: str) -> None:
+def test_ready_tasks_match_the_export(founded: Machine, name: str) -> None:
     path = TRACKERS / f"{name}.jsonl"
     if not path.exists():
         pytest.skip("the real trackers are not part of the project")

@@ -1,4 +1,4 @@
-"""A founder's machine is lost or stolen: another member takes over, as a person types it."""
+"""Recovery by another member after the founder's machine is lost or stolen."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def titles(machine: Machine) -> set[str]:
     return {each["title"] for each in machine.ok("list")}
 
 
-def test_a_stolen_founders_machine_gives_way(
+def test_stolen_founder_key_is_superseded(
     founded_by_anna: tuple[Machine, Machine, Machine, str],
 ) -> None:
     anna, ben, carl, code = founded_by_anna
@@ -67,7 +67,7 @@ def test_a_stolen_founders_machine_gives_way(
     assert f"mesh adopt {carl.ok('status')['node_id'][:8]}" in shown
 
 
-def test_who_joins_after_a_takeover_sees_what_others_see(
+def test_member_joining_after_a_takeover_sees_the_same_state(
     founded_by_anna: tuple[Machine, Machine, Machine, str], machine: Named
 ) -> None:
     anna, ben, carl, code = founded_by_anna
@@ -86,7 +86,7 @@ def test_who_joins_after_a_takeover_sees_what_others_see(
     assert ben.ok("status")["state_hash"] in states
 
 
-def test_another_steward_goes_on_without_the_founder(
+def test_another_steward_continues_without_the_founder(
     founded_by_anna: tuple[Machine, Machine, Machine, str], machine: Named
 ) -> None:
     anna, ben, carl, _ = founded_by_anna
@@ -100,7 +100,7 @@ def test_another_steward_goes_on_without_the_founder(
     dora.ok("join", "--name", "dora", *APART, MESH_TICKET=ben.ok("invite")["ticket"])
 
 
-def test_a_founder_who_is_found_again_has_his_late_work_written_again(
+def test_late_writes_of_a_recovered_founder_are_reissued(
     founded_by_anna: tuple[Machine, Machine, Machine, str],
 ) -> None:
     anna, ben, carl, code = founded_by_anna

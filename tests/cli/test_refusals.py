@@ -1,4 +1,4 @@
-"""What `join` makes of a member that refuses its ticket while others have not been asked yet."""
+"""How `join` handles one member's refusal while other members have not been tried."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def peer(state: str, *, in_sync: bool | None = None) -> dict[str, Any]:
     return {"state": state, "in_sync": in_sync, "address": "192.0.2.1:1"}
 
 
-def test_one_refusal_is_not_that_of_all_while_another_is_dialled() -> None:
+def test_refusal_is_not_final_while_another_member_is_being_dialled() -> None:
     asked = {**KEYS, "peers": [peer("waiting")], "dials": [peer("dialing")], "goodbyes": REFUSED}
     let_in = {**KEYS, "peers": [peer("connected", in_sync=True)], "goodbyes": REFUSED}
     assert wait_for_copy(Scripted(asked, asked, let_in), 30.0) == KEYS
 
 
-def test_a_refusal_is_told_at_once_when_nobody_else_is_dialled() -> None:
+def test_refusal_is_reported_at_once_when_no_other_member_is_being_dialled() -> None:
     refused = {**KEYS, "peers": [peer("waiting")], "dials": [peer("waiting")], "goodbyes": REFUSED}
     with pytest.raises(Denied, match="has expired"):
         wait_for_copy(Scripted(refused), 30.0)

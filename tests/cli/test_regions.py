@@ -1,4 +1,4 @@
-"""Where a node is, as it is said and remembered."""
+"""Setting and persisting a node's region."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`mesh revoke` as a person types it, and what the one who is put out reads."""
+"""`mesh revoke`, as seen by the revoker and by the revoked member."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def two(machine: Callable[[str], Machine]) -> tuple[Machine, Machine]:
     return anna, carl
 
 
-def test_a_node_is_put_out_by_one_command(two: tuple[Machine, Machine]) -> None:
+def test_one_command_revokes_a_node(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     node = carl.ok("create", "Before")["id"]
     carl.wait_for_sync()
@@ -45,7 +45,7 @@ def test_a_node_is_put_out_by_one_command(two: tuple[Machine, Machine]) -> None:
     assert "took back" in anna.fails(5, "revoke", "carl", "--yes")["message"]
 
 
-def test_what_does_not_count_any_more_stays_in_the_history(two: tuple[Machine, Machine]) -> None:
+def test_invalidated_writes_stay_in_the_history(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     node = anna.ok("create", "Plan")["id"]
     carl.wait_for_sync()
@@ -60,7 +60,7 @@ def test_what_does_not_count_any_more_stays_in_the_history(two: tuple[Machine, M
     assert not row["counts"] and row["reason"].endswith(": not Carl")
 
 
-def test_only_a_named_session_is_revoked_by_itself(running: Machine) -> None:
+def test_only_a_named_session_can_be_revoked_individually(running: Machine) -> None:
     running.ok("create", "Task")
     running.ok("ready", "--claim", "--session", "coder")
     assert running.ok("revoke", "coder", "--yes")["what"] == "agent"
@@ -70,11 +70,11 @@ def test_only_a_named_session_is_revoked_by_itself(running: Machine) -> None:
 
 
 @pytest.mark.parametrize(("whom", "code"), [("nobody", 3), ("wnjoinabc", 2)])
-def test_who_is_not_there_cannot_be_revoked(founded: Machine, whom: str, code: int) -> None:
+def test_unknown_member_cannot_be_revoked(founded: Machine, whom: str, code: int) -> None:
     founded.fails(code, "revoke", whom, "--yes")
 
 
-def test_honest_work_is_taken_back_in(two: tuple[Machine, Machine]) -> None:
+def test_adopt_restores_honest_writes(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     plan, other = (anna.ok("create", title)["id"] for title in ("Plan", "Other"))
     carl.wait_for_sync()
@@ -93,7 +93,9 @@ def test_honest_work_is_taken_back_in(two: tuple[Machine, Machine]) -> None:
     carl.fails(6, "create", "Still out")
 
 
-def test_who_leaves_takes_nothing_with_it_and_leaves_no_key(two: tuple[Machine, Machine]) -> None:
+def test_leaving_keeps_the_work_in_the_mesh_and_removes_the_key(
+    two: tuple[Machine, Machine],
+) -> None:
     anna, carl = two
     node = carl.ok("create", "Mine")["id"]
     assert "pass --yes" in carl.fails(2, "leave")["hint"]
@@ -109,7 +111,7 @@ def test_who_leaves_takes_nothing_with_it_and_leaves_no_key(two: tuple[Machine, 
     carl.fails(3, "status")
 
 
-def test_an_audit_names_the_chain_and_its_file_holds_by_itself(running: Machine) -> None:
+def test_audit_shows_the_chain_and_its_file_verifies_standalone(running: Machine) -> None:
     running.ok("create", "Plan")
     file = running.home.parent / "audit.json"
     run = running.run("audit", "acme", "--export", "audit.json", cwd=file.parent)
@@ -121,7 +123,7 @@ def test_an_audit_names_the_chain_and_its_file_holds_by_itself(running: Machine)
     assert checked.returncode == 0 and checked.stdout.startswith("✓ "), checked
 
 
-def test_what_was_granted_for_one_task_is_taken_back_alone(two: tuple[Machine, Machine]) -> None:
+def test_grant_for_one_task_is_revoked_individually(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     task = anna.ok("create", "Offer")["id"]
     anna.ok("grant", "carl", task)

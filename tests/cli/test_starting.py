@@ -1,4 +1,4 @@
-"""How a node starts again, and what stands in the way of the first start."""
+"""Restarting a node, and obstacles to the first start."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def started(machine: Machine, *options: str) -> dict[str, object]:
     return {key: status[key] for key in ("listen", "advertised", "mdns")}
 
 
-def test_up_holds_to_what_was_said_at_earlier_starts(founded: Machine) -> None:
+def test_up_reuses_options_of_earlier_starts(founded: Machine) -> None:
     """Who was told to listen on loopback never listens on every interface by itself."""
     first = started(founded, "--listen", "127.0.0.1:0", "--no-mdns", "--advertise", "none")
     (where,) = first.pop("listen")  # type: ignore[misc]
@@ -39,13 +39,13 @@ def test_up_holds_to_what_was_said_at_earlier_starts(founded: Machine) -> None:
     assert anew["advertised"] == anew["listen"] != changed["listen"]
 
 
-def test_a_start_that_fails_is_not_held_to(founded: Machine) -> None:
+def test_options_of_a_failed_start_are_not_saved(founded: Machine) -> None:
     started(founded, *APART)
     founded.fails(2, "up", "--listen", "192.0.2.77:0")
     assert started(founded)["listen"][0].startswith("127.0.0.1:")  # type: ignore[index]
 
 
-def test_an_edited_file_of_options_that_is_none_is_named(founded: Machine) -> None:
+def test_invalid_options_file_is_reported(founded: Machine) -> None:
     (founded.home / "up.json").write_text('{"listen": 5}')
     error = founded.fails(2, "up")
     assert "up.json" in error["message"] and "--reset" in error["hint"]
@@ -69,14 +69,14 @@ def test_join_replaces_a_mesh_that_is_still_empty(
     assert two.ok("status")["mesh_id"] == running.ok("status")["mesh_id"]
 
 
-def test_a_ticket_that_is_of_no_use_replaces_nothing(running: Machine, machine: Make) -> None:
+def test_unusable_ticket_replaces_nothing(running: Machine, machine: Make) -> None:
     two = machine("two")
     before = two.ok("init", "--name", "mine")["mesh_id"]
     two.fails(2, "join", running.ok("invite")["ticket"][:-3], *APART)
     assert two.ok("status")["mesh_id"] == before
 
 
-def test_who_is_gone_for_good_is_taken_off_the_list(running: Machine, machine: Make) -> None:
+def test_permanently_gone_peer_is_removed_from_the_list(running: Machine, machine: Make) -> None:
     two = machine("two")
     two.ok("join", running.ok("invite")["ticket"], "--name", "old", *APART)
     running.ok("sync", "--wait")
@@ -124,7 +124,7 @@ def test_a_node_that_is_starting_is_stopped_when_it_is_up(
     assert capsys.readouterr().out == "✓ the node is stopped\n"
 
 
-def test_a_start_waits_for_a_command_that_has_the_home(
+def test_start_waits_for_a_command_that_has_locked_the_home(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = Home.create(tmp_path / "home")
@@ -136,7 +136,7 @@ def test_a_start_waits_for_a_command_that_has_the_home(
             spawn.take(home)
 
 
-def test_who_waits_for_a_stop_hears_of_it_and_goes_on_when_it_is_over(tmp_path: Path) -> None:
+def test_waiting_for_a_stop_is_reported_and_then_continues(tmp_path: Path) -> None:
     home = Home.create(tmp_path / "home")
     lock, told = home.lock(), []
     assert not spawn.wait_until_stopped(home, 0.05, told.append)

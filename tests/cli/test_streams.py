@@ -1,4 +1,4 @@
-"""Standard streams that are closed, full, narrow, or that nobody reads: one line, and the code."""
+"""Closed, full, narrow or unread standard streams give one error line and the right exit code."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def in_shell(machine: Machine, command: str) -> subprocess.CompletedProcess[str]
     )
 
 
-def test_a_closed_standard_input_is_an_empty_one(founded: Machine) -> None:
+def test_closed_stdin_is_treated_as_empty(founded: Machine) -> None:
     run = in_shell(founded, "mesh join - --home /nowhere <&-; echo $?")
     assert run.stdout == "2\n" and run.stderr.startswith("mesh: no ticket")
     run = in_shell(founded, "mesh import beads - <&-; mesh create Empty --file - <&-")
@@ -41,7 +41,7 @@ def test_a_closed_standard_input_is_an_empty_one(founded: Machine) -> None:
 
 
 @needs_full
-def test_an_answer_that_cannot_be_written_is_said_in_one_line(founded: Machine) -> None:
+def test_output_write_failure_is_reported_in_one_line(founded: Machine) -> None:
     for words in ("create Kept", "--json create Kept", "help exit-codes"):
         run = in_shell(founded, f"mesh {words} >/dev/full")
         assert run.returncode == 1, run
@@ -51,7 +51,7 @@ def test_an_answer_that_cannot_be_written_is_said_in_one_line(founded: Machine) 
 
 
 @needs_full
-def test_an_error_keeps_its_exit_code_whoever_listens(founded: Machine) -> None:
+def test_error_keeps_its_exit_code_with_any_streams(founded: Machine) -> None:
     run = in_shell(founded, "mesh --json show /nothing >/dev/full")
     assert run.returncode == 3 and run.stderr.count("\n") == 1, run
     run = in_shell(founded, "mesh show /nothing 2>/dev/full")
@@ -76,7 +76,7 @@ def test_progress_stays_in_one_line_of_a_narrow_terminal(monkeypatch: pytest.Mon
         assert screen.read(100) == b"\r" + b" " * 9 + b"\r"
 
 
-def test_only_a_terminal_s_edge_cuts_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tables_are_truncated_only_at_the_terminal_width(monkeypatch: pytest.MonkeyPatch) -> None:
     value = "x" * 500
     monkeypatch.delenv("COLUMNS", raising=False)
     monkeypatch.setattr(sys, "__stdout__", None)
@@ -85,7 +85,7 @@ def test_only_a_terminal_s_edge_cuts_a_table(monkeypatch: pytest.MonkeyPatch) ->
     assert render.table([(value,)], ["VALUE"]).endswith("x" * 39 + "…")
 
 
-def test_the_prompt_does_not_stand_behind_an_interrupt() -> None:
+def test_prompt_starts_on_a_new_line_after_an_interrupt() -> None:
     near, far = pty.openpty()
     program = (
         "import os, signal\nfrom cli import interrupts\ninterrupts.install()\n"
@@ -97,7 +97,7 @@ def test_the_prompt_does_not_stand_behind_an_interrupt() -> None:
     os.close(far)
 
 
-def test_a_node_that_is_stopped_in_a_terminal_says_so_in_a_line_of_its_own(
+def test_node_stopped_in_a_terminal_reports_it_on_a_new_line(
     founded: Machine,
 ) -> None:
     near, far = pty.openpty()

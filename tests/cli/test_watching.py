@@ -1,4 +1,4 @@
-"""`mesh status --watch`: again and again, also while the node is away."""
+"""`mesh status --watch` refreshes continuously, including while the node is down."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def until(read: Callable[[], str], pattern: str) -> str:
     raise AssertionError(f"no {pattern!r} in {seen!r}")
 
 
-def test_json_is_a_document_a_line_and_goes_on_over_a_stop(running: Machine) -> None:
+def test_json_is_one_document_per_line_and_continues_across_a_stop(running: Machine) -> None:
     with start(running, "--json", *WATCH, stdout=subprocess.PIPE) as watch:
         out: IO[str] = watch.stdout  # type: ignore[assignment]
         try:
@@ -58,7 +58,7 @@ def test_json_is_a_document_a_line_and_goes_on_over_a_stop(running: Machine) -> 
         assert watch.wait(PATIENCE_S) == 0
 
 
-def test_without_a_terminal_each_look_is_a_block(running: Machine) -> None:
+def test_each_refresh_is_a_block_without_a_terminal(running: Machine) -> None:
     with start(running, *WATCH, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as watch:
         out: IO[str] = watch.stdout  # type: ignore[assignment]
         seen = until(out.readline, r"(?s)wrong  nothing.*wrong  nothing")
@@ -69,7 +69,7 @@ def test_without_a_terminal_each_look_is_a_block(running: Machine) -> None:
         assert watch.stderr is not None and watch.stderr.read() == ""
 
 
-def test_on_a_terminal_the_screen_is_written_over_and_ctrl_c_is_no_error(running: Machine) -> None:
+def test_terminal_is_redrawn_and_ctrl_c_is_not_an_error(running: Machine) -> None:
     near, far = pty.openpty()
 
     def read() -> str:
@@ -91,7 +91,7 @@ def test_on_a_terminal_the_screen_is_written_over_and_ctrl_c_is_no_error(running
     os.close(far)
 
 
-def test_a_low_terminal_shows_what_is_wrong(
+def test_short_terminal_shows_the_problems(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("LINES", "3")
@@ -101,12 +101,12 @@ def test_a_low_terminal_shows_what_is_wrong(
     assert shown.count("\n") == 2 and "WRONG  all" in shown
 
 
-def test_an_interval_that_is_none_is_refused(running: Machine) -> None:
+def test_invalid_interval_is_refused(running: Machine) -> None:
     running.fails(2, "status", "--watch", "--interval", "0")
 
 
 @pytest.mark.parametrize("arguments", [("status", "--watch")])
-def test_without_a_home_there_is_nothing_to_watch(
+def test_watch_without_a_home_fails(
     machine: Callable[[str], Machine], arguments: tuple[str, ...]
 ) -> None:
     machine("nobody").fails(3, *arguments)

@@ -210,7 +210,7 @@ async def test_disk_full_at_sampled_writes(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_disk_full_at_every_write(tmp_path: Path) -> None:
+async def test_disk_full_at_many_writes(tmp_path: Path) -> None:
     await _full(tmp_path, [(number, 1 + number % 40) for number in range(1, 240, 3)])
 
 

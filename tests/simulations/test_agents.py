@@ -1,4 +1,4 @@
-"""Whom others take for dead, and when: in virtual time, by the engine's own beats."""
+"""Failure detection by the engine's heartbeats, in virtual time."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ def silent_after_s(world: World, dead: Host, *, within_s: float) -> float:
     return world.now_s - began_s
 
 
-def test_a_dead_machine_is_silent_within_a_minute_if_two_are_left() -> None:
+def test_dead_machine_is_detected_within_a_minute_if_two_remain() -> None:
     world = beating(3)
     world.hosts[2].die(is_power_loss=True)
     assert 30 <= silent_after_s(world, world.hosts[2], within_s=61) <= 60
 
 
-def test_the_last_of_two_waits_longer_since_it_may_be_cut_off() -> None:
+def test_last_of_two_nodes_waits_longer_since_it_may_be_partitioned() -> None:
     world = beating(2)
     world.hosts[1].die(is_power_loss=True)
     assert 6 * MINUTE_S <= silent_after_s(world, world.hosts[1], within_s=400) <= 380

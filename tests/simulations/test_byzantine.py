@@ -1,4 +1,4 @@
-"""A member that lies, in each way alone: honest hosts converge, and show nothing of its lies."""
+"""Byzantine members: honest hosts converge and expose no invalid data under each behaviour."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def refusals(world: World) -> int:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_alone_it_takes_effect_and_harms_no_honest_host(kind: str) -> None:
+def test_each_byzantine_fault_takes_effect_and_harms_no_honest_host(kind: str) -> None:
     result, world = lying(kind)
     assert result.violations == ()
     assert result.converged_after_s is not None
@@ -89,7 +89,7 @@ def test_alone_it_takes_effect_and_harms_no_honest_host(kind: str) -> None:
         assert refusals(world) > 0
 
 
-def test_the_honest_write_on_while_one_floods() -> None:
+def test_honest_hosts_keep_writing_during_a_flood() -> None:
     result, _ = lying("floods")
     calm = simulate(Plan(seed=5, nodes=5, minutes=1, strikes=()))
     assert result.violations == ()
@@ -112,7 +112,7 @@ def test_several_kinds_at_once_are_survived() -> None:
     assert len(result.faults) >= 5
 
 
-def test_a_fork_is_proved_to_all_and_the_authors_log_ends_there() -> None:
+def test_fork_proof_reaches_all_hosts_and_ends_the_authors_log() -> None:
     _, world = lying("forks_data")
     author = world.hosts[LIAR].signer.public
     for host in world.honest:
@@ -130,11 +130,11 @@ def test_writes_acknowledged_before_turning_byzantine_are_kept() -> None:
         assert all(table.counts(table.number[entry.id]) for entry in before)
 
 
-def test_the_same_seed_lies_the_same() -> None:
+def test_same_seed_gives_the_same_byzantine_behaviour() -> None:
     assert lie("garbage")[0] == lie("garbage")[0]
 
 
-def test_neither_the_founder_nor_most_hosts_lie() -> None:
+def test_founder_and_majority_stay_honest() -> None:
     strikes = tuple(Strike(SECOND_US, 20 * SECOND_US, "replays", (n,)) for n in range(6))
     worlds: list[World] = []
 
@@ -154,7 +154,7 @@ def test_the_scenario_schedules_all_attacks_at_any_size(nodes: int) -> None:
     assert set(result.faults) == set(KINDS)
 
 
-def test_of_the_scenarios_hosts_at_most_a_third_lie() -> None:
+def test_at_most_a_third_of_the_scenarios_hosts_are_byzantine() -> None:
     for nodes in range(2, 40):
         strikes = strikes_of(plan_of("byzantine", nodes=nodes))
         liars = {number for strike in strikes for number in strike.hosts}

@@ -1,4 +1,4 @@
-"""Whatever fails, a field about which voters decide is one register for all who change it."""
+"""A field decided by voters is a linearizable register under any faults."""
 
 from __future__ import annotations
 
@@ -59,12 +59,12 @@ def suffer(seed: int, *, hosts: int, nodes: int, for_s: int) -> Changing:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_it_is_one_register(seed: int) -> None:
+def test_field_is_linearizable(seed: int) -> None:
     agents = suffer(seed, hosts=4, nodes=2, for_s=10)
     assert agents.made > 20 and agents.late > 5
 
 
-def test_it_is_one_register_also_when_its_voters_have_forgotten_the_value(
+def test_field_is_linearizable_after_voters_forget_the_value(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # All but the last few fade as soon as they are in the log of whoever leads.

@@ -1,4 +1,4 @@
-"""What checkers object to, and what they must let pass."""
+"""What the checkers must report, and what they must accept."""
 
 from types import SimpleNamespace
 
@@ -82,7 +82,7 @@ def test_an_entry_arriving_when_announcements_are_due_is_fully_announced(told: i
         checker.stepped(host, [Tick()], [])
 
 
-def test_after_a_start_no_stamp_comes_again() -> None:
+def test_timestamps_do_not_repeat_after_a_restart() -> None:
     world = World(seed=1)
     host = world.spawn(1)[0]
     entry = next(iter(host.disk.store.entries())).entry
@@ -143,7 +143,7 @@ def test_each_change_is_reported_after_its_commit_and_a_creation_only_once() -> 
         checker.emitted(host, events)
 
 
-def test_registers_of_hosts_that_kept_their_disks_are_compared_beside_one_that_lost_its(
+def test_registers_are_compared_among_hosts_that_kept_their_disks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     strikes = (Strike(20_000_000, 10_000_000, "put_back", (3,)),)

@@ -1,4 +1,4 @@
-"""`mesh sim`: its JSON, its exit codes, and how a failure is made small."""
+"""`mesh sim`: JSON output, exit codes and shrinking of failures."""
 
 import errno
 import json
@@ -50,7 +50,7 @@ class Grumbler(Checker):
         self.object(self.world.hosts[0], "it is too quiet")
 
 
-def test_one_run_has_the_keys_that_others_rely_on(capsys: pytest.CaptureFixture[str]) -> None:
+def test_single_run_has_the_stable_json_keys(capsys: pytest.CaptureFixture[str]) -> None:
     code, out = run(capsys, "calm", "--nodes", "2", "--minutes", "0.1", "--json")
     data = json.loads(out)["data"]
     assert code == 0
@@ -65,7 +65,7 @@ def test_many_runs_are_a_list_by_seed(capsys: pytest.CaptureFixture[str]) -> Non
     assert [item["seed"] for item in data] == [5, 6, 7]
 
 
-def test_a_violation_is_exit_code_1_and_says_how_to_run_it_again(
+def test_violation_exits_1_and_prints_the_reproduction_command(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(CHECKERS, "grumbler", Grumbler)
@@ -78,7 +78,7 @@ def test_a_violation_is_exit_code_1_and_says_how_to_run_it_again(
     assert "--only none" in told.err
 
 
-def test_a_script_gets_the_lines_that_run_it_again(
+def test_json_includes_the_reproduction_commands(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given = ("split_brain", "--nodes", "2", "--minutes", "0.2", "--json")
@@ -116,7 +116,7 @@ def test_a_crash_is_a_violation_with_a_reproduction_command(
     "given",
     [("--faults", "gremlins"), ("--only", "x"), ("split_brain", "--only", "7"), ("nosuch",)],
 )
-def test_a_wrong_argument_is_named(
+def test_invalid_argument_is_reported(
     given: tuple[str, ...], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
@@ -138,7 +138,7 @@ def test_a_long_run_reports_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     assert told == ["looking for the fewest faults: run 1 of at most 60"]
 
 
-def test_shrinking_keeps_only_the_strikes_that_matter() -> None:
+def test_shrinking_keeps_only_the_relevant_faults() -> None:
     strikes = tuple(Strike(at, 0, "kill", (0,)) for at in range(20))
     plan = Plan(strikes=strikes)
     small = shrink(plan, is_failing=lambda p: {3, 17} <= set(p.only or ()))
@@ -154,7 +154,7 @@ def parsed(words: Sequence[str]) -> list[Plan]:
     return command.plans_of(parse.main(list(words), standalone_mode=False))
 
 
-def test_shrinking_keeps_the_promise_that_was_broken(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shrinking_preserves_the_violated_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
     # Strike 1 breaks "tree"; without it the last strike befalls nobody, which is another failure.
     def attempt(plan: Plan) -> SimpleNamespace:
         only = set(plan.only or ())
@@ -170,7 +170,7 @@ def test_shrinking_keeps_the_promise_that_was_broken(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("name", ["everything", "hunt"])
-def test_the_command_of_a_plan_gives_the_plan_again(name: str) -> None:
+def test_plan_round_trips_through_its_command(name: str) -> None:
     plan = evolve(plan_of(name, seed=8, nodes=5, minutes=2), all_kinds=True, only=(0, 2))
     assert parsed(command_of(plan).split()[3:]) == [plan]
 
@@ -192,7 +192,7 @@ def test_each_of_many_runs_is_the_plan_of_its_own_seed() -> None:
     assert plans == [plan_of("hunt", seed=seed) for seed in range(3, 15)]
 
 
-def test_a_strike_that_one_of_the_seeds_has_not_is_named() -> None:
+def test_fault_missing_from_one_seed_is_reported() -> None:
     with pytest.raises(click.BadParameter, match="--only: seed 0 has strikes 0 to 59, got '70'"):
         parsed(["everything", "--runs", "3", "--only", "70"])
     last = len(strikes_of(plan_of("everything", seed=3))) - 1
@@ -200,7 +200,7 @@ def test_a_strike_that_one_of_the_seeds_has_not_is_named() -> None:
         parsed(["everything", "--runs", "2", "--seed", "3", "--only", str(last)])
 
 
-def test_a_hunt_draws_its_load_from_the_seed_alone() -> None:
+def test_hunt_derives_its_load_only_from_the_seed() -> None:
     loads = [plan_of("hunt", seed=seed).load for seed in range(40)]
     assert loads == [plan_of("hunt", seed=seed).load for seed in range(40)]
     assert {load.local_per_s * load.at_once for load in loads} == {1.0, 0.3, 0.1}
@@ -208,13 +208,13 @@ def test_a_hunt_draws_its_load_from_the_seed_alone() -> None:
     assert {plan_of("everything", seed=seed).load.local_per_s for seed in range(40)} == {1.0}
 
 
-def test_a_schedule_is_the_seed_s_alone() -> None:
+def test_schedule_depends_only_on_the_seed() -> None:
     plan = plan_of("everything", seed=4)
     assert strikes_of(plan) == strikes_of(plan)
     assert strikes_of(plan) != strikes_of(evolve(plan, seed=5))
 
 
-def test_the_help_names_every_scenario_and_fault_unbroken(
+def test_help_lists_every_scenario_and_fault_unwrapped(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     code, out = run(capsys, "--help")
@@ -223,7 +223,7 @@ def test_the_help_names_every_scenario_and_fault_unbroken(
 
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
-def test_every_scenario_strikes_hosts_that_it_has(name: str) -> None:
+def test_every_scenario_injects_faults_into_existing_hosts(name: str) -> None:
     plan = plan_of(name, nodes=4, minutes=1.0)
     for strike in strikes_of(plan):
         assert all(0 <= host < 4 for host in strike.hosts)
@@ -249,7 +249,7 @@ def test_an_unwritable_report_folder_is_reported_before_the_runs(
     assert "name a writable folder" in err
 
 
-def test_a_disk_that_is_full_when_the_report_is_written_is_named(
+def test_full_disk_while_writing_the_report_is_reported(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def full(*_: object) -> None:

@@ -1,4 +1,4 @@
-"""Faults meet checkers: how that is counted, and that a run of no faults does not pass for more."""
+"""Fault-by-checker coverage: how it is counted, and that ineffective faults do not count."""
 
 from attrs import define
 
@@ -15,7 +15,7 @@ class Looks(Checker):
     NAME = "looks"
 
 
-def test_a_fault_meets_a_checker_that_looks_afterwards() -> None:
+def test_fault_is_covered_by_a_checker_that_runs_afterwards() -> None:
     looks = Looks(World(seed=1))
     coverage = Coverage([looks])
     looks.checks += 1
@@ -30,14 +30,14 @@ def test_a_fault_meets_a_checker_that_looks_afterwards() -> None:
     assert coverage.tally() == {"kill × looks": 2}
 
 
-def test_tallies_are_added_and_what_was_met_too_seldom_is_named() -> None:
+def test_tallies_are_summed_and_low_coverage_is_reported() -> None:
     total = merged([{"kill × looks": 2}, {"kill × looks": 3, "cut × looks": 1}])
     assert total == {"cut × looks": 1, "kill × looks": 5}
     found = lacking(total, faults=["kill", "cut", "step"], checkers=["looks"], least=5)
     assert found == {"cut × looks": 1, "step × looks": 0}
 
 
-def test_every_checker_meets_a_kill() -> None:
+def test_every_checker_runs_after_a_kill() -> None:
     strike = Strike(20 * SECOND_US, 5 * SECOND_US, "kill", (1,))
     load = Load(agents=3, work_s=5.0)
     result = simulate(Plan(seed=4, nodes=4, minutes=1, strikes=(strike,), load=load))
@@ -45,7 +45,7 @@ def test_every_checker_meets_a_kill() -> None:
     assert lacking(result.checks, faults=["kill"], checkers=CHECKERS, least=1) == {}
 
 
-def test_a_run_of_strikes_that_take_no_effect_fails() -> None:
+def test_run_with_only_ineffective_faults_fails() -> None:
     # It names nobody.
     strike = Strike(SECOND_US, SECOND_US, "kill", ())
     result = simulate(Plan(seed=4, nodes=3, minutes=0.1, strikes=(strike,)))

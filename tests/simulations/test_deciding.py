@@ -1,4 +1,4 @@
-"""Whatever fails, no exclusive task is ever held by two, and all go on afterwards."""
+"""Under any faults an exclusive task has at most one holder, and work resumes afterwards."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def befall(world: World, seed: int, *, for_s: int, faults: Sequence[str] = FAULT
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_none_is_ever_held_by_two(seed: int) -> None:
+def test_exclusive_task_never_has_two_holders(seed: int) -> None:
     agents = suffer(seed, hosts=5, tasks=3, minutes=3)
     assert agents.had > 20 and agents.passed_on > 2
 

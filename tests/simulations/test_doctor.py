@@ -1,4 +1,4 @@
-"""Whoever mends the homes of a simulation leads each of them back to where it may write."""
+"""The simulated repair returns every damaged home to a writable state."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from simulations.world import World
 
 
 @pytest.mark.parametrize("intruders", [0, 1])
-def test_a_damaged_home_writes_again_though_some_members_never_come(intruders: int) -> None:
+def test_repaired_home_writes_again_although_some_members_never_return(intruders: int) -> None:
     world = World(5)
     world.spawn(3)
     workload = Workload(world, Load(intruders=intruders))

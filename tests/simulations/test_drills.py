@@ -1,4 +1,4 @@
-"""Each planted mistake is found, by a checker that is there for it; without it nothing is."""
+"""Each seeded bug is detected by its intended checker, and nothing is reported without it."""
 
 import time
 from functools import lru_cache
@@ -38,7 +38,7 @@ def test_without_the_bug_nothing_is_found(name: str) -> None:
     assert simulate(evolve(drill.plan, seed=drill.seed)).violations == ()
 
 
-def test_a_drill_leaves_nothing_behind() -> None:
+def test_seeded_bug_is_removed_after_the_run() -> None:
     drill = DRILLS["all covered"]
     assert hunt(drill, [drill.seed]) is not None
     assert simulate(evolve(drill.plan, seed=drill.seed)).violations == ()

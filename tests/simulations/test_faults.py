@@ -1,4 +1,4 @@
-"""Every kind of fault takes effect and is survived; the network keeps its promises without any."""
+"""Every kind of fault takes effect and is survived."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from simulations.world import World
 
 
 @pytest.mark.parametrize("kind", FAULTS)
-def test_alone_it_takes_effect_and_is_survived(kind: str) -> None:
+def test_each_fault_takes_effect_and_is_survived(kind: str) -> None:
     plan = Plan(
         seed=1,
         nodes=4,
@@ -31,7 +31,7 @@ def test_alone_it_takes_effect_and_is_survived(kind: str) -> None:
     assert result.converged_after_s is not None
 
 
-def test_a_group_stands_for_its_kinds() -> None:
+def test_fault_group_expands_to_its_kinds() -> None:
     assert kinds(["clocks", "kill", "drift"]) == ("drift", "step", "freeze", "kill")
     assert set(kinds(GROUPS)) == set(FAULTS)
 
@@ -41,14 +41,14 @@ def test_an_unknown_name_lists_the_choices() -> None:
         kinds(["gremlins"])
 
 
-def test_each_run_turns_other_kinds_on() -> None:
+def test_each_run_enables_different_kinds() -> None:
     subsets = {frozenset(s.kind for s in strikes_of(Plan(seed=n, nodes=5))) for n in range(8)}
     assert len(subsets) == 8
 
 
 @pytest.mark.parametrize("kind", FAULTS)
 @pytest.mark.parametrize("hosts", [1, 2, 3, 40])
-def test_it_can_be_drawn_for_any_number_of_hosts(kind: str, hosts: int) -> None:
+def test_fault_can_be_generated_for_any_number_of_hosts(kind: str, hosts: int) -> None:
     random = Random(7)
     for _ in range(20):
         drawn = FAULTS[kind].draw(random, hosts)

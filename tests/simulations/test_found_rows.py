@@ -1,4 +1,4 @@
-"""A home that is put back from a copy seals no LOCAL write that it had sealed before."""
+"""A home restored from a copy never signs a LOCAL write that it had already signed."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def found_alone() -> tuple[World, bytes]:
 
 @pytest.mark.parametrize("alone_s", [0.0, 25.0])
 @pytest.mark.parametrize("more", [0, 2])
-def test_a_row_that_was_sealed_is_not_sealed_again(alone_s: float, more: int) -> None:
+def test_signed_row_is_not_signed_again(alone_s: float, more: int) -> None:
     world, node = three_hosts()
     host = world.hosts[2]
     world.submit(host, Increment(node, 0, "spent", 3), level=LOCAL)
@@ -110,7 +110,7 @@ def test_unsealed_rows_are_sealed_after_a_peer_reports() -> None:
         assert reading.look(one.running.replica, node).total(0, "spent") == 7
 
 
-def test_a_peer_that_knew_nothing_of_this_log_tells_when_it_is_equal() -> None:
+def test_peer_new_to_this_log_reports_when_it_has_caught_up() -> None:
     world = World(seed=9)
     answers = Answers()
     world.watch.add(answers)
@@ -198,7 +198,7 @@ def test_a_row_that_was_only_sealed_offline_is_not_lost() -> None:
 
 @pytest.mark.parametrize("more", [0, 2])
 @pytest.mark.parametrize("is_overlaid", [False, True])
-def test_a_copy_of_a_home_that_waited_seals_nothing_twice(is_overlaid: bool, more: int) -> None:
+def test_copy_of_a_waiting_home_signs_nothing_twice(is_overlaid: bool, more: int) -> None:
     world, node = found_alone()
     host = world.hosts[2]
     world.submit(host, Increment(node, 0, "lines", 1), level=LOCAL)
@@ -238,7 +238,7 @@ def test_a_startup_row_is_never_sealed_after_a_later_write_to_its_cell() -> None
 
 
 @pytest.mark.parametrize("mark", [b"\xc1", b"\xa1x", bytes(99)])
-def test_a_mark_of_early_entries_that_cannot_be_read_names_none(mark: bytes) -> None:
+def test_unreadable_early_entries_marker_names_no_entries(mark: bytes) -> None:
     world, node = three_hosts()
     host = world.hosts[2]
     host.die()
@@ -250,7 +250,7 @@ def test_a_mark_of_early_entries_that_cannot_be_read_names_none(mark: bytes) -> 
 
 
 @pytest.mark.parametrize("mark", [b"\xc1", b"\xa1x", bytes(99)])
-def test_a_mark_that_cannot_be_read_holds_back_all_rows(mark: bytes) -> None:
+def test_unreadable_marker_holds_back_all_rows(mark: bytes) -> None:
     world, node = three_hosts()
     host = world.hosts[2]
     world.submit(host, Increment(node, 0, "spent", 3), level=LOCAL)

@@ -1,4 +1,4 @@
-"""However many hosts are up, cut off, or wrong about the time, one firing has one effect."""
+"""Each trigger firing has one effect despite crashes, partitions and clock skew."""
 
 from __future__ import annotations
 

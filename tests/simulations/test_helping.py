@@ -1,4 +1,4 @@
-"""The first users' own case: EU has nothing to do, and helps US-East."""
+"""Work sharing between regions: idle EU agents help US-East."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ CUTS_MS = (*range(30_000, 30_300, 30), *range(30_500, 110_500, 8_000))
 
 
 @pytest.mark.parametrize("at_ms", CUTS_MS)
-def test_a_link_that_is_cut_costs_one_start_at_most_and_no_task(at_ms: int) -> None:
+def test_partition_costs_at_most_one_extra_start_and_loses_no_task(at_ms: int) -> None:
     cut = Strike(at_ms * 1_000, 90 * SECOND_US, "halves", (2,))
     plan = small("eu_helps")
     load = evolve(plan.load, hands=4, tasks=(("us-east", 8), ("us-west", 4)), work_s=40.0)

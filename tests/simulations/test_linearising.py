@@ -1,4 +1,4 @@
-"""Histories of which it is known whether one register could have answered so."""
+"""The linearizability checker, on register histories with known results."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ def change(began: int, ended: int, *said: str) -> Change:
         ([], True),
     ],
 )
-def test_an_order_is_found_if_there_is_one(changes: list[Change], is_one: bool) -> None:
+def test_linearization_is_found_if_one_exists(changes: list[Change], is_one: bool) -> None:
     order = order_of(changes, "")
     assert (order is not None) == is_one
 
 
-def test_many_changes_take_no_time() -> None:
+def test_long_history_is_checked_quickly() -> None:
     changes = [change(n, n + 3, str(n), str(n + 1)) for n in range(2_000)]
     assert order_of(changes, "0") == changes

@@ -1,4 +1,4 @@
-"""Every kind of fault meets every checker; the count is kept, and is of one source."""
+"""Coverage of every fault kind by every checker, with a resumable count per source version."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from simulations.meetings import DEFAULT_FILE, LEAST, gather, lacks, load, plan_
 from simulations.tally import source_digest
 
 
-def test_every_kind_strikes_in_every_run() -> None:
+def test_every_fault_kind_is_injected_in_every_run() -> None:
     for seed in range(5):
         strikes = plan_of_seed(seed).strikes
         assert strikes is not None
@@ -20,9 +20,7 @@ def test_every_kind_strikes_in_every_run() -> None:
         assert list(strikes) == sorted(strikes, key=lambda strike: strike.at_us)
 
 
-def test_the_count_is_taken_up_where_it_was_left(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_count_resumes_where_it_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(meetings, "MINUTES", 0.2)
     path = tmp_path / "slow" / "meetings.json"
     first = gather(path, most=1)
@@ -34,7 +32,7 @@ def test_the_count_is_taken_up_where_it_was_left(
     assert load(path, "another source")["next_seed"] == 0
 
 
-def test_it_ends_when_all_have_met_or_something_was_found(tmp_path: Path) -> None:
+def test_run_ends_at_full_coverage_or_on_a_violation(tmp_path: Path) -> None:
     path = tmp_path / "meetings.json"
     tally = load(path, source_digest())
     tally["met"] = {key(fault, name): 3 for fault in FAULTS for name in CHECKERS}
@@ -50,7 +48,9 @@ def test_it_ends_when_all_have_met_or_something_was_found(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-def test_each_kind_of_fault_meets_each_checker_often(capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_fault_kind_is_covered_often_by_each_checker(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     tally = gather(DEFAULT_FILE)
     with capsys.disabled():
         print(f"\n{table(tally)}")

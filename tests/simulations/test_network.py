@@ -1,4 +1,4 @@
-"""What a network promises while nothing strikes it, and how each promise comes back."""
+"""Guarantees of the simulated network, without faults and after each fault heals."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_an_unresponsive_peer_is_dropped_when_the_keepalive_times_out() -> None:
     assert is_settled(world)
 
 
-def test_one_direction_is_enough_to_lose_a_link() -> None:
+def test_one_way_partition_drops_the_link() -> None:
     world, record = pair()
     world.cut([(0, 1)], during=(13, 30))
     world.run(until_s=29)
@@ -149,7 +149,7 @@ def test_more_bandwidth_speeds_up_queued_messages() -> None:
     assert is_settled(world)
 
 
-def test_a_half_open_link_is_found_by_its_silence() -> None:
+def test_half_open_link_is_detected_by_timeout() -> None:
     world, record = pair()
     world.network.half_open(world.network.links(world.hosts[0])[0])
     assert [len(world.network.links(host)) for host in world.hosts] == [0, 1]
@@ -159,7 +159,7 @@ def test_a_half_open_link_is_found_by_its_silence() -> None:
     assert is_settled(world)
 
 
-def test_a_link_that_is_cut_short_delivers_only_its_beginning() -> None:
+def test_truncated_link_delivers_only_a_prefix() -> None:
     world, record = pair()
     end = world.network.links(world.hosts[0])[0]
     end.doom = 1
@@ -176,7 +176,7 @@ def test_a_link_that_is_cut_short_delivers_only_its_beginning() -> None:
     assert is_settled(world)
 
 
-def test_a_link_that_was_to_be_cut_short_is_whole_after_the_heal() -> None:
+def test_heal_cancels_a_pending_link_truncation() -> None:
     world, record = pair()
     end = world.network.links(world.hosts[0])[0]
     end.doom = 1

@@ -1,4 +1,4 @@
-"""Every overlay is one piece, has no link twice, and is the seed's alone."""
+"""Every overlay is connected, has no duplicate links, and depends only on the seed."""
 
 from random import Random
 
@@ -9,7 +9,7 @@ from simulations.overlay import OVERLAYS, edges_of
 
 @pytest.mark.parametrize("count", [2, 3, 4, 7, 15, 60])
 @pytest.mark.parametrize("name", sorted(OVERLAYS))
-def test_an_overlay_is_one_piece(name: str, count: int) -> None:
+def test_overlay_is_connected(name: str, count: int) -> None:
     edges = OVERLAYS[name](count, Random(5))
     assert all(one != two and {one, two} <= set(range(count)) for one, two in edges)
     assert len({frozenset(edge) for edge in edges}) == len(edges)
@@ -22,7 +22,7 @@ def test_an_overlay_is_one_piece(name: str, count: int) -> None:
     assert reached == set(range(count))
 
 
-def test_the_seed_draws_each_of_them() -> None:
+def test_seeds_produce_every_overlay() -> None:
     drawn = [edges_of("drawn", 9, seed) for seed in range(60)]
     assert None in drawn
     assert drawn == [edges_of("drawn", 9, seed) for seed in range(60)]

@@ -1,4 +1,4 @@
-"""Three real nodes part and meet; the simulator does the same with what they were told."""
+"""A partition and heal of three real nodes, replayed in the simulator from their inputs."""
 
 from __future__ import annotations
 

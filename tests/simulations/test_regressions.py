@@ -1,4 +1,4 @@
-"""Plans that found something once find nothing now, and do the same under any order of hashes."""
+"""Plans that once found a violation now pass, under any hash ordering."""
 
 import subprocess
 import sys
@@ -33,7 +33,7 @@ def elsewhere() -> list[str]:
 
 
 @pytest.mark.parametrize("number", range(len(REGRESSIONS)))
-def test_a_plan_that_found_something_finds_nothing_now(number: int, elsewhere: list[str]) -> None:
+def test_regression_plan_finds_no_violation(number: int, elsewhere: list[str]) -> None:
     regression: Regression = REGRESSIONS[number]
     result = simulate(regression.plan)
     assert result.violations == (), regression.found

@@ -1,4 +1,4 @@
-"""The report: one file that loads nothing, the same for the same run, figures beside it."""
+"""The simulation report: a deterministic, self-contained page with metrics beside it."""
 
 import json
 import re
@@ -31,14 +31,14 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, list[Result
     return folder, results
 
 
-def test_the_page_loads_nothing(written: tuple[Path, list[Result]]) -> None:
+def test_page_loads_no_external_resources(written: tuple[Path, list[Result]]) -> None:
     text = (written[0] / "report.html").read_text()
     assert not re.findall(r"(?:src|href)=\"(?!#|data:)[^\"]*", text)
     assert not re.findall(r"url\((?!#)[^)]*\)|@import", text)
     assert text.count("<svg") == 7
 
 
-def test_meters_change_nothing(written: tuple[Path, list[Result]]) -> None:
+def test_metering_does_not_affect_the_run(written: tuple[Path, list[Result]]) -> None:
     data = json.loads((written[0] / "report.json").read_text())
     assert data["run"]["result"]["trace_hash"] == written[1][0].trace_hash
 
@@ -75,7 +75,7 @@ def test_initial_entries_are_not_counted_as_transmitted() -> None:
     assert run.meters.carried >= run.meters.received
 
 
-def test_the_page_says_what_one_host_sent(written: tuple[Path, list[Result]]) -> None:
+def test_page_shows_traffic_per_host(written: tuple[Path, list[Result]]) -> None:
     text = (written[0] / "report.html").read_text()
     sent = json.loads((written[0] / "report.json").read_text())["run"]["sent"]
     messages = sorted(item["messages"] for item in sent)
@@ -83,7 +83,9 @@ def test_the_page_says_what_one_host_sent(written: tuple[Path, list[Result]]) ->
     assert f"max {messages[-1]:,}<" in text
 
 
-def test_one_run_is_measured_as_it_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_single_run_is_measured_while_it_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     made: list[Plan] = []
     monkeypatch.setattr(
         command,
@@ -98,7 +100,7 @@ def test_one_run_is_measured_as_it_goes(tmp_path: Path, monkeypatch: pytest.Monk
     assert made == [plan]
 
 
-def test_words_of_a_run_are_no_markup(tmp_path: Path) -> None:
+def test_text_from_a_run_is_escaped(tmp_path: Path) -> None:
     run = measure(Plan(nodes=2, minutes=0.1, strikes=()))
     write(tmp_path, run, [evolve(run.result, violations=("<b>x</b>",))])
     text = (tmp_path / "report.html").read_text()
@@ -118,7 +120,7 @@ def test_a_run_that_ends_at_once_has_a_page(
     assert "no genesis" in (tmp_path / "report.html").read_text()
 
 
-def test_a_link_that_flaps_between_two_samples_does_not_look_whole() -> None:
+def test_link_flapping_between_samples_is_not_shown_as_healthy() -> None:
     strike = Strike(SECOND_US, 50 * SECOND_US, "flapping", (0, 1), 20)
     run = measure(Plan(nodes=2, minutes=1, strikes=(strike,)))
     apart = [s for s in run.meters.samples if 13 < s.at_s < 61]
@@ -133,7 +135,7 @@ def test_byzantine_hosts_are_excluded_from_the_metrics() -> None:
     assert run.meters.samples[-1].frontiers == 1
 
 
-def test_a_strike_at_a_region_names_its_hosts(tmp_path: Path) -> None:
+def test_regional_fault_names_its_hosts(tmp_path: Path) -> None:
     run = measure(plan_of("region_loss", nodes=6, minutes=0.5))
     write(tmp_path, run, [run.result])
     (strike,) = json.loads((tmp_path / "report.json").read_text())["run"]["strikes"]
@@ -156,7 +158,7 @@ def test_a_violation_shows_its_seed_and_later_faults_are_not_charted(
     assert "pause × 0" in text and "kill × 0" not in text
 
 
-def test_a_run_says_how_long_its_hosts_were_apart() -> None:
+def test_run_reports_how_long_hosts_diverged() -> None:
     strike = Strike(10 * SECOND_US, 30 * SECOND_US, "isolated", (0,))
     result = simulate(Plan(nodes=4, minutes=1, strikes=(strike,)))
     assert 25 <= result.apart_longest_s <= 31

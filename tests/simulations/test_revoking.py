@@ -1,4 +1,4 @@
-"""Members lie, are put out for it, and try to put out others: no promise is broken by that."""
+"""Invariants hold when Byzantine members are revoked and try to revoke others."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_attackers_are_revoked_and_cannot_revoke_others() -> None:
 
 
 @pytest.mark.parametrize("number", range(FRESH))
-def test_a_fresh_seed_breaks_nothing(
+def test_random_seed_violates_no_invariant(
     number: int, record_property: Callable[[str, object], None]
 ) -> None:
     # Both names are those of tests/conftest.py, which draws the first seed and prints what is said.

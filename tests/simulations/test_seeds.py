@@ -1,4 +1,4 @@
-"""A few fresh seeds on every run of the tests; what fails is printed as the line to repeat."""
+"""A few random seeds on every test run; a failure prints its reproduction command."""
 
 import os
 from collections.abc import Callable
@@ -25,7 +25,7 @@ def plans() -> list[Plan]:
 
 
 @pytest.mark.parametrize("number", range(SEEDS + len(OF_AGENTS)))
-def test_a_fresh_seed_breaks_nothing(
+def test_random_seed_violates_no_invariant(
     number: int, record_property: Callable[[str, object], None]
 ) -> None:
     # Both names are those of tests/conftest.py, which draws the first seed and prints what is said.

@@ -1,4 +1,4 @@
-"""All work in one region of eight: the others help, and nearly at once."""
+"""Work sharing when one of eight regions has all the tasks: the others help promptly."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from simulations.sharing import REGIONS, Shared, apart, check_end, settled, shar
 
 
 @pytest.mark.parametrize("work_s", [3.0, 30.0])
-def test_eight_regions_work_off_the_tasks_of_one_within_the_bound(work_s: float) -> None:
+def test_eight_regions_finish_the_tasks_of_one_within_the_limit(work_s: float) -> None:
     run = share(nodes=REGIONS, agents=4, tasks=96, work_s=work_s)
     assert run.best_s < run.took_s <= run.bound_s
     assert run.needless <= LOST_SHARE_MAX * run.tasks
@@ -30,13 +30,13 @@ def test_a_task_that_is_not_done_fails_the_run() -> None:
         check_end(settled(2, seed=0), 1)
 
 
-def test_the_picture_has_each_run() -> None:
+def test_chart_includes_each_run() -> None:
     drawing = pytest.importorskip("simulations.report.drawing")
     runs = [Shared(8, 64, 64 * each, 3.0, 4.0 * each, 5, 5, 0, 1.0, 1.0, 1.0, 1) for each in (1, 2)]
     assert drawing.sharing(runs).count("<use") >= 4
 
 
-def test_regions_are_apart_and_machines_of_one_are_not() -> None:
+def test_latency_is_high_between_regions_and_low_within_one() -> None:
     random = Random(1)
     assert 40_000 < apart("a", "b", random) < 60_000
     assert apart("a", "a", random) < 40_000

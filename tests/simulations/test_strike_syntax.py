@@ -1,4 +1,4 @@
-"""Strikes in words: what is said is kept, and the seed draws the rest."""
+"""The fault syntax: specified values are kept, and the seed determines the rest."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_a_single_host_kind_gets_one_strike_per_named_host() -> None:
 
 
 @pytest.mark.parametrize("kind", FAULTS)
-def test_every_kind_can_be_asked_for(kind: str) -> None:
+def test_every_kind_can_be_requested(kind: str) -> None:
     width = befalls(FAULTS[kind])
     words = [kind, f"{kind} at eu"] if width else [f"{kind} (3000) for 25s"]
     plan = Plan(seed=1, nodes=4, minutes=0.5, asked=tuple(words), regions=("eu", "us-west"))
@@ -73,7 +73,7 @@ def test_invalid_strikes_are_explained(words: str, why: str) -> None:
         strikes_asked([words], HOUR)
 
 
-def test_the_question_is_one_line_which_is_printed_again() -> None:
+def test_scenario_is_one_command_line_that_round_trips() -> None:
     plan = planned(
         "--regions eu,us-west --minutes 60 --pace 0.1 --strike 'flapping at eu,us-west for 60m'"
         " --strike '4 drift for 60m' --strike '2 power_loss'"
@@ -82,14 +82,14 @@ def test_the_question_is_one_line_which_is_printed_again() -> None:
     assert planned(command_of(plan).removeprefix("python -m simulations ")) == plan
 
 
-def test_strikes_are_drawn_or_named() -> None:
+def test_faults_are_random_or_explicit() -> None:
     with pytest.raises(click.BadParameter, match="cannot be combined"):
         planned("--faults drift --strike kill")
     with pytest.raises(click.BadParameter, match="unknown region 'mars'; choose from us-east"):
         planned("--regions eu,mars")
 
 
-def test_a_link_of_regions_is_all_links_between_them() -> None:
+def test_region_link_expands_to_all_links_between_the_regions() -> None:
     plan = Plan(seed=1, nodes=4, minutes=0.5, regions=("eu", "us-west"))
     apart = simulate(_cut(plan, (0, 1, 2, 3)))
     assert apart.violations == () and apart.faults == {"pair": 1}

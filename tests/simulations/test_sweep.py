@@ -1,4 +1,4 @@
-"""A sweep gives the same results wherever it runs: here, on all cores, on a Dask cluster."""
+"""A sweep gives the same results in process, on all cores, and on a Dask cluster."""
 
 import sys
 
@@ -19,11 +19,11 @@ def expected() -> list[Result]:
     return [simulate(plan) for plan in PLANS]
 
 
-def test_processes_of_this_machine(expected: list[Result]) -> None:
+def test_sweep_on_local_processes(expected: list[Result]) -> None:
     assert by_seed(list(sweep(simulate, PLANS, jobs=2))) == expected
 
 
-def test_a_cluster_of_two_workers(expected: list[Result]) -> None:
+def test_sweep_on_a_cluster_of_two_workers(expected: list[Result]) -> None:
     distributed = pytest.importorskip("distributed", reason="needs the extra: .[cluster]")
     with distributed.LocalCluster(
         n_workers=2, threads_per_worker=1, dashboard_address=None, host="127.0.0.1"
@@ -32,7 +32,7 @@ def test_a_cluster_of_two_workers(expected: list[Result]) -> None:
     assert by_seed(found) == expected
 
 
-def test_without_the_extra_the_remedy_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_extra_is_reported_with_a_hint(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)
     with pytest.raises(ClusterMissing, match=r"worknode-mesh\[cluster\]"):
         list(sweep(simulate, PLANS, cluster="tcp://127.0.0.1:1"))

@@ -1,4 +1,4 @@
-"""The count of seeds: it goes on where it stopped, and whatever breaks is kept with its seed."""
+"""The seed tally resumes where it stopped and records each failure with its seed."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def run(path: Path, most: int) -> Result:
     return CliRunner().invoke(tally.main, [*words, "--jobs", "1"])
 
 
-def test_it_goes_on_where_it_stopped(tmp_path: Path) -> None:
+def test_tally_resumes_where_it_stopped(tmp_path: Path) -> None:
     path = tmp_path / "seeds.json"
     for most, seeds in ((1, 1), (2, 3)):
         done = run(path, most)

@@ -1,4 +1,4 @@
-"""In a mesh where few pairs are linked, voters and who asks them find each other."""
+"""Voters and their clients find each other in a sparsely connected mesh."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def strangers(world: World, count: int) -> tuple[Host, ...]:
     )
 
 
-def test_strangers_decide_within_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unconnected_voters_decide_within_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in LIMITS.items():
         monkeypatch.setattr(views, name, value)
     world = World(1, beat_ms=2_000, signatures="ed25519")

@@ -51,7 +51,7 @@ def test_faults_of_all_kinds_are_survived(signatures: str) -> None:
     assert result.entries > 20
 
 
-def test_a_partition_keeps_apart_what_is_written() -> None:
+def test_partition_isolates_writes() -> None:
     world = World(seed=5)
     world.spawn(4)
     world.run(until_s=10)

@@ -1,4 +1,4 @@
-"""The production code makes and reads the bytes of the vectors, which a second encoder wrote."""
+"""Production code encodes and decodes the test vectors, which an independent encoder wrote."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_the_files_are_what_the_naive_encoder_writes() -> None:
 
 
 @pytest.mark.parametrize("vector", load("authority") + load("data"), ids=lambda v: v["name"])
-def test_entries_are_made_and_read_as_the_vectors_say(vector: Any) -> None:
+def test_entries_match_the_vectors(vector: Any) -> None:
     entry = make_entry(
         SeedSigner(vector["seed"]),
         mesh_id=vector["mesh"],
@@ -106,7 +106,7 @@ def test_entries_are_made_and_read_as_the_vectors_say(vector: Any) -> None:
 
 
 @named("authority")
-def test_authority_bodies_are_the_vectors(vector: Any) -> None:
+def test_authority_bodies_match_the_vectors(vector: Any) -> None:
     body = body_of(vector["kind"], vector["value"])
     decoder = {
         KIND_GENESIS: bodies.decode_genesis,
@@ -118,7 +118,7 @@ def test_authority_bodies_are_the_vectors(vector: Any) -> None:
 
 
 @named("reserved")
-def test_reserved_bodies_are_the_vectors(vector: Any) -> None:
+def test_reserved_bodies_match_the_vectors(vector: Any) -> None:
     body = body_of(vector["kind"], vector["value"])
     assert body.encode() == vector["body"]
     assert reserved.decode_reserved(vector["kind"], vector["body"]) == body
@@ -148,7 +148,7 @@ def expected_ops(nodes: tuple[bytes, ...], parent: bytes) -> list[Op]:
     ]
 
 
-def test_a_data_body_with_every_op_is_the_vector() -> None:
+def test_data_body_with_every_op_matches_the_vector() -> None:
     (vector,) = load("data")
     assert vector["kind"] == KIND_DATA
     session, refs, nheads, frontier, nodes, names, rows = vector["value"]
@@ -162,7 +162,7 @@ def test_a_data_body_with_every_op_is_the_vector() -> None:
     assert built == data
 
 
-def test_the_ticket_is_the_vector() -> None:
+def test_ticket_matches_the_vector() -> None:
     vector = load("ticket")
     ticket = Ticket(*vector["value"][1:])
     assert ticket.encode() == vector["text"]
@@ -173,7 +173,7 @@ def test_the_ticket_is_the_vector() -> None:
     assert facts.exp_ms == ticket.exp_ms
 
 
-def test_the_join_proof_is_the_vector() -> None:
+def test_join_proof_matches_the_vector() -> None:
     vector = load("ticket")
     mesh_id = vector["value"][1]
     where = {
@@ -186,7 +186,7 @@ def test_the_join_proof_is_the_vector() -> None:
 
 
 @named("ids")
-def test_ids_are_the_vectors(vector: Any) -> None:
+def test_ids_match_the_vectors(vector: Any) -> None:
     if "mesh" in vector:
         assert root_worknode(vector["mesh"]) == vector["id"]
     elif "session" in vector:

@@ -1,4 +1,4 @@
-"""Whoever calls without a name is somebody all the same, and what he held is given back."""
+"""Implicit sessions: unnamed callers get an identity, and their claims are released on exit."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def agent(machine: Machine) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def test_two_agents_are_two_and_what_one_held_is_offered_when_it_dies(running: Machine) -> None:
+def test_agents_get_separate_sessions_and_a_dead_agents_claim_is_released(running: Machine) -> None:
     running.ok("create", "one")
     running.ok("create", "other")
     with agent(running) as first, agent(running):
@@ -59,14 +59,14 @@ def test_two_agents_are_two_and_what_one_held_is_offered_when_it_dies(running: M
         assert free["title"] in {"one", "other"}
 
 
-def test_without_a_node_the_next_command_finds_out(founded: Machine) -> None:
+def test_next_command_detects_a_dead_session_without_a_node(founded: Machine) -> None:
     founded.ok("create", "one")
     with agent(founded):
         assert founded.ok("ready") == []
     assert [one["title"] for one in founded.ok("ready")] == ["one"]
 
 
-def test_a_session_of_an_agent_has_its_id(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agent_session_uses_the_agents_id(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CLAUDE_CODE_SESSION_ID", "1f0c9a2e-77")
     name, process = find_session()
     assert name == "@claude-code=1f0c9a2e-77"
@@ -75,7 +75,7 @@ def test_a_session_of_an_agent_has_its_id(monkeypatch: pytest.MonkeyPatch) -> No
     assert known is not None and lives(known)
 
 
-def test_a_process_is_told_from_a_later_one_of_its_number() -> None:
+def test_reused_pid_is_distinguished() -> None:
     found = look(os.getpid())
     assert found is not None and lives(found.process)
     assert not lives(found.process._replace(began="0"))
@@ -90,5 +90,5 @@ def test_a_process_is_told_from_a_later_one_of_its_number() -> None:
         ("@code x/y=abcdefghij", "code x/y abcdefgh"),
     ],
 )
-def test_names_are_shown_as_people_read_them(name: str, shown: str) -> None:
+def test_session_names_are_human_readable(name: str, shown: str) -> None:
     assert sessions.label(name) == shown

@@ -1,4 +1,4 @@
-"""The client against nodes that answer otherwise than a healthy one."""
+"""The socket client against nodes that respond abnormally."""
 
 from __future__ import annotations
 
@@ -65,14 +65,14 @@ def nobody_warns(text: str) -> None:
     raise AssertionError(text)
 
 
-def test_data_comes_back_behind_what_is_told(serve: Serve) -> None:
+def test_result_follows_notifications(serve: Serve) -> None:
     told: list[Any] = []
     path = serve(line({"told": 1}) + line({"told": 2}) + line({"data": [3], "version": VERSION}))
     assert client.call(path, "sync", {}, told=told.append, warn=nobody_warns) == [3]
     assert told == [1, 2]
 
 
-def test_a_node_that_speaks_http_alone_is_asked_by_it(serve: Serve) -> None:
+def test_client_falls_back_to_http(serve: Serve) -> None:
     said: list[str] = []
     path = serve(by_http({"schema_version": 1, "data": 1}, version="0.0.9"), is_old=True)
     assert client.call(path, "status", {}, warn=said.append) == 1
@@ -105,7 +105,7 @@ def test_an_error_keeps_its_code_and_gets_its_exit_code(serve: Serve, is_old: bo
         (by_http({"told": 1}, more=f"Content-Type: {LINES_TYPE}\r\n"), True),
     ],
 )
-def test_an_answer_that_breaks_off_is_unknown_and_never_a_failure(
+def test_truncated_response_is_an_unknown_outcome(
     serve: Serve, broken: bytes, is_old: bool
 ) -> None:
     with pytest.raises(Unknown) as caught:
@@ -114,7 +114,7 @@ def test_an_answer_that_breaks_off_is_unknown_and_never_a_failure(
     assert caught.value.exit_code == 7 and "may or may not" in caught.value.message
 
 
-def test_no_answer_in_time_is_unknown(tmp_path: Path) -> None:
+def test_timeout_is_an_unknown_outcome(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "s"))
         listener.listen(1)
@@ -122,14 +122,14 @@ def test_no_answer_in_time_is_unknown(tmp_path: Path) -> None:
             client.call(tmp_path / "s", "create", {}, timeout_s=0.2, warn=nobody_warns)
 
 
-def test_a_long_patience_does_not_wrap_round(serve: Serve) -> None:
+def test_long_timeout_does_not_overflow(serve: Serve) -> None:
     """In milliseconds 2**32 are 0 to the kernel: a quiet `mesh watch` ended after 18 days."""
     path = serve(line({"data": "late", "version": VERSION}), after_s=0.5)
     found = client.call(path, "watch", {}, timeout_s=2**32 / 1_000 + 0.1, warn=nobody_warns)
     assert found == "late"
 
 
-def test_nobody_on_the_socket_is_told_apart(tmp_path: Path) -> None:
+def test_socket_without_a_listener_is_distinguished(tmp_path: Path) -> None:
     with pytest.raises(client.NotRunning):
         client.call(tmp_path / "none", "create", {}, warn=nobody_warns)
     with socket.socket(socket.AF_UNIX) as dead:

@@ -1,4 +1,4 @@
-"""A session of each coding agent, which sends what it documents and reads nothing else."""
+"""A session of each coding agent, using only its documented hook input and output."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
 
 
 @pytest.mark.parametrize("tool", AGENTS)
-def test_a_session_is_told_all_in_the_form_of_its_agent(running: Machine, tool: str) -> None:
+def test_session_receives_context_in_its_agents_format(running: Machine, tool: str) -> None:
     agent = AGENTS[tool]
 
     def told(event: tuple[str, dict[str, Any]], **more: Any) -> str:
@@ -123,7 +123,7 @@ def test_a_session_is_told_all_in_the_form_of_its_agent(running: Machine, tool: 
     assert told(agent.end) == ""
 
 
-def test_a_forked_session_is_told_where_it_listens(running: Machine) -> None:
+def test_forked_session_receives_context_at_its_first_tool_use(running: Machine) -> None:
     """Claude Code drops what a hook says at the start of one."""
 
     def told(event: str, **more: str) -> str:

@@ -1,4 +1,4 @@
-"""Coding agents are told of the mesh by files that they read, and by hooks that never fail."""
+"""Coding agent setup: instruction files, and hooks that never fail."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def files(folder: Path) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("agent", TOOLS)
-def test_all_else_in_the_files_stays(founded: Machine, project: Path, agent: str) -> None:
+def test_setup_preserves_other_file_content(founded: Machine, project: Path, agent: str) -> None:
     texts = {
         "AGENTS.md": "# Rules\n\nBe kind.",
         ".claude/settings.json": BY_HAND,
@@ -80,7 +80,7 @@ def test_all_else_in_the_files_stays(founded: Machine, project: Path, agent: str
 
 
 @pytest.mark.parametrize("agent", [tool for tool in TOOLS if tool != "opencode"])
-def test_who_has_no_mesh_is_not_bothered(founded: Machine, project: Path, agent: str) -> None:
+def test_hooks_are_silent_without_a_mesh(founded: Machine, project: Path, agent: str) -> None:
     """The settings go with the project to everybody."""
     founded.ok("setup", agent, cwd=project)
     text = "".join(t for name, t in files(project).items() if name.endswith(".json"))
@@ -97,7 +97,7 @@ def test_who_has_no_mesh_is_not_bothered(founded: Machine, project: Path, agent:
         read(agent, event, run.stdout)
 
 
-def test_settings_that_cannot_be_read_are_left_alone(founded: Machine, project: Path) -> None:
+def test_unreadable_settings_are_left_unchanged(founded: Machine, project: Path) -> None:
     (project / ".claude").mkdir()
     for text in ("{ // mine\n}", '{"hooks": []}', '{"hooks": {"Stop": 3}}', "[]"):
         (project / ".claude" / "settings.json").write_text(text)
@@ -115,13 +115,13 @@ def test_a_hook_never_fails(tmp_path: Path, founded: Machine, stdin: str) -> Non
     assert json.loads(run.stdout) == {"permission": "allow"}
 
 
-def test_a_mistyped_hook_refuses_nothing(founded: Machine) -> None:
+def test_mistyped_hook_blocks_nothing(founded: Machine) -> None:
     for words in (["hook"], ["hook", "Stop"], ["hook", "Stop", "--for", "nobody"]):
         assert founded.run(*words).returncode == 1, "2 would refuse what the agent is about to do"
     assert founded.run("create").returncode == 2
 
 
-def test_an_agent_that_does_not_hang_up_is_not_waited_for(running: Machine) -> None:
+def test_hook_does_not_wait_for_stdin_to_close(running: Machine) -> None:
     reader, writer = os.pipe()
     os.write(writer, b'{"session_id": "1f0c"}')
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
@@ -140,7 +140,7 @@ def test_an_agent_that_does_not_hang_up_is_not_waited_for(running: Machine) -> N
     assert "You are claude-code 1f0c at" in run.stdout
 
 
-def test_a_node_that_does_not_answer_is_waited_for_once(running: Machine) -> None:
+def test_unresponsive_node_is_awaited_only_once(running: Machine) -> None:
     def wait_s() -> float:
         began = time.monotonic()
         run = running.run("hook", "PreToolUse", "--for", "claude", stdin='{"session_id": "1f0c"}')
@@ -158,14 +158,14 @@ def test_a_node_that_does_not_answer_is_waited_for_once(running: Machine) -> Non
     assert "You are" in said, "at the start it is asked all the same"
 
 
-def test_without_a_node_the_agent_learns_that(founded: Machine) -> None:
+def test_agent_is_notified_when_no_node_runs(founded: Machine) -> None:
     run = founded.run("hook", "SessionStart", "--for", "claude", stdin="{}")
     assert (
         "`mesh up` starts it" in json.loads(run.stdout)["hookSpecificOutput"]["additionalContext"]
     )
 
 
-def test_doctor_says_which_hooks_are_heard(running: Machine, project: Path) -> None:
+def test_doctor_reports_which_hooks_are_active(running: Machine, project: Path) -> None:
     def finding() -> dict[str, object]:
         found = json.loads(running.run("--json", "doctor").stdout)["data"]
         (hooks,) = (one for one in found if one["check"] == "hooks")
@@ -206,7 +206,7 @@ console.log(JSON.stringify({ system: event.system, old: output.system, prompts }
 
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="there is no node to run a plugin")
-def test_the_plugin_for_opencode_speaks_with_both_versions(
+def test_opencode_plugin_supports_both_versions(
     running: Machine, project: Path, tmp_path: Path
 ) -> None:
     running.ok("setup", "opencode", cwd=project)

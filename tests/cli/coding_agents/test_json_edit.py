@@ -1,4 +1,4 @@
-"""A document is changed where it changes, and nowhere else."""
+"""JSON edits change only the affected text."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ FORMS: tuple[dict[str, Any], ...] = (
 
 
 @given(VALUES, VALUES, st.sampled_from(FORMS))
-def test_it_says_the_new_value(old: Any, new: Any, form: dict[str, Any]) -> None:
+def test_edited_document_has_the_new_value(old: Any, new: Any, form: dict[str, Any]) -> None:
     text = f" {json.dumps(old, **form)}\n"
     assert rewritten(text, old) == text
     says = json.loads(rewritten(text, new))
@@ -35,7 +35,7 @@ def test_it_says_the_new_value(old: Any, new: Any, form: dict[str, Any]) -> None
 
 
 @given(st.dictionaries(st.text(max_size=3), VALUES, min_size=1), VALUES, st.sampled_from(FORMS[:3]))
-def test_what_was_added_leaves_nothing_behind(
+def test_adding_then_removing_restores_the_document(
     old: dict[str, Any], more: Any, form: dict[str, Any]
 ) -> None:
     text = json.dumps(old, **form)
@@ -43,7 +43,7 @@ def test_what_was_added_leaves_nothing_behind(
     assert rewritten(added, old) == text
 
 
-def test_a_line_is_changed_and_those_beside_it_stay() -> None:
+def test_edit_preserves_neighbouring_lines() -> None:
     text = (
         '{\n    "allow": ["a", "b"],\n    "hooks": {"Stop": [{ "run": "x" }]},\n    "n": 1.0\n}\n'
     )
@@ -55,5 +55,5 @@ def test_a_line_is_changed_and_those_beside_it_stay() -> None:
 
 
 @pytest.mark.parametrize(("old", "new"), [(1, True), (0, False), (1, 1.0)])
-def test_values_that_python_calls_equal_are_told_apart(old: Any, new: Any) -> None:
+def test_values_equal_in_python_are_distinguished(old: Any, new: Any) -> None:
     assert rewritten(json.dumps({"a": old}), {"a": new}) == json.dumps({"a": new})

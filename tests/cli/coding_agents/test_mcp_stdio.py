@@ -1,4 +1,4 @@
-"""`mesh mcp` carries an agent's messages to the node, and is there also while that is not."""
+"""`mesh mcp` relays an agent's messages to the node and keeps running while the node is down."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def lines(*messages: dict[str, Any]) -> str:
     return "".join(json.dumps({"jsonrpc": "2.0", **message}) + "\n" for message in messages)
 
 
-def test_without_a_node_the_server_stays(founded: Machine) -> None:
+def test_server_keeps_running_without_a_node(founded: Machine) -> None:
     run = founded.run(
         "mcp",
         stdin=lines(

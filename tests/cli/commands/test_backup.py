@@ -1,4 +1,4 @@
-"""`mesh backup` and `mesh restore`, as they are typed."""
+"""The `mesh backup` and `mesh restore` commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_a_running_node_is_backed_up_and_restored(
     other.ok("create", "New")
 
 
-def test_a_home_at_rest_is_backed_up_as_well(founded: Machine, tmp_path: Path) -> None:
+def test_stopped_node_is_backed_up(founded: Machine, tmp_path: Path) -> None:
     founded.ok("backup", str(tmp_path / "b"))
     assert founded.fails(4, "restore", str(tmp_path / "b"))["code"] == "home_exists"
     assert "missing" in founded.fails(1, "restore", str(tmp_path / "missing"))["message"]

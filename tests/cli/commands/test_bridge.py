@@ -1,4 +1,4 @@
-"""Claude Flow's agents and those of the mesh at one list of tasks, through `mesh bridge`."""
+"""Claude Flow agents and mesh agents share one task list through `mesh bridge`."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def command(machine: Machine, *words: str, log: Path) -> Iterator[subprocess.Pop
 
 
 @pytest.mark.timeout(LONGEST_S + 60)
-def test_twenty_agents_do_each_task_once_whatever_happens_to_the_bridge(
+def test_twenty_agents_do_each_task_once_despite_bridge_faults(
     running: Machine, tmp_path: Path
 ) -> None:
     project, log = tmp_path / "lamp", tmp_path / "log"

@@ -1,4 +1,4 @@
-"""One file says how a node starts; the environment and what is typed come before it."""
+"""The node's configuration file, overridden by the environment and the command line."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cli.daemon import settings
 from tests.cli.machine import APART, Machine
 
 
-def test_what_up_is_told_and_what_config_sets_is_one(founded: Machine) -> None:
+def test_up_options_and_config_set_share_one_file(founded: Machine) -> None:
     founded.ok("up", *APART)
     founded.ok("down")
     file = founded.home / "config.toml"
@@ -31,7 +31,7 @@ def test_what_up_is_told_and_what_config_sets_is_one(founded: Machine) -> None:
     assert "mdns" not in file.read_text()
 
 
-def test_the_environment_comes_before_the_file_and_is_not_kept(founded: Machine) -> None:
+def test_environment_overrides_the_file_and_is_not_saved(founded: Machine) -> None:
     founded.ok("up", *APART, MESH_REGION="eu", MESH_ADVERTISE="a.example:1,b.example:2")
     assert founded.ok("status")["advertised"] == ["a.example:1", "b.example:2"]
     founded.ok("down")
@@ -40,7 +40,7 @@ def test_the_environment_comes_before_the_file_and_is_not_kept(founded: Machine)
     assert "MESH_BEAT_S" in founded.fails(2, "up", MESH_BEAT_S="often")["message"]
 
 
-def test_the_development_profile_keeps_a_node_to_this_machine(founded: Machine) -> None:
+def test_development_profile_keeps_the_node_local(founded: Machine) -> None:
     assert founded.ok("config", "set", "profile", "Development")["value"] == "development"
     founded.ok("up")
     status = founded.ok("status")
@@ -51,7 +51,7 @@ def test_the_development_profile_keeps_a_node_to_this_machine(founded: Machine) 
     assert "production" in founded.fails(2, "config", "set", "profile", "live")["message"]
 
 
-def test_the_production_profile_asks_for_back_ups(founded: Machine, tmp_path: Path) -> None:
+def test_production_profile_requires_backups(founded: Machine, tmp_path: Path) -> None:
     assert founded.ok("config", "get", "alerts", MESH_PROFILE="production")["value"] == ["console"]
     assert "127.0.0.1:9464" in founded.run("config", "set", "profile", "production").stdout
     for words in (["config", "check"], ["doctor"]):
@@ -62,14 +62,14 @@ def test_the_production_profile_asks_for_back_ups(founded: Machine, tmp_path: Pa
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_the_file_is_read_as_windows_saves_it(tmp_path: Path, encoding: str) -> None:
+def test_file_saved_on_windows_is_read(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / settings.FILE
     file.write_text('# Büro\r\nregion = "eu"\r\n', encoding=encoding)
     settings.write(tmp_path, settings.load(tmp_path) | {"mdns": False})
     assert file.read_text(encoding="utf-8") == '# Büro\nregion = "eu"\nmdns = false\n'
 
 
-def test_what_is_wrong_is_named_with_the_nearest_name(founded: Machine) -> None:
+def test_invalid_setting_is_reported_with_a_suggestion(founded: Machine) -> None:
     assert "did you mean listen?" in founded.fails(2, "config", "set", "lisen", "x")["hint"]
     assert "'x' is not HOST:PORT" in founded.fails(2, "config", "set", "listen", "x")["message"]
     assert founded.ok("config", "check") == []
@@ -82,7 +82,7 @@ def test_what_is_wrong_is_named_with_the_nearest_name(founded: Machine) -> None:
     founded.ok("up", "--reset", *APART)
 
 
-def test_what_an_earlier_version_kept_holds(founded: Machine) -> None:
+def test_settings_of_an_earlier_version_still_apply(founded: Machine) -> None:
     former = founded.home / "up.json"
     former.write_text('{"listen": [["127.0.0.1", 0]], "mdns": false, "advertise": []}')
     founded.ok("up")
@@ -93,7 +93,7 @@ def test_what_an_earlier_version_kept_holds(founded: Machine) -> None:
     assert founded.ok("config", "get", "advertise")["value"] == []
 
 
-def test_a_back_up_is_made_when_none_is_an_hour_old(founded: Machine, tmp_path: Path) -> None:
+def test_backup_is_made_when_none_is_from_the_last_hour(founded: Machine, tmp_path: Path) -> None:
     folder = tmp_path / "backups"
     founded.fails(2, "config", "set", "backup_folder", str(folder))
     folder.mkdir()

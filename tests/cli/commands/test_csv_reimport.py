@@ -26,7 +26,7 @@ def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) 
     return out.getvalue().encode("cp1252")
 
 
-def test_only_what_was_edited_is_written_where_it_belongs(tmp_path: Path) -> None:
+def test_only_edited_cells_are_written(tmp_path: Path) -> None:
     app, where = App(), {"dry_run": False, "under": None}
     app.set_home(founded(tmp_path / "a"))
 
@@ -52,7 +52,7 @@ def test_only_what_was_edited_is_written_where_it_belongs(tmp_path: Path) -> Non
     assert again is not None and (again["created"], again["updated"]) == (0, 0)
 
 
-def test_other_tables_are_lists(tmp_path: Path) -> None:
+def test_other_tables_are_imported_as_lists(tmp_path: Path) -> None:
     app = App()
     app.set_home(founded(tmp_path / "a"))
     for text in ("title,status\na,open\n", "id,kind,path,updated,title\n1,task,/b/a,x,a\n"):
@@ -60,7 +60,7 @@ def test_other_tables_are_lists(tmp_path: Path) -> None:
         assert apply_edits(app, rows, {"dry_run": False, "under": None}) is None
 
 
-def test_an_export_goes_into_another_mesh_whole(tmp_path: Path) -> None:
+def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
     app = App()
     app.set_home(founded(tmp_path / "a"))
     book = app.call("create", {"title": "Book", "kind": "project"})["id"]

@@ -1,4 +1,4 @@
-"""A home that is encrypted at rest, on an ext4 of its own whose every byte can be looked at."""
+"""Encryption at rest, on a dedicated ext4 image whose raw bytes can be inspected."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def titles(machine: Machine) -> list[str]:
     return [row["title"] for row in machine.ok("list")]
 
 
-def test_the_disk_has_nothing_to_read_and_the_passphrase_opens_it(
+def test_disk_has_no_plaintext_and_the_passphrase_unlocks_it(
     machine: Machine, tmp_path: Path
 ) -> None:
     assert machine.ok("encryption", "on", *PIPED, stdin=WORDS)["state"] == "unlocked"
@@ -71,12 +71,12 @@ def test_the_disk_has_nothing_to_read_and_the_passphrase_opens_it(
     assert titles(machine) == ["Buy the competitor"]
 
 
-def test_a_mistyped_home_is_named_before_a_passphrase_is_asked_for(tmp_path: Path) -> None:
+def test_mistyped_home_is_reported_before_the_passphrase_prompt(tmp_path: Path) -> None:
     for verb in ("status", "lock", "unlock", "passphrase"):
         assert Machine(tmp_path / "typo").fails(3, "encryption", verb)["code"] == "no_home"
 
 
-def test_a_home_that_has_run_is_encrypted_locked_and_given_another_passphrase(
+def test_existing_home_is_encrypted_locked_and_given_a_new_passphrase(
     machine: Machine, tmp_path: Path
 ) -> None:
     machine.ok("init", "--name", "acme")
@@ -102,7 +102,7 @@ def test_a_home_that_has_run_is_encrypted_locked_and_given_another_passphrase(
 
 
 @pytest.mark.parametrize("step", ["_copy", "shutil.rmtree"])
-def test_killed_on_the_way_the_home_is_whole(machine: Machine, step: str) -> None:
+def test_home_survives_a_kill_during_encryption(machine: Machine, step: str) -> None:
     machine.ok("init", "--name", "acme")
     machine.ok("create", "Kept")
     program = (
@@ -116,7 +116,7 @@ def test_killed_on_the_way_the_home_is_whole(machine: Machine, step: str) -> Non
 
 
 @pytest.mark.parametrize("machine", ["^encrypt"], indirect=True)
-def test_a_disk_that_cannot_do_it_is_told_with_the_remedy(machine: Machine) -> None:
+def test_unsupported_file_system_is_reported_with_a_hint(machine: Machine) -> None:
     machine.ok("init", "--name", "acme")
     assert "tune2fs" in machine.fails(5, "encryption", "on", *PIPED, stdin=WORDS)["hint"]
     assert titles(machine) == [] and not encryption.leftover(Home(machine.home)).exists()

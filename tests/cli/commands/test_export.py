@@ -1,4 +1,4 @@
-"""`mesh export`, whose output goes into files."""
+"""The `mesh export` command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A check that fails becomes one task, and a commit is noted with the task that it names."""
+"""Git hooks: a failing check becomes one task, and a commit is recorded on the task it names."""
 
 from __future__ import annotations
 
@@ -75,7 +75,9 @@ def test_a_failing_check_is_one_task_until_it_passes(
     assert commit == f"{git('rev-parse', 'HEAD').stdout[:12]} Buy ink"
 
 
-def test_what_was_there_is_run_and_comes_back(running: Machine, repository: Path, git: Git) -> None:
+def test_existing_hook_is_chained_and_restored(
+    running: Machine, repository: Path, git: Git
+) -> None:
     assert running.run("install-hooks", cwd=repository).returncode == 2
     hooks = repository / ".git" / "hooks"
     before = {path.name for path in hooks.iterdir()}
@@ -92,7 +94,7 @@ def test_what_was_there_is_run_and_comes_back(running: Machine, repository: Path
     assert (hooks / "pre-commit").read_text() == "#!/bin/sh\necho pre-commit >> ran\n"
 
 
-def test_without_the_mesh_a_commit_goes_on(founded: Machine, repository: Path, git: Git) -> None:
+def test_commit_succeeds_without_the_mesh(founded: Machine, repository: Path, git: Git) -> None:
     founded.ok("install-hooks", "--", "./check", cwd=repository)
     git("add", "check")
     (founded.home / "identity.key").unlink()

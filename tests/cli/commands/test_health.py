@@ -1,4 +1,4 @@
-"""Figures and checks of a running node, for people and for monitoring systems."""
+"""Metrics and health checks of a running node, for users and monitoring systems."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _get(port: int, path: str, host: str = "localhost") -> str:
         return text
 
 
-def test_prometheus_reads_what_stats_says(founded: Machine) -> None:
+def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     parser = pytest.importorskip("prometheus_client.parser")
     founded.fails(2, "config", "set", "metrics", "0.0.0.0:9464")
     port = _free_port()
@@ -59,7 +59,7 @@ def test_prometheus_reads_what_stats_says(founded: Machine) -> None:
     assert first.startswith("mesh,node=acme uptime_seconds=") and "agent=ada\\ at\\ acme" in last
 
 
-def test_whoever_is_to_be_told_is_told_with_the_remedy(founded: Machine, tmp_path: Path) -> None:
+def test_alert_recipient_is_notified_with_a_hint(founded: Machine, tmp_path: Path) -> None:
     file = tmp_path / "alerts"
     founded.ok("up", *APART)
     founded.fails(2, "config", "set", "alerts", "somebody")

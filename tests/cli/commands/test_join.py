@@ -1,4 +1,4 @@
-"""Joining by ticket: what works, and each way in which it does not."""
+"""Joining by ticket: the successful cases and each way to fail."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.cli.machine import APART, ROOT, Machine
 Make = Callable[[str], Machine]
 
 
-def test_a_second_home_joins_and_both_hold_the_same(running: Machine, machine: Make) -> None:
+def test_second_home_joins_and_converges(running: Machine, machine: Make) -> None:
     task = running.ok("create", "Known to all")
     ticket = running.ok("invite")
     assert set(ticket) >= {"ticket", "expires_at", "role"} and ticket["role"] == "member"
@@ -40,7 +40,7 @@ def test_a_second_home_joins_and_both_hold_the_same(running: Machine, machine: M
     assert "upgrade the package" in two.fails(2, "upgrade")["hint"]
 
 
-def test_work_off_line_spreads_when_the_node_is_up(running: Machine, machine: Make) -> None:
+def test_offline_writes_replicate_when_the_node_starts(running: Machine, machine: Make) -> None:
     two = machine("two")
     two.ok("join", running.ok("invite")["ticket"], *APART)
     two.ok("down")
@@ -54,7 +54,7 @@ def test_work_off_line_spreads_when_the_node_is_up(running: Machine, machine: Ma
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o755])
-def test_a_refused_join_leaves_what_was_there(running: Machine, machine: Make, mode: int) -> None:
+def test_refused_join_preserves_existing_state(running: Machine, machine: Make, mode: int) -> None:
     """As of a back-up that was put back without the key, which is kept elsewhere."""
     two = machine("two")
     two.ok("join", running.ok("invite")["ticket"], *APART)
@@ -92,7 +92,7 @@ def test_the_ticket_may_come_through_a_pipe(machine: Make) -> None:
     assert "no ticket" not in error["message"], "it was read"
 
 
-def test_without_a_ticket_and_without_a_person_nobody_joins(machine: Make) -> None:
+def test_non_interactive_join_needs_a_ticket(machine: Make) -> None:
     error = machine("two").fails(2, "join")
     assert "no ticket" in error["message"] and "mesh invite" in error["hint"]
 
@@ -119,7 +119,7 @@ def test_a_used_ticket_is_refused_and_a_new_one_works(running: Machine, machine:
     three.ok("join", running.ok("invite")["ticket"], *APART)
 
 
-def test_a_busy_port_leaves_the_place_free_for_any_ticket(running: Machine, machine: Make) -> None:
+def test_busy_port_leaves_the_home_usable_for_any_ticket(running: Machine, machine: Make) -> None:
     first, second = running.ok("invite", "--uses", "2")["tickets"]
     busy = running.ok("status")["listen"][0]
     two = machine("two")
@@ -150,7 +150,7 @@ def test_a_home_of_one_mesh_does_not_join_another(running: Machine, machine: Mak
     assert other.ok("status")["mesh_id"] == before
 
 
-def test_nobody_reached_is_unavailable_and_goes_on_in_the_background(
+def test_join_without_reachable_peers_is_unavailable_and_continues_in_background(
     running: Machine, machine: Make
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -167,7 +167,7 @@ def test_nobody_reached_is_unavailable_and_goes_on_in_the_background(
     two.wait_for_sync()
 
 
-def test_whoever_interrupts_a_join_is_told_what_goes_on(running: Machine, machine: Make) -> None:
+def test_interrupted_join_reports_what_continues(running: Machine, machine: Make) -> None:
     ticket = running.ok("invite", "--no-address")["ticket"]
     two, three = machine("two"), machine("three")
     code, said = interrupted(two, "join", ticket, *APART)
@@ -178,9 +178,7 @@ def test_whoever_interrupts_a_join_is_told_what_goes_on(running: Machine, machin
     assert three.ok("status")["running"] is False
 
 
-def test_a_join_in_the_foreground_that_was_not_in_time_ends_with_that(
-    running: Machine, machine: Make
-) -> None:
+def test_foreground_join_exits_on_timeout(running: Machine, machine: Make) -> None:
     """It was said as an error, and goes on; Ctrl-C makes it neither a success nor another error."""
     ticket = running.ok("invite", "--no-address")["ticket"]
     words = ("--json", "join", ticket, "--foreground", "--timeout", "1.5", *APART)
@@ -222,7 +220,7 @@ def interrupted(machine: Machine, *words: str) -> tuple[int, str]:
         return process.returncode, said
 
 
-def test_a_peer_of_another_mesh_is_named_and_does_no_harm(running: Machine, machine: Make) -> None:
+def test_peer_of_another_mesh_is_reported_and_harmless(running: Machine, machine: Make) -> None:
     other = machine("other")
     other.ok("init", "--name", "elsewhere")
     listen = other.ok("up", *APART)["listen"][0]
@@ -233,7 +231,9 @@ def test_a_peer_of_another_mesh_is_named_and_does_no_harm(running: Machine, mach
     assert other.ok("status")["peers"] == []
 
 
-def test_join_in_the_foreground_reports_the_copy_and_stays(running: Machine, machine: Make) -> None:
+def test_foreground_join_reports_the_copy_and_keeps_running(
+    running: Machine, machine: Make
+) -> None:
     import json
 
     ticket = running.ok("invite")["ticket"]

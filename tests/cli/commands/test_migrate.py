@@ -1,4 +1,4 @@
-"""A file of tasks that moves into a mesh."""
+"""Migration of a task file into a mesh."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh.core.errors import Precondition
 from tests.cli.machine import Machine
 
 
-def test_a_file_of_tasks_moves_whole_and_takes_no_more_work(
+def test_task_file_migrates_completely_and_refuses_further_work(
     founded: Machine, tmp_path: Path
 ) -> None:
     file = tmp_path / "tasks.db"
@@ -46,7 +46,7 @@ def test_a_file_of_tasks_moves_whole_and_takes_no_more_work(
     assert [one["title"] for one in founded.ok("ready")] == ["waits"], "its project blocks last"
 
 
-def test_what_is_no_such_file_is_left_alone(founded: Machine, tmp_path: Path) -> None:
+def test_invalid_task_file_is_left_unchanged(founded: Machine, tmp_path: Path) -> None:
     founded.fails(3, "migrate", str(tmp_path / "gone.db"))
     other = tmp_path / "notes.txt"
     other.write_text("words " * 100)

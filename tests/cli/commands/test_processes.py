@@ -1,4 +1,4 @@
-"""Processes that a node looks after: started, seen, ended, and back after the node's own end."""
+"""Supervised processes: start, inspection, stop, and recovery after a node restart."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def ready(running: Machine) -> Machine:
     return running
 
 
-def test_one_is_started_shown_read_and_ended(ready: Machine, tmp_path: Path) -> None:
+def test_process_is_started_listed_read_and_stopped(ready: Machine, tmp_path: Path) -> None:
     arguments = (
         "--name",
         "one",
@@ -74,7 +74,7 @@ def test_one_is_started_shown_read_and_ended(ready: Machine, tmp_path: Path) -> 
         assert b"hunter2" not in file.read_bytes() and b"s3cr3t" not in file.read_bytes()
 
 
-def test_only_what_is_on_the_list_is_started(running: Machine) -> None:
+def test_only_allowlisted_commands_are_started(running: Machine) -> None:
     error = running.fails(5, "spawn", "--", "sleep", "9")
     assert "mesh config set programs" in error["hint"]
     running.ok("config", "set", "programs", "sleep")
@@ -83,7 +83,7 @@ def test_only_what_is_on_the_list_is_started(running: Machine) -> None:
     running.fails(3, "spawn", "--", "no-such-program")
 
 
-def test_all_that_it_has_started_ends_with_it(ready: Machine, tmp_path: Path) -> None:
+def test_stopping_a_process_ends_its_descendants(ready: Machine, tmp_path: Path) -> None:
     # One that has left its group, and one that does not listen.
     script = "setsid sleep 600 & trap '' TERM; sleep 601 & echo $! > pids; wait"
     told = ready.ok("spawn", "--restart", "never", "--", "sh", "-c", script, cwd=tmp_path)
@@ -105,7 +105,7 @@ def test_all_that_it_has_started_ends_with_it(ready: Machine, tmp_path: Path) ->
     assert left() == []
 
 
-def test_a_failure_is_tried_again_and_an_end_is_none(ready: Machine, tmp_path: Path) -> None:
+def test_failure_is_retried_and_clean_exit_is_not(ready: Machine, tmp_path: Path) -> None:
     script = 'echo x >> tries; test "$(wc -l < tries)" = 2'
     name = ready.ok("spawn", "--", "sh", "-c", script, cwd=tmp_path)["name"]
 
@@ -118,7 +118,7 @@ def test_a_failure_is_tried_again_and_an_end_is_none(ready: Machine, tmp_path: P
     assert (tmp_path / "tries").read_text() == "x\nx\n"
 
 
-def test_limits_end_it(ready: Machine) -> None:
+def test_process_is_ended_at_its_limits(ready: Machine) -> None:
     greedy = "x = bytearray(200_000_000); import time; time.sleep(600)"
     words = ("--restart", "never", "--memory", "100M", "--", "python3", "-c", greedy)
     ready.ok("spawn", "--name", "greedy", *words)
@@ -155,7 +155,7 @@ def test_a_killed_node_finds_its_processes_again(ready: Machine) -> None:
     assert _is_over(kept["pid"])
 
 
-def test_one_that_others_have_started_is_shown_and_may_be_stopped(running: Machine) -> None:
+def test_externally_started_process_is_listed_and_can_be_stopped(running: Machine) -> None:
     pid = os.posix_spawn("/bin/sleep", ["sleep", "600"], os.environ)
     try:
         assert running.ok("register", str(pid), "--name", "mine")["pid"] == pid
@@ -172,7 +172,7 @@ def test_one_that_others_have_started_is_shown_and_may_be_stopped(running: Machi
     running.fails(3, "register", str(pid))
 
 
-def test_one_that_does_not_answer_has_failed(ready: Machine) -> None:
+def test_unresponsive_process_is_marked_failed(ready: Machine) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         port = closed.getsockname()[1]
@@ -184,7 +184,7 @@ def test_one_that_does_not_answer_has_failed(ready: Machine) -> None:
 
 
 @pytest.mark.skipif(shutil.which("bwrap") is None, reason="needs bubblewrap")
-def test_a_sandbox_has_no_key_and_one_folder_to_write_in(ready: Machine, tmp_path: Path) -> None:
+def test_sandbox_has_no_key_and_one_writable_folder(ready: Machine, tmp_path: Path) -> None:
     place = tmp_path / "place"
     place.mkdir()
     script = """
@@ -199,7 +199,7 @@ def test_a_sandbox_has_no_key_and_one_folder_to_write_in(ready: Machine, tmp_pat
     assert (place / "inside").exists() and not (tmp_path / "outside").exists()
 
 
-def test_others_see_what_is_there_and_nothing_else(
+def test_other_nodes_see_a_process_but_cannot_control_it(
     founded: Machine, machine: Callable[[str], Machine]
 ) -> None:
     ready, other = founded, machine("two")

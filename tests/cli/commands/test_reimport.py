@@ -1,4 +1,4 @@
-"""A list that people have renamed, and import again."""
+"""Reimport of a list that has been renamed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.mesh.node.test_node import founded
 LINES = "title,status\nDraw it,open\nBuild it,open\nPaint it,open\n"
 
 
-def test_a_renamed_list_is_known_by_what_is_in_it(
+def test_renamed_list_is_recognized_by_its_content(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     home = founded(tmp_path / "a")

@@ -1,4 +1,4 @@
-"""A node that a service manager starts: the files, the commands, and the protocol of readiness."""
+"""Running a node under a service manager: unit files, commands and readiness notification."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_install_status_remove(founded: Machine, manager: tuple[dict[str, str], 
 
 
 @pytest.mark.skipif(sys.platform == "darwin", reason="launchd has no systemctl")
-def test_a_manager_that_refuses_leaves_no_file(
+def test_service_manager_failure_leaves_no_file(
     founded: Machine, manager: tuple[dict[str, str], Path], tmp_path: Path
 ) -> None:
     error = founded.fails(1, "service", "install", FAIL="enable", **manager[0])
@@ -72,7 +72,7 @@ def test_a_node_that_runs_already_is_not_started_twice(
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
 @pytest.mark.parametrize("is_system", [False, True])
-def test_systemd_takes_the_unit(tmp_path: Path, is_system: bool) -> None:
+def test_systemd_accepts_the_unit(tmp_path: Path, is_system: bool) -> None:
     home = tmp_path / 'a "home" of 100 % $USER'
     home.mkdir()
     found = service_of(home, is_system=is_system, platform="linux")
@@ -88,14 +88,14 @@ def test_systemd_takes_the_unit(tmp_path: Path, is_system: bool) -> None:
     assert file.name not in run.stderr and run.returncode == 0, run
 
 
-def test_launchd_is_told_the_same(tmp_path: Path) -> None:
+def test_launchd_job_has_the_same_settings(tmp_path: Path) -> None:
     found = service_of(tmp_path, is_system=False, platform="darwin")
     settings = plistlib.loads(found.text.encode())
     assert settings["Label"] == found.name and found.path.parent.name == "LaunchAgents"
     assert settings["ProgramArguments"][-4:] == ["--home", str(tmp_path), "up", "--foreground"]
 
 
-def test_a_node_says_when_it_is_ready_alive_and_stopping(founded: Machine, tmp_path: Path) -> None:
+def test_node_notifies_ready_watchdog_and_stopping(founded: Machine, tmp_path: Path) -> None:
     address = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(address))

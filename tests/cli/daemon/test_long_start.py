@@ -1,4 +1,4 @@
-"""A start that reads the whole log, as after an upgrade, says how far it has come."""
+"""A start that replays the whole log, as after an upgrade, reports its progress."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def unsaved(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return home
 
 
-def test_the_command_and_the_service_manager_are_told_and_the_next_start_is_quick(
+def test_command_and_service_manager_get_progress_and_the_next_start_is_fast(
     unsaved: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = shutil.copytree(unsaved, tmp_path / "one")
@@ -57,7 +57,7 @@ def test_the_command_and_the_service_manager_are_told_and_the_next_start_is_quic
     assert start_and_kill() == []
 
 
-def test_a_command_without_a_node_shows_it_too(
+def test_command_without_a_node_shows_progress(
     unsaved: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     app, shown = App(), list[str]()

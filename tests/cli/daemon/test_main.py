@@ -1,4 +1,4 @@
-"""The node's own process, beside what it serves."""
+"""The lifecycle of the node process."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from mesh.core.errors import Precondition
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])
-async def test_a_node_ends_with_its_home(
+async def test_node_exits_when_its_home_is_removed(
     tmp_path: Path, autojump_clock: MockClock, is_replaced: bool
 ) -> None:
     lock = tmp_path / "node.lock"

@@ -8,7 +8,7 @@ from cli.daemon.prefork import launch
 from tests.cli.machine import APART, Machine, _is_of
 
 
-def test_it_ends_with_a_command_that_is_killed_and_has_touched_nothing(tmp_path: Path) -> None:
+def test_preforked_process_exits_with_a_killed_command_and_changes_nothing(tmp_path: Path) -> None:
     process, line = launch(str(tmp_path))
     line.close()
     assert process.wait(60) == 0

@@ -1,4 +1,4 @@
-"""What people read, where it is made of more than one value."""
+"""Human-readable rendering of compound results."""
 
 from __future__ import annotations
 
@@ -17,32 +17,32 @@ from mesh.worknode.kinds import SHIPPED
 from mesh.worknode.text import parse_duration
 
 
-def test_every_command_of_the_table_has_its_words() -> None:
+def test_every_command_has_a_renderer() -> None:
     by_hand = {name for section in BY_HAND.values() for name in section}
     for operation in OPERATIONS.values():
         if operation.is_command and operation.name not in {*by_hand, *RUNS}:
             assert callable(renderer_of(operation))
 
 
-def test_nobody_known_is_said() -> None:
+def test_empty_peer_list_is_reported() -> None:
     assert cluster.peers([]) == "no peers known"
 
 
-def test_a_list_shows_the_work_and_counts_the_rest() -> None:
+def test_list_shows_work_items_and_counts_the_rest() -> None:
     task, agent = ({**WORKNODE, "kind": kind, "title": kind} for kind in ("task", "agent"))
     shown = worknodes.list_([agent, task, agent])
     assert shown.count("agent") == 2 and "2 of kind agent: mesh list --kind agent" in shown
     assert worknodes.list_([agent, agent]) == worknodes.search([agent, agent])
 
 
-def test_what_others_do_not_see_yet_is_said() -> None:
+def test_unreplicated_writes_are_reported() -> None:
     made = {"short": "abcd", "title": "x", "existed": False}
     assert "\n" not in worknodes.create({**made, "updated": {"at": "2026-01-01T00:00:00.000Z"}})
     assert "mesh doctor" in worknodes.create({**made, "updated": {"at": "2999-01-01T00:00:00Z"}})
 
 
 @given(st.integers(0, 10**9))
-def test_a_span_of_time_reads_as_it_is_typed(seconds: int) -> None:
+def test_duration_is_rendered_in_input_syntax(seconds: int) -> None:
     assert parse_duration(worknodes.span(seconds)) == seconds
 
 
@@ -111,14 +111,12 @@ STATUS = {
     ],
     ids=["peers", "worknode", "worknodes", "tree", "history", "event", "done", "status"],
 )
-def test_what_anybody_is_called_cannot_pass_for_a_line_of_ours(
-    shown: Callable[[Any], str], found: Any
-) -> None:
+def test_names_cannot_spoof_output_lines(shown: Callable[[Any], str], found: Any) -> None:
     assert not [line for line in shown(found).split("\n") if line.startswith("WRONG")]
     assert "WRONG" in shown(found)
 
 
-def test_where_it_is_narrow_history_still_shows_what_was_written(
+def test_narrow_history_still_shows_written_values(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     rows = [

@@ -1,4 +1,4 @@
-"""The status is one screen: what there is, what waits, what is wrong and what to do about it."""
+"""`mesh status` fits one screen: current state, pending work, problems and hints."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def of_clocks(*skews_ms: int) -> dict[str, Any]:
     return STATUS | {"peers": peers, "clock": {"skew_ms": sorted(skews_ms)[len(skews_ms) // 2]}}
 
 
-def test_an_address_where_nobody_was_met_is_told_once() -> None:
+def test_unreachable_address_is_reported_once() -> None:
     dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": "Connection refused"}
     text = screen.status(STATUS | {"dials": [dial]})
     assert text.count("192.0.2.7:7340") == 1
@@ -69,7 +69,7 @@ def test_an_address_where_nobody_was_met_is_told_once() -> None:
     assert "wrong  nothing" in fresh
 
 
-def test_a_way_to_the_first_member_is_no_trouble_once_one_is_met() -> None:
+def test_bootstrap_address_is_not_a_problem_once_a_member_is_connected() -> None:
     """A ticket names all networks of its machine, and most lead nowhere from elsewhere."""
     dial = {"address": "172.18.0.1:7340", "state": "waiting", "last_error": "No route to host"}
     for asked, met, is_wrong in ((False, True, False), (False, False, True), (True, True, True)):
@@ -78,7 +78,7 @@ def test_a_way_to_the_first_member_is_no_trouble_once_one_is_met() -> None:
         assert ("WRONG  172.18.0.1:7340" in text) is is_wrong
 
 
-def test_status_says_who_is_not_a_whole_member_yet() -> None:
+def test_status_lists_provisional_members() -> None:
     assert "provisional" in screen.status(STATUS | {"member": True, "provisional": True})
     text = screen.status(STATUS | {"member": False, "provisional": None})
     assert "WRONG  no member has admitted this node yet" in text
@@ -95,7 +95,7 @@ def test_members_that_see_no_claims_are_named_in_one_line() -> None:
     assert "older" not in screen.status(STATUS), "what an older node answers"
 
 
-def test_what_is_wrong_comes_with_a_remedy_and_nothing_is_said_to_be_nothing() -> None:
+def test_problems_have_hints_and_empty_states_are_explicit() -> None:
     assert screen.status(STATUS).endswith("wrong  nothing")
     fork = {"node_id": "ab" * 32, "name": "eve", "lane": 1, "seq": 7, "void": 3}
     text = screen.status(STATUS | {"forks": [fork], "writing": "the disk is full", "parked": 2})
@@ -113,21 +113,21 @@ def test_what_is_wrong_comes_with_a_remedy_and_nothing_is_said_to_be_nothing() -
         {"forks": [{"node_id": "ab" * 32, "name": "one", "lane": 1, "seq": 7, "void": 3}]},
     ],
 )
-def test_what_to_do_about_an_own_key_that_cannot_go_on_is_never_cut_short(
+def test_hint_for_an_unusable_own_key_is_never_truncated(
     more: dict[str, Any],
 ) -> None:
     text = words(screen.status(STATUS | more))
     assert text.endswith("then: mesh down, mesh doctor --repair --ticket TICKET, mesh up")
 
 
-def test_who_wants_to_join_is_named_with_what_lets_it_in() -> None:
+def test_join_request_is_listed_with_the_approve_command() -> None:
     asking = [{"name": f"carl's laptop {n}", "address": "192.0.2.7:4711"} for n in range(2)]
     text = words(screen.status(STATUS | {"requests": asking}))
     assert "asks carl's laptop 0 at 192.0.2.7:4711 wants to join, and 1 more" in text
     assert """mesh approve 'carl'"'"'s laptop 0'""" in text
 
 
-def test_who_was_put_out_is_named_with_what_can_be_done() -> None:
+def test_revoked_member_is_listed_with_next_steps() -> None:
     out = {"node_id": "ab" * 32, "name": "carl", "by": "cd" * 32, "by_name": "anna"}
     out |= {"at": "2026-12-24T18:00:00.000Z", "reason": "stolen laptop"}
     text = words(screen.status(STATUS | {"revocations": [out] * 5}))
@@ -141,7 +141,7 @@ def test_who_was_put_out_is_named_with_what_can_be_done() -> None:
     assert "mesh adopt abababab;" in text
 
 
-def test_another_s_fork_is_wrong_while_that_key_is_connected() -> None:
+def test_peer_fork_is_a_problem_while_that_key_is_connected() -> None:
     eve = peer("eve")
     fork = {"node_id": eve["node_id"], "name": "eve", "lane": 1, "seq": 7, "void": 3}
     text = words(screen.status(STATUS | {"peers": [eve], "forks": [fork]}))
@@ -154,14 +154,14 @@ def test_another_s_fork_is_wrong_while_that_key_is_connected() -> None:
     assert any("entries are invalid; that key is not connected" in f.found for f in every)
 
 
-def test_a_node_that_is_not_running_is_told_how_to_start() -> None:
+def test_stopped_node_gets_a_start_hint() -> None:
     text = screen.status(STATUS | {"running": False, "listen": []})
     assert "WRONG  the node is not running\n       → start it: mesh up" in text
     assert "no peers known" not in text, "nobody was asked"
 
 
 @pytest.mark.parametrize(("columns", "lines"), [(80, 24), (40, 24), (200, 60)])
-def test_it_is_one_screen_whatever_is_wrong(
+def test_status_fits_one_screen_with_any_problems(
     monkeypatch: pytest.MonkeyPatch, columns: int, lines: int
 ) -> None:
     monkeypatch.setenv("COLUMNS", str(columns))
@@ -190,7 +190,7 @@ def test_it_is_one_screen_whatever_is_wrong(
         ((-90_000, 90_000), "this clock or that of peer1 (70656572), peer0"),
     ],
 )
-def test_a_clock_is_accused_only_by_a_majority(skews_ms: tuple[int, ...], accused: str) -> None:
+def test_clock_skew_is_blamed_only_by_a_majority(skews_ms: tuple[int, ...], accused: str) -> None:
     status = of_clocks(*skews_ms)
     found = diagnostics.clock(status)
     assert found is not None and not found.ok
@@ -198,13 +198,13 @@ def test_a_clock_is_accused_only_by_a_majority(skews_ms: tuple[int, ...], accuse
     assert "WRONG" in screen.status(status)
 
 
-def test_clocks_that_agree_are_a_figure_and_no_clock_is_none() -> None:
+def test_agreeing_clocks_give_a_metric_and_no_clocks_give_none() -> None:
     assert "clock  +40 ms against its peers" in screen.status(of_clocks(40))
     assert diagnostics.clock(STATUS) is None
     assert "clock" not in screen.status(STATUS)
 
 
-def test_what_a_peer_says_of_itself_is_not_taken_for_this_node_s() -> None:
+def test_peer_self_report_is_not_attributed_to_this_node() -> None:
     old = "this home is older than what its peers hold of it"
     there = STATUS | {
         "peers": [
@@ -223,7 +223,7 @@ def test_what_a_peer_says_of_itself_is_not_taken_for_this_node_s() -> None:
 
 
 @pytest.mark.parametrize("reason", ["No route to host", "closed by the peer: the node stops", ""])
-def test_a_closed_laptop_is_away_and_not_wrong(reason: str) -> None:
+def test_sleeping_laptop_is_away_and_not_a_problem(reason: str) -> None:
     status = STATUS | {"peers": [peer("ann"), peer("bob", state="waiting", last_error=reason)]}
     text = words(screen.status(status))
     assert "away 1 of 2 peers: bob (626f6200)" in text and text.endswith("wrong nothing")
@@ -231,21 +231,21 @@ def test_a_closed_laptop_is_away_and_not_wrong(reason: str) -> None:
     assert found.ok and "bob" in found.found and "mesh forget" in found.found
 
 
-def test_a_copy_of_this_home_is_wrong_whoever_else_is_met() -> None:
+def test_copy_of_this_home_is_a_problem_regardless_of_other_peers() -> None:
     told = "a copy of this home runs there"
     dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": told, "asked": False}
     text = words(screen.status(STATUS | {"peers": [peer("ann")], "dials": [dial]}))
     assert f"WRONG 192.0.2.7:7340: {told} → stop one of the two" in text
 
 
-def test_a_repair_that_waits_for_who_never_returns_has_a_way_out() -> None:
+def test_repair_waiting_for_a_lost_member_has_a_hint() -> None:
     waits = f"{diagnostics.RECOVERING}: before it writes again it waits for gone"
     text = words(screen.status(STATUS | {"blocked": waits}))
     assert "if they never return: mesh down, mesh doctor --repair --accept-absent" in text
     assert text.endswith("(--alone if none is left), mesh up")
 
 
-def test_every_finding_that_is_not_well_has_a_remedy() -> None:
+def test_every_unhealthy_finding_has_a_hint() -> None:
     fork = {"node_id": "ab" * 32, "name": "", "lane": 0, "seq": 1, "void": 1}
     status = of_clocks(90_000, 90_000) | {
         "blocked": "restored",
@@ -274,12 +274,12 @@ def test_every_finding_that_is_not_well_has_a_remedy() -> None:
 
 
 @pytest.mark.parametrize("sentence", [PARTED, ENDED])
-def test_a_log_that_cannot_go_on_needs_a_new_key(sentence: str) -> None:
+def test_unusable_log_needs_a_new_key(sentence: str) -> None:
     (log,) = (f for f in diagnostics.of_node(STATUS | {"blocked": sentence}) if f.check == "log")
     assert (log.ok, log.found, log.remedy) == (False, sentence, diagnostics.REKEY)
 
 
-def test_what_waits_for_a_birth_is_wrong_only_where_a_log_has_forked() -> None:
+def test_writes_awaiting_a_creation_are_a_problem_only_after_a_fork() -> None:
     fork = {"node_id": "ab" * 32, "name": "", "lane": 1, "seq": 1, "void": 1}
     waits = STATUS | {"undecided": 2}
     assert all(found.ok for found in diagnostics.of_node(waits))

@@ -1,3 +1,5 @@
+"""Parsing of network addresses."""
+
 from __future__ import annotations
 
 import click
@@ -16,11 +18,11 @@ from cli.parsing.addresses import ADDRESS
         ("[::1]:65535", ("::1", 65535)),
     ],
 )
-def test_addresses_are_read(text: str, address: tuple[str, int]) -> None:
+def test_addresses_are_parsed(text: str, address: tuple[str, int]) -> None:
     assert ADDRESS.convert(text, None, None) == address
 
 
 @pytest.mark.parametrize("text", ["", "host", "host:", "host:x", "host:65536", "::1:80", "h:-1"])
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_invalid_address_is_refused(text: str) -> None:
     with pytest.raises(click.BadParameter):
         ADDRESS.convert(text, None, None)

@@ -1,4 +1,4 @@
-"""What is read without click is read as click reads it."""
+"""The fast argument parser agrees with click."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def lines(draw: st.DrawFn) -> tuple[Operation, list[str]]:
 
 
 @given(lines())
-def test_both_read_the_same(line: tuple[Operation, list[str]]) -> None:
+def test_fast_path_matches_click(line: tuple[Operation, list[str]]) -> None:
     row, words = line
     app = App()
     try:
@@ -69,7 +69,7 @@ def test_both_read_the_same(line: tuple[Operation, list[str]]) -> None:
         ["status"],
     ],
 )
-def test_what_agents_type_is_read_without_click(words: list[str]) -> None:
+def test_common_agent_commands_take_the_fast_path(words: list[str]) -> None:
     assert fast_path.parse(App(), words) is not None
 
 
@@ -86,21 +86,21 @@ def test_what_agents_type_is_read_without_click(words: list[str]) -> None:
         ["list", "x"],
     ],
 )
-def test_all_else_is_for_click(words: list[str]) -> None:
+def test_other_commands_fall_back_to_click(words: list[str]) -> None:
     assert fast_path.parse(App(), words) is None
 
 
-def test_an_argument_is_typed_under_its_options() -> None:
+def test_argument_lists_its_option_spellings() -> None:
     assert Argument("claim_next").options == ["--claim-next"]
     assert Argument("priority", option="-p/--priority").options == ["-p", "--priority"]
 
 
-def test_a_field_behind_a_task_is_set_as_people_write_it() -> None:
+def test_field_after_a_task_accepts_natural_syntax() -> None:
     found = fast_path.parse(App(), ["update", "a1b2", "status=done", "/x=y", "--set", "priority=1"])
     assert found is not None
     assert found[1] == {"node": ["a1b2", "/x=y"], "set": [["priority", "1"], ["status", "done"]]}
 
 
-def test_words_that_are_looked_for_need_no_quotes() -> None:
+def test_search_terms_need_no_quotes() -> None:
     found = fast_path.parse(App(), ["search", "call", "the bank", "--limit", "3"])
     assert found is not None and found[1] == {"text": "call the bank", "limit": 3}

@@ -1,4 +1,4 @@
-"""A small project goes through its gates: what does not hold is named, the rest is attested."""
+"""Gate checks on a small project: failed gates are reported and passed ones attested."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ MEASURE = f"""#!/bin/sh
 """
 
 
-def test_an_uncovered_function_is_rejected_by_name_and_the_mended_one_completes(
+def test_uncovered_function_is_rejected_by_name_and_the_fix_completes(
     running: Machine, repository: Path, git: Git
 ) -> None:
     running.ok("gate", "add", "tests", "--run", "./measure")
@@ -80,7 +80,7 @@ def test_an_uncovered_function_is_rejected_by_name_and_the_mended_one_completes(
     assert "mesh-gate" not in git("worktree", "list").stdout
 
 
-def test_who_works_may_look_before_he_delivers(running: Machine, repository: Path) -> None:
+def test_worker_can_run_the_gates_before_delivering(running: Machine, repository: Path) -> None:
     running.ok("gate", "add", "lint", "--run", "./check", "--where", "labels = code")
     task = running.ok("create", "x", "--set", "labels=code")["short"]
     other = running.ok("create", "y")["short"]
@@ -95,7 +95,7 @@ def test_who_works_may_look_before_he_delivers(running: Machine, repository: Pat
     assert running.run("done", task).returncode == 5, "it was never claimed"
 
 
-def test_who_works_without_git_is_checked_where_he_is(
+def test_work_without_git_is_checked_in_place(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -139,7 +139,7 @@ def test_other_languages_are_measured_alike(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "DA:1", "SF:\nDA:x,y\n", "SF:a\nDA:1,2,hash\nDA:1,1\n"])
-def test_a_strange_report_is_no_crash(text: str, tmp_path: Path) -> None:
+def test_malformed_report_does_not_crash(text: str, tmp_path: Path) -> None:
     assert sum(sum(lines.values()) for lines in read_lcov(text, tmp_path).values()) in {0, 3}
 
 
@@ -155,7 +155,7 @@ def test_a_role_names_the_model_of_its_workers(running: Machine) -> None:
     assert running.run("work", "--role", "boss", "--", "true").returncode == 2
 
 
-def test_a_worker_says_that_its_work_is_to_be_checked(running: Machine, repository: Path) -> None:
+def test_worker_requests_a_check_of_its_work(running: Machine, repository: Path) -> None:
     running.ok("gate", "add", "lint", "--run", "./check")
     running.ok("create", "x", "--set", "skills=code")
     made = running.run("work", "--until-empty", "--skills", "code", "--", "true", cwd=repository)
@@ -168,9 +168,7 @@ def test_a_worker_says_that_its_work_is_to_be_checked(running: Machine, reposito
     assert task["status"] == "completed"
 
 
-def test_a_commit_that_is_not_here_yet_is_checked_later(
-    running: Machine, repository: Path, git: Git
-) -> None:
+def test_missing_commit_is_checked_later(running: Machine, repository: Path, git: Git) -> None:
     running.ok("gate", "add", "lint", "--run", "./check")
     git("add", "-A")
     git("commit", "-m", "x")

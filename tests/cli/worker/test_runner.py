@@ -64,7 +64,7 @@ def test_each_task_is_done_once_with_its_output_as_the_result(running: Machine) 
         assert body == f"40% so far\nmade {task['title']}\n"
 
 
-def test_the_exit_code_says_what_came_of_it(running: Machine) -> None:
+def test_exit_code_determines_the_outcome(running: Machine) -> None:
     running.ok("create", "bad", "--set", "max_retries=0")
     running.ok("create", "later")
     script = 'test "$MESH_TASK_TITLE" = later && exit 75; echo "no disk" >&2; exit 3'
@@ -83,7 +83,7 @@ def test_the_exit_code_says_what_came_of_it(running: Machine) -> None:
     assert len(reasons) == 1
 
 
-def test_one_screen_says_who_works_and_what_is_left(running: Machine) -> None:
+def test_one_screen_shows_workers_and_remaining_tasks(running: Machine) -> None:
     running.ok("create", "long")
     running.ok("create", "other")
     with worker(running, "--", "sleep", "60"):
@@ -198,7 +198,7 @@ def test_a_broken_worker_pauses_and_leaves_the_tasks_to_a_healthy_one(running: M
         assert running.run("work", "--until-empty", "--", "true").stdout.endswith("\n3 done\n")
 
 
-def test_who_loses_the_task_is_stopped(running: Machine) -> None:
+def test_command_is_stopped_when_its_claim_is_lost(running: Machine) -> None:
     running.ok("create", "long")
     with worker(running, "--", "sleep", "60") as process:
         wait_for(running, "long", "claimed")

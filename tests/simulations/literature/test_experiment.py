@@ -1,4 +1,4 @@
-"""The published payloads come out of the algorithms; ours is put to the same work."""
+"""The published algorithms reproduce the published payloads; ours runs the same workloads."""
 
 import re
 from collections.abc import Sequence
@@ -42,14 +42,14 @@ def check(workload: str, topology: str, algorithms: Sequence[str]) -> None:
 
 @pytest.mark.parametrize("topology", TOPOLOGIES)
 @pytest.mark.parametrize("workload", QUICK)
-def test_the_published_payloads_come_out(workload: str, topology: str) -> None:
+def test_published_payloads_are_reproduced(workload: str, topology: str) -> None:
     check(workload, topology, QUICK_ALGORITHMS)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("topology", TOPOLOGIES)
 @pytest.mark.parametrize("workload", WORKLOADS)
-def test_all_the_published_payloads_come_out(workload: str, topology: str) -> None:
+def test_all_published_payloads_are_reproduced(workload: str, topology: str) -> None:
     check(workload, topology, LITERATURE)
 
 
@@ -63,12 +63,12 @@ def test_a_run_is_a_function_of_its_seed() -> None:
     assert one != three
 
 
-def test_every_algorithm_is_put_to_every_workload() -> None:
+def test_every_algorithm_runs_every_workload() -> None:
     wanted = plans(WORKLOADS, LITERATURE, seed=SEED)
     assert len(wanted) == len(WORKLOADS) * len(TOPOLOGIES) * len(LITERATURE)
 
 
-def test_ours_carries_every_write_to_every_host() -> None:
+def test_our_protocol_delivers_every_write_to_every_host() -> None:
     figures = run_own(WORKLOADS["gmap10"], MESH, seed=SEED, events=3)
     # Seven keys of each host, three times, to fourteen others.
     assert figures.minimum == 15 * 7 * 3 * 14
@@ -78,17 +78,17 @@ def test_ours_carries_every_write_to_every_host() -> None:
 
 
 @pytest.mark.slow
-def test_ours_sends_hardly_anything_twice_on_the_mesh() -> None:
+def test_our_protocol_sends_few_duplicates_on_the_mesh() -> None:
     assert run_own(WORKLOADS["gset"], MESH, seed=SEED).ratio <= OURS_MAX
 
 
 @pytest.mark.slow
-def test_nor_does_it_when_hosts_are_killed() -> None:
+def test_our_protocol_sends_few_duplicates_when_hosts_are_killed() -> None:
     figures = run_own(WORKLOADS["gset"], MESH, seed=SEED, events=CHURN_EVENTS, is_churned=True)
     assert figures.restarts == 2
     assert figures.ratio <= CHURNED_MAX
 
 
-def test_ours_sends_nothing_twice_where_there_is_one_way() -> None:
+def test_our_protocol_sends_no_duplicates_over_a_single_path() -> None:
     figures = run_own(WORKLOADS["gcounter"], TREE, seed=SEED, events=3)
     assert figures.ratio == 1.0

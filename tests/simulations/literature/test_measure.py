@@ -1,4 +1,4 @@
-"""Sizes that are computed are those of what is made: parts, and bytes of the codec."""
+"""Computed sizes match the actual number of parts and of encoded bytes."""
 
 from random import Random
 
@@ -49,7 +49,7 @@ def test_an_element_is_an_irreducible_part(history: tuple[str, list[tuple[int, i
 
 
 @given(Histories)
-def test_bytes_are_those_of_the_codec(history: tuple[str, list[tuple[int, int]]]) -> None:
+def test_byte_sizes_match_the_codec(history: tuple[str, list[tuple[int, int]]]) -> None:
     state = state_of(history)
     value = value_of(state)
     assert state_bytes(state) == len(encode(value))
@@ -60,13 +60,13 @@ def test_bytes_are_those_of_the_codec(history: tuple[str, list[tuple[int, int]]]
 
 
 @given(st.integers(0, INT_MAX))
-def test_numbers_and_acknowledgements_too(number: int) -> None:
+def test_number_and_acknowledgement_sizes_match_the_codec(number: int) -> None:
     assert int_bytes(number) == len(encode(number))
     assert message_bytes(Ack(number)) == len(encode((3, number)))
 
 
 @given(st.sampled_from([0, 15, 16, 65_535, 65_536]))
-def test_headers_of_arrays(length: int) -> None:
+def test_array_header_sizes_match_the_codec(length: int) -> None:
     assert array_bytes(length) == len(encode((None,) * length)) - length
 
 

@@ -1,4 +1,4 @@
-"""The algorithms, clause by clause: what is sent to whom, and what is kept."""
+"""The published replication algorithms, clause by clause: what each sends and buffers."""
 
 import pytest
 
@@ -50,7 +50,7 @@ def test_classic_delta_sends_a_group_back_to_its_origin() -> None:
     assert one.synchronize() == [(1, group), (2, group)]
 
 
-def test_bp_does_not() -> None:
+def test_bp_does_not_send_a_group_back_to_its_origin() -> None:
     one = replica(back_propagation=False)
     one.receive(1, Group(7, having("a")))
     assert one.synchronize() == [(2, Group(1, having("a")))]
@@ -68,7 +68,7 @@ def test_rr_keeps_only_what_was_new_of_a_group(*, redundant: bool) -> None:
 
 
 @pytest.mark.parametrize("redundant", [True, False])
-def test_a_group_without_news_is_acknowledged_and_dropped(*, redundant: bool) -> None:
+def test_redundant_group_is_acknowledged_and_dropped(*, redundant: bool) -> None:
     one = replica(redundant=redundant)
     one.receive(1, Group(7, having("a", "b")))
     assert one.receive(2, Group(9, having("b"))) == [(2, Ack(9))]
@@ -96,7 +96,7 @@ def test_what_all_have_acknowledged_leaves_the_buffer() -> None:
     assert one.synchronize() == []
 
 
-def test_scuttlebutt_answers_with_what_the_asker_lacks() -> None:
+def test_scuttlebutt_responds_with_what_the_requester_lacks() -> None:
     one = Scuttlebutt(0, (1,), GSet(), 2)
     assert one.synchronize() == []
     one.update(having("a"))
@@ -106,7 +106,7 @@ def test_scuttlebutt_answers_with_what_the_asker_lacks() -> None:
     assert answer == [(1, Deltas((((0, 2), having("b")),)))]
 
 
-def test_scuttlebutt_forgets_what_everybody_is_known_to_have() -> None:
+def test_scuttlebutt_prunes_deltas_known_to_all_nodes() -> None:
     one = Scuttlebutt(0, (1,), GSet(), 2)
     one.update(having("a"))
     one.receive(1, Deltas((((1, 1), having("b")),)))
