@@ -1,4 +1,4 @@
-"""What becomes of what a peer sends, as the sender's link is told of it."""
+"""Admission of entries from a peer, and the result reported to its link."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def place(entry: Entry) -> tuple[bytes, int, int]:
     return entry.header.author, entry.header.lane, entry.header.seq
 
 
-def test_what_continues_its_lane_is_held_and_recorded(stage: Stage) -> None:
+def test_entry_that_extends_its_log_is_stored_and_recorded(stage: Stage) -> None:
     entries = [data(stage), data(stage)]
     last = stage.node.replica.table.last
     outcome = receive(stage, *entries)
@@ -51,7 +51,7 @@ def test_what_continues_its_lane_is_held_and_recorded(stage: Stage) -> None:
     assert outcome == Outcome(held=entries, records=outcome.records, brought=brought)
 
 
-def test_what_is_known_is_only_shown(stage: Stage) -> None:
+def test_known_entry_is_only_noted_as_seen(stage: Stage) -> None:
     carol = hand(stage.mesh, "carol")
     early = data(stage, carol)
     data(stage)
@@ -63,7 +63,7 @@ def test_what_is_known_is_only_shown(stage: Stage) -> None:
     )
 
 
-def test_behind_a_gap_it_waits_until_the_gap_is_filled(stage: Stage) -> None:
+def test_entry_after_a_gap_waits_until_it_is_filled(stage: Stage) -> None:
     one, two, three = (data(stage) for _ in range(3))
     outcome = receive(stage, three, two)
     brought = [place(three), place(two)]
@@ -76,7 +76,7 @@ def test_behind_a_gap_it_waits_until_the_gap_is_filled(stage: Stage) -> None:
     assert len(door(stage).deferred) == 0
 
 
-def test_of_a_stranger_it_waits_until_somebody_lets_him_in(stage: Stage) -> None:
+def test_entry_of_an_unknown_author_waits_for_admission(stage: Stage) -> None:
     carol = hand(stage.mesh, "carol")
     grant = stage.root.grant(carol)
     first, second = data(stage, carol), data(stage, carol)
@@ -91,7 +91,7 @@ def test_of_a_stranger_it_waits_until_somebody_lets_him_in(stage: Stage) -> None
     assert stage.node.replica.held.newcomers == []
 
 
-def test_what_stands_where_its_prev_should_is_told(stage: Stage) -> None:
+def test_conflicting_predecessor_is_reported(stage: Stage) -> None:
     twin = stage.bob.twin()
     receive(stage, data(stage), data(stage))
     twin.data(put(stage.task, "g", 1))
@@ -101,7 +101,7 @@ def test_what_stands_where_its_prev_should_is_told(stage: Stage) -> None:
     assert elsewhere.id not in stage.node.replica.table.number
 
 
-def test_a_fork_that_is_known_is_not_looked_for_above_it(stage: Stage) -> None:
+def test_known_fork_is_not_searched_for_again_above_it(stage: Stage) -> None:
     key = (stage.bob.author, LANE_DATA)
     early, twin, third = stage.bob.twin(), stage.bob.twin(), stage.bob.twin()
     main = [data(stage) for _ in range(3)]
@@ -116,7 +116,7 @@ def test_a_fork_that_is_known_is_not_looked_for_above_it(stage: Stage) -> None:
     assert receive(stage, below).mismatches == {key: 1}
 
 
-def test_what_is_refused_for_good_is_told_why(stage: Stage) -> None:
+def test_permanent_rejection_has_a_reason(stage: Stage) -> None:
     stale = data(stage, hlc=stage.first.header.hlc)
     outcome = receive(stage, stale)
     refusal = Refusal(*place(stale), "stamp not after the one before it")
@@ -126,14 +126,14 @@ def test_what_is_refused_for_good_is_told_why(stage: Stage) -> None:
         receive(stage, new_mesh("other").genesis)
 
 
-def test_refusals_are_kept_up_to_their_bound(stage: Stage) -> None:
+def test_stored_rejections_are_bounded(stage: Stage) -> None:
     for number in range(REFUSALS_KEPT_MAX + 2):
         door(stage).refuse(stage.first, str(number), Outcome())
     kept = [refusal.reason for refusal in door(stage).refusals]
     assert kept == [str(number) for number in range(2, REFUSALS_KEPT_MAX + 2)]
 
 
-def test_what_is_expected_is_taken_however_full_its_lane_is(
+def test_expected_entry_is_accepted_even_if_its_log_is_full(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stage.node.replica.held.ledger, "_branch_entries_max", 1)
@@ -146,7 +146,7 @@ def test_what_is_expected_is_taken_however_full_its_lane_is(
     assert receive(stage, branch[2]).held == [branch[2]]
 
 
-def test_before_what_is_bad_all_is_held_and_nothing_after(stage: Stage) -> None:
+def test_entries_before_a_bad_one_are_stored_and_later_ones_are_not(stage: Stage) -> None:
     good, after = data(stage), data(stage)
     forged = evolve(after, signature=bytes(64))
     with pytest.raises(BadEntry) as caught:
@@ -159,7 +159,7 @@ def test_before_what_is_bad_all_is_held_and_nothing_after(stage: Stage) -> None:
 # One's own log.
 
 
-def test_nobody_else_may_write_in_ones_own_log() -> None:
+def test_others_cannot_write_to_the_own_log() -> None:
     desk = Desk()
     replica = desk.node.replica
     mine = Hand(desk.bob.signer, desk.mesh, desk.bob.leaf)
@@ -183,7 +183,7 @@ def test_nobody_else_may_write_in_ones_own_log() -> None:
     assert not outcome.own_branch
 
 
-def test_what_waits_behind_a_branch_of_ones_own_log_is_not_looked_at_for_it() -> None:
+def test_entry_buffered_behind_a_branch_of_the_own_log_is_not_examined() -> None:
     desk = Desk()
     admission, mine = desk.node.replica.admission, Hand(desk.bob.signer, desk.mesh, desk.bob.leaf)
     _, second, third, fourth = (mine.data(put(desk.task, "f", at)) for at in range(4))
@@ -197,7 +197,7 @@ def test_what_waits_behind_a_branch_of_ones_own_log_is_not_looked_at_for_it() ->
 # Proofs.
 
 
-def test_a_proof_says_what_it_has_changed(stage: Stage) -> None:
+def test_proof_reports_what_it_changed(stage: Stage) -> None:
     key = (stage.bob.author, LANE_DATA)
     first, second = (data(stage, stage.bob.twin(), session=bytes([at]) * 16) for at in (1, 2))
     halves = (first.signed_header, second.signed_header)
@@ -207,7 +207,7 @@ def test_a_proof_says_what_it_has_changed(stage: Stage) -> None:
     assert key in stage.node.replica.held.moved
 
 
-def test_a_proof_that_waits_above_another_entry_shows_an_earlier_fork(stage: Stage) -> None:
+def test_buffered_proof_above_another_entry_reveals_an_earlier_fork(stage: Stage) -> None:
     key = (stage.bob.author, LANE_DATA)
     twin, far = stage.bob.twin(), stage.bob.twin()
     receive(stage, data(stage), data(stage))
@@ -221,7 +221,7 @@ def test_a_proof_that_waits_above_another_entry_shows_an_earlier_fork(stage: Sta
     assert door(stage).receive_proof(pair[0], pair[1]) == Outcome()
 
 
-def test_a_proof_that_proves_nothing_closes_the_link(stage: Stage) -> None:
+def test_invalid_proof_closes_the_link(stage: Stage) -> None:
     first, second = (data(stage, stage.bob.twin(), session=bytes([at]) * 16) for at in (1, 2))
     good, other = first.signed_header, second.signed_header
     for one, two in (
@@ -236,7 +236,7 @@ def test_a_proof_that_proves_nothing_closes_the_link(stage: Stage) -> None:
     assert stage.node.replica.forked() == []
 
 
-def test_a_proof_of_a_stranger_is_of_no_use_yet(stage: Stage) -> None:
+def test_proof_about_an_unknown_author_has_no_effect_yet(stage: Stage) -> None:
     carol = hand(stage.mesh, "carol")
     halves = [data(stage, carol.twin(), session=bytes([at]) * 16).signed_header for at in (1, 2)]
     assert door(stage).receive_proof(halves[0], halves[1]) == Outcome()

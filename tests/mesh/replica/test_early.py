@@ -1,4 +1,4 @@
-"""Entries that found rows became before anybody had spoken: what of them is said again."""
+"""Reissuing early entries: startup rows that were sealed before any peer reported."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def early(desk: Desk, *writes: Write) -> Entry:
     return desk.node.log()[-1]
 
 
-def test_an_early_entry_is_said_again_without_what_the_log_had_sealed() -> None:
+def test_early_entry_is_reissued_without_already_sealed_writes() -> None:
     desk = Desk()
     append = Append(desk.task, 0, "log", "x")
     entry = early(desk, inc(desk), field_of(desk, "f"), append, inc(desk, name="m"))
@@ -51,7 +51,7 @@ def test_an_early_entry_is_said_again_without_what_the_log_had_sealed() -> None:
 
 
 @pytest.mark.parametrize("later", [0, 1])
-def test_of_an_early_entry_what_was_found_first_may_have_grown(later: int) -> None:
+def test_startup_rows_of_an_early_entry_may_have_grown(later: int) -> None:
     desk = Desk()
     entry = early(desk, inc(desk))
     stamp = entry.header.hlc
@@ -63,7 +63,7 @@ def test_of_an_early_entry_what_was_found_first_may_have_grown(later: int) -> No
     assert len(decode_data(found.without_sealed(entry)).ops) == later
 
 
-def test_an_entry_of_other_writes_is_said_again_whole() -> None:
+def test_entry_of_other_writes_is_reissued_whole() -> None:
     desk = Desk()
     entry = early(desk, inc(desk))
     held = desk.node.replica.held
@@ -75,7 +75,7 @@ def test_an_entry_of_other_writes_is_said_again_whole() -> None:
     assert found.without_sealed(entry) == entry.body
 
 
-def test_a_log_that_nobody_waits_for_is_not_read() -> None:
+def test_log_is_not_read_when_nothing_waits_for_it() -> None:
     desk = Desk()
     stamp(desk, inc(desk))
     found = FoundRows(desk.node.replica.held, desk.bob.author, PendingRows())
@@ -86,7 +86,7 @@ def test_a_log_that_nobody_waits_for_is_not_read() -> None:
     assert lost._sealed == Sealed()
 
 
-def test_for_early_entries_all_of_the_log_is_read_however_young_the_rows() -> None:
+def test_early_entries_read_the_whole_log_however_recent_the_rows() -> None:
     desk = Desk()
     entry = early(desk, inc(desk))
     pending = PendingRows(early=[entry.id])

@@ -1,4 +1,4 @@
-"""What a replica has its driver do: lines for the operator, what goes to disk, in what order."""
+"""A replica's effects for its driver: log lines, disk writes and their order."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def listen(node: Node, entries: Sequence[Entry]) -> list[Event]:
 # Received.
 
 
-def test_what_is_refused_and_what_has_forked_is_logged() -> None:
+def test_rejections_and_forks_are_logged() -> None:
     stage = Stage()
     author = stage.bob.author.hex()
     twin = stage.bob.twin()
@@ -75,7 +75,7 @@ def test_a_home_that_is_a_copy_is_logged_as_an_error() -> None:
     assert lines(effects) == [Log("error", "home.restored", ())]
 
 
-def test_only_a_proof_of_which_the_log_lacks_a_half_is_put_beside_it() -> None:
+def test_proof_is_stored_separately_only_if_the_log_lacks_a_half() -> None:
     """Whichever of two forked lanes comes first."""
     stage = Stage()
     carol, dave = hand(stage.mesh, "carol"), hand(stage.mesh, "dave")
@@ -129,7 +129,7 @@ def test_each_use_of_a_ticket_in_a_batch_is_pinned_under_its_own_grant() -> None
 # Events, and what a start takes over.
 
 
-def test_events_are_numbered_on_after_a_restart() -> None:
+def test_event_numbering_continues_after_a_restart() -> None:
     stage = Stage()
     cursors: list[int] = []
     for at in range(3):
@@ -143,7 +143,7 @@ def test_events_are_numbered_on_after_a_restart() -> None:
     assert cursors[-1] == stage.node.store.last_cursor()
 
 
-def test_what_waited_for_its_grant_is_told_once_it_counts() -> None:
+def test_entry_waiting_for_its_grant_emits_events_once_valid() -> None:
     stage = Stage()
     grant = stage.root.grant(stage.bob)
     born = create(stage.top, own=(stage.bob.author, 2))
@@ -166,7 +166,7 @@ def test_what_waited_for_its_grant_is_told_once_it_counts() -> None:
     assert told == [("node.created", born.node), ("node.updated", task), ("node.updated", task)]
 
 
-def test_what_ceased_to_be_in_the_future_while_the_node_was_off_is_told() -> None:
+def test_entry_unparked_during_downtime_emits_events() -> None:
     stage = Stage()
     node = stage.node
     far = pack(node.now.wall_ms + SKEW_MS_MAX + 5_000, 0)
@@ -183,7 +183,7 @@ def test_what_ceased_to_be_in_the_future_while_the_node_was_off_is_told() -> Non
     assert listen(node, []) == []
 
 
-def test_what_is_taken_back_is_told() -> None:
+def test_rollback_emits_events() -> None:
     """Else who follows by events would show for ever what a fork has undone."""
     stage = Stage()
     twin = stage.bob.twin()
@@ -205,7 +205,7 @@ def test_what_is_taken_back_is_told() -> None:
     assert told[-1].hlc >= twin.tips[LANE_DATA][2]
 
 
-def test_what_another_move_displaces_is_told() -> None:
+def test_displaced_move_emits_an_event() -> None:
     """Two put each of two Worknodes under the other: only the older move is done, on all nodes."""
     stage = Stage()
     carol = hand(stage.mesh, "carol")
@@ -227,7 +227,7 @@ def test_what_another_move_displaces_is_told() -> None:
         assert listen(node, []) == []
 
 
-def test_a_start_looks_at_both_clocks() -> None:
+def test_startup_reads_both_clocks() -> None:
     stage = Stage()
     far = stage.node.now.wall_ms + SKEW_MS_MAX + 5_000
     stage.node.receive([stage.bob.data(put(stage.task, "f", 1), hlc=pack(far, 0))])
@@ -237,7 +237,7 @@ def test_a_start_looks_at_both_clocks() -> None:
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])
-def test_all_that_reads_entries_does_so_by_the_notary_of_the_start(*, is_damaged: bool) -> None:
+def test_all_entry_reads_use_the_verifier_given_at_startup(*, is_damaged: bool) -> None:
     """Also if the snapshot is good for nothing and all begins anew."""
     stage = Stage()
     node, last = stage.node, stage.node.replica.table.last
@@ -261,7 +261,7 @@ def test_all_that_reads_entries_does_so_by_the_notary_of_the_start(*, is_damaged
 
 
 @pytest.mark.parametrize("label", ["", "Ann"])
-def test_who_is_waited_for_is_called_by_name_and_nothing_is_put_twice(label: str) -> None:
+def test_awaited_peers_are_named_and_nothing_is_stored_twice(label: str) -> None:
     desk = Desk()
     node = desk.node
     node.receive([desk.root.grant(desk.root.author, label=label)])

@@ -1,4 +1,4 @@
-"""A log that has ended: its node says so, and answers no write that no peer would ever take."""
+"""An ended log: the node reports it and acknowledges no write that peers would reject."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class Orphan:
 
 
 @pytest.mark.parametrize("level", ["EVENTUAL", "LOCAL"])
-def test_nothing_is_answered_that_no_peer_would_take(level: str) -> None:
+def test_write_that_peers_would_reject_is_not_acknowledged(level: str) -> None:
     orphan = Orphan()
     orphan.again()
     before = len(orphan.node.log())
@@ -85,7 +85,7 @@ def test_nothing_is_answered_that_no_peer_would_take(level: str) -> None:
     assert seen.replica.frontier_hash() == orphan.node.replica.frontier_hash()
 
 
-def test_one_dead_entry_fewer_ends_nothing() -> None:
+def test_log_stays_open_one_dead_entry_below_the_limit() -> None:
     orphan = Orphan(DEAD_MAX - 1)
     orphan.again()
     # Its task has gone with its grant.
@@ -97,7 +97,7 @@ def test_one_dead_entry_fewer_ends_nothing() -> None:
     assert seen.replica.state_hash() == orphan.node.replica.state_hash()
 
 
-def test_rows_wait_and_go_on_when_the_log_does() -> None:
+def test_rows_wait_until_the_log_resumes() -> None:
     orphan = Orphan()
     orphan.again()
     replica = orphan.node.replica
@@ -128,7 +128,7 @@ def test_rows_are_kept_over_a_restart() -> None:
     assert orphan.node.replica.counts()["pending"] == 1
 
 
-def test_without_rows_nothing_is_due_when_the_log_goes_on() -> None:
+def test_nothing_is_due_without_rows_when_the_log_resumes() -> None:
     orphan = Orphan()
     orphan.node.replica.pending.drop(list(orphan.node.replica.pending.rows))
     orphan.node.replica.pending.due_ms = None
@@ -136,7 +136,7 @@ def test_without_rows_nothing_is_due_when_the_log_goes_on() -> None:
     assert orphan.node.replica.pending.due_ms is None
 
 
-def test_a_pen_that_has_none_says_nothing_again() -> None:
+def test_writer_with_an_ended_log_reissues_nothing() -> None:
     orphan = Orphan()
     orphan.again()
     replica = orphan.node.replica
@@ -162,7 +162,7 @@ def invite(node: Node) -> None:
     node.run(effects)
 
 
-def test_a_full_authority_log_gives_no_grant_and_no_pin_and_sessions_act_by_the_nodes() -> None:
+def test_full_authority_log_issues_no_grant_or_pin_and_sessions_use_the_nodes_grant() -> None:
     node = full(0)
     with pytest.raises(Precondition, match="limit of grants and pins"):
         invite(node)
@@ -176,7 +176,7 @@ def test_a_full_authority_log_gives_no_grant_and_no_pin_and_sessions_act_by_the_
     assert node.replica.writer.standing.tip(LANE_AUTHORITY)[0] == 4
 
 
-def test_the_last_entry_of_an_authority_log_may_be_any(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_last_authority_entry_may_be_of_any_kind(monkeypatch: pytest.MonkeyPatch) -> None:
     invite(full(1))
     node = full(1)
     top = root_worknode(node.replica.mesh_id)

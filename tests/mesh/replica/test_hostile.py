@@ -1,4 +1,4 @@
-"""P3: what no valid chain covers changes nothing, and shows under its own name."""
+"""P3: an entry without a valid grant chain changes nothing and is reported with its reason."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.mesh.replica.stage import Stage
 from tests.mesh.replica.world import TODAY_MS, new_mesh
 
 
-def test_without_a_chain_it_waits_and_counts_once_its_grant_comes() -> None:
+def test_entry_without_a_chain_waits_until_its_grant_arrives() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     grant = stage.root.grant(carol)
@@ -49,7 +49,7 @@ def test_a_broken_chain_is_void() -> None:
     assert stage.node.replica.state_hash() == before
 
 
-def test_a_child_wider_than_its_parent_passes_on_nothing() -> None:
+def test_child_grant_wider_than_its_parent_delegates_nothing() -> None:
     stage = Stage()
     mallory = hand(stage.mesh, "mallory")
     grant = stage.bob.grant(mallory, perms=permissions.MEMBER | permissions.ADMIN)
@@ -59,7 +59,7 @@ def test_a_child_wider_than_its_parent_passes_on_nothing() -> None:
     assert not stage.node.replica.held.ledger.introduced(mallory.author)
 
 
-def test_expired_is_judged_by_the_stamp_of_the_entry() -> None:
+def test_expiry_is_judged_by_the_entry_stamp() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     grant = stage.root.grant(carol, exp_ms=TODAY_MS + 10)
@@ -113,7 +113,7 @@ def test_a_squatted_shared_key_needs_write_on_the_parent() -> None:
     assert not stage.node.replica.store.exists(create(stage.top, shared=b"import-7").node)
 
 
-def test_a_kill_of_what_does_not_exist_kills_nothing() -> None:
+def test_kill_of_a_nonexistent_dot_has_no_effect() -> None:
     stage = Stage()
     stage.stays(
         stage.bob.data(
@@ -153,13 +153,13 @@ def test_a_strict_op_with_an_age_is_inert() -> None:
     assert stage.node.replica.store.parent(stage.task) == stage.top
 
 
-def test_an_op_older_than_time_is_inert() -> None:
+def test_op_before_the_epoch_is_inert() -> None:
     stage = Stage()
     stage.node.receive([stage.bob.data(inc(stage.task, "n", 1, age=1 << 62))])
     assert stage.refused == {"operation older than time": 1}
 
 
-def test_unknown_and_malformed_ops_strand_no_other() -> None:
+def test_unknown_and_malformed_ops_block_no_others() -> None:
     stage = Stage()
     rows: tuple[Value, ...] = (
         (99, 0, 0, ()),
@@ -178,7 +178,7 @@ def test_unknown_and_malformed_ops_strand_no_other() -> None:
     assert cell.value == "new"  # type: ignore[union-attr]
 
 
-def test_unknown_kinds_and_malformed_bodies_are_held_and_inert() -> None:
+def test_unknown_kinds_and_malformed_bodies_are_stored_and_inert() -> None:
     stage = Stage()
     later = [
         stage.bob.write(KIND_ENCRYPTED, b"\x90"),
@@ -201,7 +201,7 @@ def test_a_move_of_the_root_is_inert() -> None:
     assert stage.node.replica.store.parent(stage.top) is None
 
 
-def test_out_of_scope_is_judged_by_birth_and_not_by_place() -> None:
+def test_scope_is_judged_by_origin_not_position() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     yard = create(stage.top, shared=b"yard")
@@ -233,7 +233,7 @@ def test_values_at_the_depth_limit_and_sums_beyond_63_bits_are_ordinary() -> Non
     assert cell.total == big + 9  # type: ignore[union-attr]
 
 
-def test_not_later_than_the_one_before_is_refused_for_good() -> None:
+def test_non_increasing_stamp_is_permanently_rejected() -> None:
     stage = Stage()
     stamp = stage.first.header.hlc
     for hlc in (stamp, stamp - 1):
@@ -246,7 +246,7 @@ def test_not_later_than_the_one_before_is_refused_for_good() -> None:
 
 
 @pytest.mark.parametrize("room", ["deferred", "waiting"])
-def test_rooms_evict_the_oldest_at_their_bound_and_never_grow(room: str) -> None:
+def test_pending_buffers_evict_the_oldest_at_their_limit(room: str) -> None:
     stage = Stage()
     admission = stage.node.replica.admission
     getattr(admission, room).entries_max = 3
@@ -262,7 +262,7 @@ def test_rooms_evict_the_oldest_at_their_bound_and_never_grow(room: str) -> None
     assert (lane in outcome.gaps) == (room == "deferred")  # type: ignore[attr-defined]
 
 
-def test_rooms_are_bounded_in_bytes_too() -> None:
+def test_pending_buffers_are_bounded_in_bytes() -> None:
     stage = Stage()
     stage.bob.data(put(stage.task, "f", 0))
     later = [stage.bob.data(put(stage.task, "f", "x" * 1000)) for _ in range(4)]
@@ -272,7 +272,7 @@ def test_rooms_are_bounded_in_bytes_too() -> None:
     assert len(room) == 2 and room.size == room.bytes_max and room.evicted == 2
 
 
-def test_what_waits_behind_a_gap_counts_when_the_gap_is_filled() -> None:
+def test_entry_after_a_gap_applies_when_the_gap_is_filled() -> None:
     stage = Stage()
     listed = [stage.bob.data(put(stage.task, "f", at)) for at in range(5)]
     outcome = stage.node.receive(listed[1:])
@@ -284,7 +284,7 @@ def test_what_waits_behind_a_gap_counts_when_the_gap_is_filled() -> None:
 
 
 @pytest.mark.parametrize("beyond", [0, 1])
-def test_the_greatest_skew_is_folded_and_a_millisecond_more_is_parked(beyond: int) -> None:
+def test_maximum_skew_is_applied_and_a_millisecond_more_is_parked(beyond: int) -> None:
     stage = Stage()
     ahead = pack(stage.node.now.wall_ms + SKEW_MS_MAX + beyond, 0)
     before = stage.node.replica.state_hash()
@@ -293,7 +293,7 @@ def test_the_greatest_skew_is_folded_and_a_millisecond_more_is_parked(beyond: in
     assert (stage.node.replica.state_hash() == before) is bool(beyond)
 
 
-def test_the_future_parks_its_own_tail_only_and_does_not_move_the_clock() -> None:
+def test_future_entry_parks_only_its_tail_and_does_not_move_the_clock() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     stage.node.receive([stage.root.grant(carol)])
@@ -336,7 +336,7 @@ def test_a_node_does_not_learn_a_parked_stamp_from_its_own_next_write() -> None:
     assert stage.node.log()[-1].header.hlc < far
 
 
-def test_own_branches_elsewhere_stop_the_pen() -> None:
+def test_own_branches_elsewhere_stop_the_writer() -> None:
     stage = Stage()
     me = hand(stage.mesh, "observer")
     stage.node.receive([stage.root.grant(me)])

@@ -1,4 +1,4 @@
-"""The inviter pins the one use of a ticket, whatever others have signed to its join key."""
+"""The inviter pins a ticket's single use, despite other grants to its join key."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_a_grant_of_another_member_to_a_join_key_does_not_void_its_inviters_pin(
     assert ledger.judge(joined.header, joined.id)[0] is Verdict.COUNTS
 
 
-def test_what_one_pin_cannot_hold_is_stated_by_several() -> None:
+def test_oversized_pin_is_split_into_several() -> None:
     """They may come in one message, and a body that is too long stopped the node at each try."""
     desk = Desk()
     rows = [PinRow(number.to_bytes(32, "big"), (1, b"t" * 32), None) for number in range(1_025)]

@@ -1,4 +1,4 @@
-"""What a session wrote, and nobody has, when its grant was on the part of the disk that is lost."""
+"""Repair of a session's unsent writes when its grant was lost with part of the disk."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def logged(result: Rebuilt) -> set[bytes]:
     return {r.entry.id for r in result.records if isinstance(r, PutEntry)}
 
 
-def test_own_data_is_set_aside_from_the_first_on_whose_grant_is_lost() -> None:
+def test_own_data_is_set_aside_from_the_first_entry_with_a_lost_grant() -> None:
     stage = Stage()
     before = stage.bob.data(put(stage.task, "f", 0))
     by_it = stage.bob.data(put(stage.task, "f", 1), leaf=LOST)
@@ -61,7 +61,7 @@ def test_own_data_is_set_aside_from_the_first_on_whose_grant_is_lost() -> None:
     assert logged(result) == {entry.id for entry in stays}
 
 
-def test_what_has_left_stays_in_its_place_whatever_its_grant() -> None:
+def test_sent_entry_stays_in_place_regardless_of_its_grant() -> None:
     stage = Stage()
     by_it = stage.bob.data(put(stage.task, "f", 1), leaf=LOST)
     after = stage.bob.data(put(stage.task, "f", 2))
@@ -88,7 +88,7 @@ def bobs_hand(desk: Desk) -> Hand:
     return mine
 
 
-def test_it_is_signed_under_the_grant_of_the_node_and_of_no_other_session() -> None:
+def test_entry_is_reissued_under_the_node_grant_not_another_sessions() -> None:
     desk = Desk()
     mine = bobs_hand(desk)
     caveats = ((CAVEAT_SESSION, session_id("other")),)
@@ -98,7 +98,7 @@ def test_it_is_signed_under_the_grant_of_the_node_and_of_no_other_session() -> N
     assert desk.value("f") == 1
 
 
-def test_of_several_grants_it_is_one_under_which_it_counts() -> None:
+def test_grant_that_makes_the_entry_valid_is_chosen() -> None:
     desk = Desk()
     mine = bobs_hand(desk)
     # Anybody may sign one to this key that allows next to nothing, and it may come first.
@@ -119,7 +119,7 @@ def test_a_roots_sessions_need_no_grant_of_its_node() -> None:
     assert judged is Verdict.COUNTS
 
 
-def test_acts_and_who_holds_no_other_grant_keep_the_one_they_name() -> None:
+def test_authority_entries_and_entries_without_another_grant_keep_theirs() -> None:
     desk = Desk()
     act = bobs_hand(desk).pin(desk.node.log()[0], leaf=LOST)
     assert said_again(desk, desk.bob.signer, act) == act
@@ -128,7 +128,7 @@ def test_acts_and_who_holds_no_other_grant_keep_the_one_they_name() -> None:
     assert said_again(desk, carol.signer, data) == data
 
 
-def test_what_a_root_says_by_itself_it_says_by_itself_again() -> None:
+def test_roots_own_entry_is_reissued_without_a_grant() -> None:
     desk = Desk()
     desk.node.receive([desk.root.grant(desk.root.author)])
     kept = desk.root.data(put(desk.task, "f", 1))
@@ -136,7 +136,7 @@ def test_what_a_root_says_by_itself_it_says_by_itself_again() -> None:
     assert said_again(desk, desk.root.signer, kept) == kept
 
 
-def test_what_is_signed_anew_rests_on_a_grant_that_is_in_time_by_then() -> None:
+def test_reissued_entry_uses_a_grant_valid_at_that_time() -> None:
     desk = Desk()
     brief = desk.root.grant(desk.bob.author, exp_ms=desk.node.now.wall_ms + 1_000)
     mine = bobs_hand(desk)
@@ -150,7 +150,7 @@ def test_what_is_signed_anew_rests_on_a_grant_that_is_in_time_by_then() -> None:
     assert desk.value("f") == 1
 
 
-def test_what_is_as_it_was_keeps_a_grant_that_has_ended_since() -> None:
+def test_unchanged_entry_keeps_a_grant_that_has_since_expired() -> None:
     desk = Desk()
     brief = desk.root.grant(desk.bob.author, exp_ms=desk.node.now.wall_ms + 1_000)
     kept = bobs_hand(desk).data(put(desk.task, "f", 1), leaf=brief.id)
@@ -164,7 +164,7 @@ def test_what_is_as_it_was_keeps_a_grant_that_has_ended_since() -> None:
 @pytest.mark.parametrize(
     ("nbf", "exp", "serves"), [(1, 9, False), (0, 1, True), (-9, 1, True), (-9, 0, False)]
 )
-def test_a_grant_serves_from_its_first_millisecond_to_before_its_last(
+def test_grant_validity_includes_its_start_and_excludes_its_end(
     nbf: int, exp: int, serves: bool
 ) -> None:
     desk = Desk()
@@ -180,7 +180,7 @@ def test_a_grant_serves_from_its_first_millisecond_to_before_its_last(
     assert made.header.leaf == (brief.id if serves else desk.bob.leaf)
 
 
-def test_a_grant_that_covers_all_of_it_with_what_it_creates_is_looked_for() -> None:
+def test_chosen_grant_covers_the_entry_and_the_items_it_creates() -> None:
     desk = Desk()
     carol = hand(desk.mesh, "carol")
     first, second = (

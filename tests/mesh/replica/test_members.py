@@ -1,4 +1,4 @@
-"""Three members write through their own pens, meet, restart and lose commits; then they agree."""
+"""Three members converge after writes, synchronization, restarts and lost commits."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ class Party:
 
 
 @given(st.integers(0, 1 << 32))
-def test_members_agree_after_any_party(number: int) -> None:
+def test_members_converge_after_any_history(number: int) -> None:
     random = Random(number)
     mesh = new_mesh()
     root = root_hand(mesh)

@@ -1,4 +1,4 @@
-"""P1: the same set of entries is the same state, in whatever order and however often it came."""
+"""P1: the same set of entries gives the same state, in any order and with duplicates."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ seeds = st.integers(0, 1 << 32)
 
 
 @given(seeds)
-def test_every_order_gives_the_state_of_the_definitions(number: int) -> None:
+def test_every_order_gives_the_specified_state(number: int) -> None:
     told = history(number)
     random = Random(number)
     for _ in range(2):
@@ -78,7 +78,7 @@ def test_equal_stamps_are_settled_by_author_seq_and_index_and_not_by_arrival() -
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_long_histories_too(number: int) -> None:
+def test_long_histories_are_order_independent(number: int) -> None:
     told = history(number, steps=120)
     node = observer(told.mesh)
     deliver(node, told.entries, told.proofs, Random(number))

@@ -1,4 +1,4 @@
-"""The replica as a whole: what it says of itself, whom it lets in, when it goes on writing."""
+"""The replica as a whole: status, admission and resuming writes."""
 
 from __future__ import annotations
 
@@ -42,14 +42,14 @@ DOOR = SeedSigner(seed("door"))
 # What it says of itself.
 
 
-def test_one_hash_stands_for_both_frontiers() -> None:
+def test_one_hash_covers_both_frontiers() -> None:
     replica = Stage().node.replica
     authority, data = replica.port.roots()
     assert replica.frontier_hash() == authority[:16] + data[:16]
     assert len(replica.frontier_hash()) == 32
 
 
-def test_a_member_is_called_as_its_member_grant_says() -> None:
+def test_member_name_comes_from_its_member_grant() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     stage.node.receive([stage.root.grant(carol, akind=JOIN, label="door")])
@@ -61,7 +61,7 @@ def test_a_member_is_called_as_its_member_grant_says() -> None:
     assert replica.name == "acme"
 
 
-def test_what_is_held_and_waits_is_counted() -> None:
+def test_stored_and_pending_entries_are_counted() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     born = create(stage.top, shared=b"later")
@@ -144,7 +144,7 @@ def test_a_root_pins_by_itself() -> None:
     assert (pin.header.leaf, pin.header.author) == (b"", desk.root.author)
 
 
-def test_a_pin_has_its_rows_in_order_and_a_stopped_pen_makes_none() -> None:
+def test_pin_rows_are_sorted_and_a_stopped_writer_makes_no_pin() -> None:
     desk = Desk()
     writer, now = desk.node.replica.writer, desk.node.now
     rows = [PinRow(key * 32, (1, key * 32), None) for key in (b"b", b"a")]
@@ -162,7 +162,7 @@ def test_a_pin_has_its_rows_in_order_and_a_stopped_pen_makes_none() -> None:
     assert writer.pin(rows, desk.bob.leaf, now) == []
 
 
-def test_the_first_grant_that_covers_what_is_asked_is_passed_on() -> None:
+def test_first_covering_grant_is_delegated() -> None:
     desk = Desk()
     more = desk.root.grant(desk.bob.author, perms=permissions.ALL)
     mask = ((CAVEAT_CHILD_PERMS, permissions.READ),)
@@ -187,7 +187,7 @@ def with_row(desk: Desk) -> None:
     desk.node.reload()
 
 
-def test_found_rows_go_when_a_peer_is_equal_and_the_pen_is_free() -> None:
+def test_startup_rows_are_released_when_a_peer_is_in_sync_and_the_writer_runs() -> None:
     desk = Desk()
     with_row(desk)
     replica, now = desk.node.replica, desk.node.now
@@ -206,7 +206,7 @@ def test_found_rows_go_when_a_peer_is_equal_and_the_pen_is_free() -> None:
     assert not any(map(desk.node.store.meta, (META_FOUND, META_EARLY)))
 
 
-def test_nobody_is_asked_who_is_equal_while_nothing_waits() -> None:
+def test_peer_sync_state_is_not_queried_while_nothing_waits() -> None:
     desk = Desk()
 
     def nobody() -> list[bytes]:
@@ -215,7 +215,7 @@ def test_nobody_is_asked_who_is_equal_while_nothing_waits() -> None:
     assert desk.node.replica.say_again(nobody, desk.node.now) == []
 
 
-def test_what_an_old_key_left_is_said_when_it_is_due() -> None:
+def test_old_keys_writes_are_reissued_when_due() -> None:
     desk = Desk()
     carol = hand(desk.mesh, "carol")
     entries = [carol.data(inc(desk.task, "n", 1)) for _ in range(2)]
@@ -234,7 +234,7 @@ def test_what_an_old_key_left_is_said_when_it_is_due() -> None:
     assert not any(map(desk.node.store.meta, (META_STRANDED, META_REISSUE, META_REISSUED)))
 
 
-def test_it_wakes_for_what_is_parked_and_for_what_is_to_be_said() -> None:
+def test_replica_wakes_for_parked_entries_and_reissues() -> None:
     stage = Stage()
     replica = stage.node.replica
     assert replica.wake_mono_ms is None
@@ -268,7 +268,7 @@ def recovering(desk: Desk, *kept: Entry) -> Node:
 
 
 @pytest.mark.parametrize("came_back", [False, True])
-def test_a_home_that_recovers_says_for_whom_it_waits_and_then_goes_on(came_back: bool) -> None:
+def test_recovering_home_reports_awaited_peers_and_then_resumes(came_back: bool) -> None:
     desk = Desk()
     kept = Hand(desk.bob.signer, desk.mesh, desk.bob.leaf)
     own = desk.node.log()[-1]
@@ -303,7 +303,7 @@ def test_a_home_that_recovers_says_for_whom_it_waits_and_then_goes_on(came_back:
     assert node.replica.writer.blocked == ""
 
 
-def test_two_logs_of_one_home_are_told_apart_for_good() -> None:
+def test_fork_of_the_own_log_is_recorded_permanently() -> None:
     desk = Desk()
     node = recovering(desk)
     other = Hand(desk.bob.signer, desk.mesh, desk.bob.leaf).data(put(desk.task, "f", 1))
@@ -314,7 +314,7 @@ def test_two_logs_of_one_home_are_told_apart_for_good() -> None:
     assert node.store.meta(META_BLOCKED) == PARTED.encode()
 
 
-def test_a_home_whose_peers_know_more_stops_once() -> None:
+def test_home_behind_its_peers_stops_once() -> None:
     desk = Desk()
     replica = desk.node.replica
     more = Hand(desk.bob.signer, desk.mesh, desk.bob.leaf)
@@ -335,7 +335,7 @@ def test_a_home_whose_peers_know_more_stops_once() -> None:
 # Its own snapshot.
 
 
-def test_a_snapshot_is_made_when_enough_has_come() -> None:
+def test_snapshot_is_made_after_enough_entries() -> None:
     stage = Stage()
     replica = stage.node.replica
     assert replica.snapshot() == []
@@ -357,7 +357,7 @@ def test_a_snapshot_is_made_when_enough_has_come() -> None:
 # Parts that few meshes ever need.
 
 
-def test_births_that_only_an_uncovered_own_entry_stated_are_forgotten() -> None:
+def test_origins_stated_only_by_an_unauthorized_own_entry_are_forgotten() -> None:
     stage = Stage()
     twin = stage.bob.twin()
     born = create(stage.top, shared=b"stray")
@@ -376,7 +376,7 @@ def test_births_that_only_an_uncovered_own_entry_stated_are_forgotten() -> None:
     assert held.table.required[first] == 1
 
 
-def test_what_is_expected_is_bounded_and_the_oldest_is_forgotten() -> None:
+def test_expected_entries_are_bounded_and_the_oldest_is_evicted() -> None:
     held = Stage().node.replica.held
     ids = [at.to_bytes(32, "big") for at in range(EXPECTED_MAX + 1)]
     held.expect(ids[:-1])

@@ -1,4 +1,4 @@
-"""A restart from the log, or from a snapshot and the tail, changes nothing for anybody."""
+"""A restart from the log, or from a snapshot and the tail, has no visible effect."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def carol_of(stage: Stage) -> tuple[Hand, Entry]:
     return carol, stage.root.grant(carol)
 
 
-def test_the_tail_after_a_snapshot_is_folded_once() -> None:
+def test_tail_after_a_snapshot_is_applied_once() -> None:
     # A verdict that the tail changes makes Worknodes be folded again, from the whole log.
     stage = Stage()
     carol, grant = carol_of(stage)
@@ -41,7 +41,7 @@ def test_the_tail_after_a_snapshot_is_folded_once() -> None:
     assert (cell.total, cell.writes) == (11, 2)  # type: ignore[union-attr]
 
 
-def test_what_came_before_a_restart_is_not_told_again_and_what_comes_after_is() -> None:
+def test_restart_emits_only_new_events() -> None:
     stage = Stage()
     stage.node.receive([stage.bob.data(inc(stage.task, "n", 1))])
     stage.node.reload()
@@ -52,7 +52,7 @@ def test_what_came_before_a_restart_is_not_told_again_and_what_comes_after_is() 
     assert [(event.type, event.node) for event in told] == [("node.updated", stage.task)]
 
 
-def test_a_proof_whose_entries_are_not_held_survives() -> None:
+def test_proof_whose_entries_are_not_stored_survives() -> None:
     stage = Stage()
     first, second = (stage.bob.twin().data(put(stage.task, "f", at)) for at in (1, 2))
     stage.node.receive([stage.bob.data(put(stage.task, "f", 3))])
@@ -96,7 +96,7 @@ def test_a_lesser_proof_of_the_same_fork_survives() -> None:
     assert situation(stage.node) == before
 
 
-def test_what_was_folded_is_parked_after_the_clock_stepped_back() -> None:
+def test_applied_entry_is_parked_after_the_clock_steps_back() -> None:
     stage = Stage()
     far = pack(stage.node.now.wall_ms + 2 * SKEW_MS_MAX, 0)
     before = stage.node.replica.state_hash()
@@ -143,7 +143,7 @@ def test_a_snapshot_that_does_not_fit_is_not_used(damage: str) -> None:
     assert situation(stage.node) == before
 
 
-def test_a_home_that_ran_twice_stays_stopped_whoever_holds_less_of_its_log() -> None:
+def test_duplicated_home_stays_stopped_despite_peers_that_are_behind() -> None:
     desk = Desk()
     node, head = desk.node, desk.node.log()[-1].signed_header
     marks = (PutMeta(META_BLOCKED, PARTED.encode()), PutMeta(META_RECOVER, WAIT_FOR_ONE))
@@ -180,7 +180,7 @@ def test_a_fork_proof_outlasts_a_restart_while_its_author_is_not_introduced() ->
     assert desk.node.replica.frontier_hash() == before
 
 
-def test_a_reason_that_is_damaged_stops_the_pen_all_the_same() -> None:
+def test_damaged_stop_reason_still_stops_the_writer() -> None:
     desk = Desk()
     desk.node.store.commit([PutMeta(META_BLOCKED, b"\xff")])
     desk.node.reload()

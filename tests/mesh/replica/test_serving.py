@@ -1,4 +1,4 @@
-"""What a replica shows its peers, read by read; nothing beyond what is required is shown."""
+"""What a replica serves to its peers, read by read; never more than the required set."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def row(entry: Entry, proof: bytes = b"") -> FrontierRow:
 # Rows.
 
 
-def test_rows_are_told_by_lane_and_author(stage: Stage) -> None:
+def test_rows_are_listed_by_log_and_author(stage: Stage) -> None:
     grant = next(e for e in stage.node.log() if e.header.seq == 2)
     assert port(stage).rows(LANE_AUTHORITY) == [row(grant)]
     assert port(stage).rows(LANE_DATA) == [row(stage.first)]
@@ -54,7 +54,7 @@ def test_rows_are_told_by_lane_and_author(stage: Stage) -> None:
     assert port(stage).row(stage.bob.author, LANE_AUTHORITY) == nothing
 
 
-def test_rows_that_moved_are_told_lanes_first(stage: Stage) -> None:
+def test_changed_rows_are_listed_by_log_first(stage: Stage) -> None:
     since = port(stage).version
     carol, dave = hand(stage.mesh, "carol"), hand(stage.mesh, "dave")
     grants = [stage.root.grant(carol), stage.root.grant(dave)]
@@ -65,7 +65,7 @@ def test_rows_that_moved_are_told_lanes_first(stage: Stage) -> None:
     assert port(stage).rows_since(port(stage).version) == []
 
 
-def test_heads_are_as_far_as_anything_is_held(stage: Stage) -> None:
+def test_heads_cover_all_stored_entries(stage: Stage) -> None:
     fork(stage)
     assert port(stage).own_heads(stage.bob.author) == (0, 4)
     assert port(stage).own_heads(stage.root.author) == (2, 0)
@@ -74,7 +74,7 @@ def test_heads_are_as_far_as_anything_is_held(stage: Stage) -> None:
 # Entries.
 
 
-def test_a_range_is_cut_to_what_is_required(stage: Stage) -> None:
+def test_range_is_truncated_to_the_required_set(stage: Stage) -> None:
     entries = write(stage, 4)
     author = stage.bob.author
 
@@ -94,14 +94,14 @@ def test_a_range_is_cut_to_what_is_required(stage: Stage) -> None:
     assert port(stage).read_range(b"?" * 32, LANE_DATA, 1, 9, ALL) == []
 
 
-def test_a_range_has_a_bound_of_its_own(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_range_has_its_own_limit(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
     entries = write(stage, 4)
     monkeypatch.setattr("mesh.replica.serving._ENTRIES_AT_ONCE_MAX", 2)
     found = port(stage).read_range(stage.bob.author, LANE_DATA, 2, 5, ALL)
     assert found == [entry.encode() for entry in entries[1:3]]
 
 
-def test_of_a_forked_lane_the_branch_that_stands_is_read(stage: Stage) -> None:
+def test_forked_log_serves_the_winning_branch(stage: Stage) -> None:
     main, branch = fork(stage)
     author = stage.bob.author
     first = stage.first.encode()
@@ -144,7 +144,7 @@ def test_a_header_of_a_long_branch_does_not_walk_it(stage: Stage) -> None:
     assert walked.count <= len(branch)
 
 
-def test_entries_are_given_by_id_in_the_order_asked_for(stage: Stage) -> None:
+def test_entries_are_served_by_id_in_request_order(stage: Stage) -> None:
     entries = write(stage, 3)
     ids = [entries[2].id, b"?" * 32, entries[0].id, entries[1].id]
     wanted = [entries[at].encode() for at in (2, 0, 1)]
@@ -158,7 +158,7 @@ def test_entries_are_given_by_id_in_the_order_asked_for(stage: Stage) -> None:
 # Forks.
 
 
-def test_a_fork_is_proved_by_both_headers_held_or_not(stage: Stage) -> None:
+def test_fork_proof_has_both_headers_whether_stored_or_not(stage: Stage) -> None:
     author = stage.bob.author
     assert port(stage).fork_proof(author, LANE_DATA) is None
     assert port(stage).fork_proof(b"?" * 32, LANE_DATA) is None
@@ -172,7 +172,7 @@ def test_a_fork_is_proved_by_both_headers_held_or_not(stage: Stage) -> None:
     assert port(stage).signed_header(b"?" * 32, LANE_DATA, b"?" * 32) is None
 
 
-def test_whether_an_entry_is_held_is_asked_on_any_branch(stage: Stage) -> None:
+def test_entry_lookup_covers_every_branch(stage: Stage) -> None:
     main, branch = fork(stage)
     author = stage.bob.author
     for entry in (stage.first, *main, *branch):
@@ -183,7 +183,7 @@ def test_whether_an_entry_is_held_is_asked_on_any_branch(stage: Stage) -> None:
     assert not port(stage).holds(b"?" * 32, LANE_DATA, 1, stage.first.id)
 
 
-def test_a_pinned_tip_that_is_not_held_is_awaited_and_expected(stage: Stage) -> None:
+def test_missing_pinned_tip_is_awaited_and_expected(stage: Stage) -> None:
     _, branch = fork(stage)
     twin = stage.bob.twin()
     twin.tips[LANE_DATA] = (3, branch[1].id, branch[1].header.hlc)
@@ -213,5 +213,5 @@ def test_a_chain_leads_from_the_genesis_through_each_link(stage: Stage) -> None:
     assert port(stage).chain_of(b"?" * 32) == ()
 
 
-def test_a_lane_without_an_end_goes_on(stage: Stage) -> None:
+def test_log_without_a_cutoff_stays_open(stage: Stage) -> None:
     assert port(stage).end(stage.bob.author, LANE_DATA) is None

@@ -23,7 +23,7 @@ from tests.mesh.replica.hand import hand, put
 from tests.mesh.replica.world import node_of
 
 
-def test_a_session_gets_one_grant_for_each_of_the_nodes_that_it_uses() -> None:
+def test_session_gets_one_grant_per_node_grant_it_uses() -> None:
     desk = Desk()
     desk.node.receive([desk.root.grant(desk.bob.author, perms=permissions.ALL ^ permissions.WRITE)])
     for _ in range(2):
@@ -34,7 +34,7 @@ def test_a_session_gets_one_grant_for_each_of_the_nodes_that_it_uses() -> None:
     desk.agrees()
 
 
-def test_what_this_node_issues_is_its_own_on_disk() -> None:
+def test_issued_grants_are_persisted_as_own_entries() -> None:
     desk = Desk()
     request = IssueGrant(1, b"\1" * 32, 0, (desk.task,), permissions.READ, 8, NEVER_MS)
     effects, _ = desk.node.replica.issue_grant(request, desk.node.now)
@@ -45,7 +45,7 @@ def test_what_this_node_issues_is_its_own_on_disk() -> None:
 @pytest.mark.parametrize(
     "caveat", [(CAVEAT_CHILD_PERMS, permissions.READ), (CAVEAT_GRANTS, 0)], ids=str
 )
-def test_where_no_session_grant_can_be_made_the_nodes_own_serves(caveat: tuple[int, int]) -> None:
+def test_node_grant_is_used_when_no_session_grant_is_possible(caveat: tuple[int, int]) -> None:
     desk = Desk()
     carol = hand(desk.mesh, "carol")
     grant = desk.root.grant(carol, caveats=(caveat,))
@@ -78,7 +78,7 @@ def test_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     desk.node.write(field_of(desk, "a", 2), session="one")
 
 
-def test_an_own_grant_lets_in_what_waited_for_it() -> None:
+def test_own_grant_unblocks_pending_entries() -> None:
     desk = Desk()
     carol = hand(desk.mesh, "carol")
     perms = permissions.READ | permissions.WRITE

@@ -1,4 +1,4 @@
-"""Rooms: bounds, and that whoever has little waiting loses nothing to who has much."""
+"""Pending buffers: limits, and fair eviction between authors."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _op(size: int) -> Op:
     return put(NODE, "f", "x" * size)
 
 
-def test_at_the_bound_nothing_is_evicted_and_one_beyond_it_one_is() -> None:
+def test_eviction_starts_one_entry_over_the_limit() -> None:
     room = Room(3, 1 << 20)
     mine = said("mal", 4)
     for entry in mine[:3]:
@@ -50,7 +50,7 @@ def test_a_flood_of_one_author_evicts_nobody_else(size: int) -> None:
     assert all(entry.id in room.entries for entry in others)
 
 
-def test_many_keys_take_no_more_than_one_entry_of_each_from_who_has_one() -> None:
+def test_many_keys_evict_at_most_one_entry_each_from_a_light_author() -> None:
     """A sybil costs a grant each; even so, who has one entry waiting is no worse off than any."""
     room = Room(20, 1 << 20)
     honest = said("ann", 1)[0]
@@ -62,7 +62,7 @@ def test_many_keys_take_no_more_than_one_entry_of_each_from_who_has_one() -> Non
     assert max(len(room.of_author(e.header.author)) for e in room.entries.values()) <= 2
 
 
-def test_what_waits_is_told_by_lane_and_place() -> None:
+def test_pending_entries_are_listed_by_log_and_position() -> None:
     room = Room(20, 1 << 20)
     by = hand(MESH, "ann")
     twin = by.twin()
@@ -85,7 +85,7 @@ def test_what_waits_is_told_by_lane_and_place() -> None:
 
 
 @pytest.mark.parametrize("number", range(5))
-def test_shares_are_those_of_what_waits(number: int) -> None:
+def test_shares_match_the_pending_entries(number: int) -> None:
     random = Random(number)
     room = Room(12, 6_000)
     hands = [Hand(SeedSigner(seed(name)), MESH) for name in "abcd"]

@@ -1,4 +1,4 @@
-"""Old entries take little space, and come back as they were."""
+"""Bundles store old entries compactly and losslessly."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class TestBundled(StoreContract):
 
 
 @pytest.mark.parametrize("number", range(5))
-def test_entries_of_all_kinds_come_back_byte_for_byte(number: int) -> None:
+def test_entries_of_all_kinds_round_trip(number: int) -> None:
     entries = [*dict.fromkeys(history(number).entries)]
     Random(number).shuffle(entries)
     assert unpack_entries(pack_entries(entries), len(entries)) == entries
@@ -59,7 +59,7 @@ def test_entries_of_all_kinds_come_back_byte_for_byte(number: int) -> None:
     assert [(e.header.kind, e.body) for e in glances] == [(e.header.kind, e.body) for e in entries]
 
 
-def test_a_bundle_has_bounds() -> None:
+def test_bundle_size_is_limited() -> None:
     large = [an_entry(seq, b"x" * 250_000) for seq in range(1, 41)]
     assert fitting(large) == 16
     assert fitting(large[:3]) == 3
@@ -77,7 +77,7 @@ def _filled(path: Path) -> list[Entry]:
     return entries
 
 
-def test_a_store_packs_what_is_old_and_gives_all_of_it(
+def test_store_packs_old_entries_and_returns_them_all(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction, "LOOSE_ENTRIES_MIN", 100)
@@ -95,7 +95,7 @@ def test_a_store_packs_what_is_old_and_gives_all_of_it(
     assert salvage(path).entries == entries
 
 
-def test_a_log_that_is_still_coming_takes_nothing_of_what_is_newer(store: SqliteStore) -> None:
+def test_backfill_in_progress_does_not_pack_newer_entries(store: SqliteStore) -> None:
     entries = [an_entry(seq, b"some words %d" % seq) for seq in range(1, 10)]
     rows = [PutEntry(n, entry, (), own=False) for n, entry in enumerate(entries, 1)]
     # Lent up to entry 5; the later ones were written meanwhile, and are old soon.
@@ -109,7 +109,7 @@ def test_a_log_that_is_still_coming_takes_nothing_of_what_is_newer(store: Sqlite
     assert store._rows("SELECT n FROM log ORDER BY n") == [(1,), (3,), (6,), (8,), (9,)]
 
 
-def test_a_damaged_bundle_is_told_and_costs_itself(
+def test_damaged_bundle_is_reported_and_affects_only_itself(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction, "LOOSE_ENTRIES_MIN", 100)

@@ -41,7 +41,7 @@ def test_created_home_is_private_and_has_an_identity(path: Path) -> None:
     assert Home.open(path).seed() == home.seed() == read_key(path / "identity.key")
 
 
-def test_parents_are_made_but_only_the_home_is_closed(tmp_path: Path) -> None:
+def test_parents_are_created_but_only_the_home_is_private(tmp_path: Path) -> None:
     before = os.umask(0o022)
     try:
         Home.create(tmp_path / "a" / "b")
@@ -85,7 +85,7 @@ def test_folder_open_to_others_is_refused_with_the_remedy(path: Path, mode: int)
         Home.create(path)
 
 
-def test_folder_of_somebody_else_is_refused(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_folder_of_another_user_is_refused(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Home.create(path)
     monkeypatch.setattr(os, "geteuid", lambda: path.stat().st_uid + 1)
     with pytest.raises(HomeRefused, match="belongs to user"):
@@ -173,7 +173,7 @@ def test_a_forked_child_does_not_keep_the_lock_of_its_dead_parent(path: Path) ->
         os.kill(child, signal.SIGKILL)
 
 
-def test_a_lock_goes_on_with_the_process_to_which_it_is_handed(path: Path) -> None:
+def test_lock_is_transferred_to_the_receiving_process(path: Path) -> None:
     home = Home.create(path)
     program = (
         "import sys; from pathlib import Path; from mesh.storage.home import Home, HomeLock;"
@@ -213,7 +213,7 @@ def bind(path: Path) -> None:
         server.bind(str(path))
 
 
-def test_socket_stands_in_the_home(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_socket_is_inside_the_home(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_RUNTIME_DIR", "/run/user/7")
     assert Home(Path("/home/alice/mesh")).socket_path == Path("/home/alice/mesh/run/node.sock")
 
@@ -235,7 +235,7 @@ def short(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFact
 
 
 @pytest.mark.parametrize("runtime", [None, "", "relative", "/run/user/7", "/" + "r" * 100])
-def test_long_home_has_its_socket_at_one_place_whatever_the_environment(
+def test_long_home_has_a_socket_path_independent_of_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, runtime: str | None
 ) -> None:
     monkeypatch.delenv("XDG_RUNTIME_DIR", raising=False)
@@ -259,9 +259,7 @@ def test_socket_can_be_bound_again_after_a_crash_and_is_found(path: Path) -> Non
     assert mode_of(prepared.parent) == 0o700
 
 
-def test_long_home_can_be_bound_and_is_found_where_tmp_is_another(
-    short: Path, tmp_path: Path
-) -> None:
+def test_long_home_socket_is_found_with_a_different_tmp(short: Path, tmp_path: Path) -> None:
     """As from a service with a /tmp of its own, or after somebody has tidied up there."""
     home = Home.create(tmp_path / LONG)
     bind(home.prepare_socket_folder())

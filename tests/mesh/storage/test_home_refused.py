@@ -1,4 +1,4 @@
-"""Homes that cannot be accessed, or in which something is in the way: what, and what to do."""
+"""Inaccessible or obstructed homes: errors give the cause and the remedy."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def theirs(folder: Path) -> Home:
 # ---- paths that name no folder
 
 
-def test_a_home_is_shown_by_the_path_that_it_has(tmp_path: Path) -> None:
+def test_home_is_shown_by_its_actual_path(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path / "real")
     assert repr(Home(tmp_path / "link")) == f"Home('{tmp_path.resolve()}/real')"
 
 
 @pytest.mark.parametrize("below", [".", "home"])
-def test_links_in_a_circle_are_refused_by_name(tmp_path: Path, below: str) -> None:
+def test_symlink_loop_is_refused_by_name(tmp_path: Path, below: str) -> None:
     (tmp_path / "a").symlink_to(tmp_path / "b")
     (tmp_path / "b").symlink_to(tmp_path / "a")
     with pytest.raises(HomeRefused, match=r"to a folder: Symlink loop|Too many levels") as caught:
@@ -50,7 +50,7 @@ def test_links_in_a_circle_are_refused_by_name(tmp_path: Path, below: str) -> No
     assert "choose another --home" in caught.value.hint
 
 
-def test_the_folder_of_a_user_that_is_not_there_is_refused() -> None:
+def test_home_folder_of_an_unknown_user_is_refused() -> None:
     with pytest.raises(HomeRefused) as caught:
         Home(Path("~no-such-user-here/mesh"))
     assert caught.value.message.startswith("~no-such-user-here/mesh does not resolve to a folder: ")
@@ -76,7 +76,7 @@ def test_a_user_without_a_folder_is_told_to_name_one(
     assert default_home() == Path("/somewhere")
 
 
-def test_a_name_that_is_too_long_is_no_matter_of_who_one_is(tmp_path: Path) -> None:
+def test_overlong_name_is_not_a_permission_error(tmp_path: Path) -> None:
     home = Home(tmp_path / ("x" * 300))
     with pytest.raises(HomeRefused, match="cannot be accessed: File name too long") as caught:
         Home.open(home.path)
@@ -88,7 +88,7 @@ def test_a_name_that_is_too_long_is_no_matter_of_who_one_is(tmp_path: Path) -> N
 # ---- folders that another user closed
 
 
-def test_a_closed_home_is_not_said_to_be_empty(theirs: Home) -> None:
+def test_inaccessible_home_is_not_reported_as_empty(theirs: Home) -> None:
     with closed(theirs.path):
         owner = theirs.path.stat().st_uid
         with bound_by_modes(), pytest.raises(HomeRefused) as caught:
@@ -99,7 +99,7 @@ def test_a_closed_home_is_not_said_to_be_empty(theirs: Home) -> None:
         assert Home.open(theirs.path).seed()
 
 
-def test_the_first_closed_folder_on_the_way_is_named(folder: Path) -> None:
+def test_first_inaccessible_ancestor_is_named(folder: Path) -> None:
     between = folder / "closed"
     between.mkdir()
     home = Home.create(between / "home")
@@ -144,7 +144,7 @@ def test_a_lock_that_another_user_made_is_named_and_left(theirs: Home) -> None:
         theirs.lock().release()
 
 
-def test_a_closed_runtime_folder_is_no_trouble(
+def test_inaccessible_runtime_folder_is_tolerated(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As after `su`, which leaves XDG_RUNTIME_DIR as it was."""
@@ -187,14 +187,14 @@ def test_a_folder_in_place_of_the_lock_is_named(tmp_path: Path) -> None:
     assert caught.value.hint.startswith(f"{home.lock_path} is in the way: move it away")
 
 
-def test_a_file_on_the_way_to_the_home_is_named(tmp_path: Path) -> None:
+def test_file_among_the_homes_ancestors_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(StorageError, match="cannot create the folder") as caught:
         Home.create(tmp_path / "file" / "home")
     assert caught.value.hint.startswith(f"{tmp_path / 'file'} is in the way: move it away")
 
 
-def test_a_folder_that_goes_while_it_is_looked_at_is_named(
+def test_folder_removed_during_inspection_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = Home.create(tmp_path / "home")
@@ -212,7 +212,7 @@ def test_a_folder_that_goes_while_it_is_looked_at_is_named(
 # ---- a disk that takes no lock
 
 
-def test_a_lock_that_the_disk_refuses_is_given_back(tmp_path: Path) -> None:
+def test_lock_is_released_after_a_disk_error(tmp_path: Path) -> None:
     home = Home.create(tmp_path / "home")
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     # Python ignores SIGXFSZ, so the process number cannot be written, as on a full disk.

@@ -30,7 +30,7 @@ def refusal(path: Path) -> KeyFileRefused:
     return caught.value
 
 
-def test_key_comes_back(path: Path) -> None:
+def test_key_round_trips(path: Path) -> None:
     seed = create_key(path)
     assert len(seed) == 32
     assert read_key(path) == seed
@@ -73,7 +73,7 @@ def test_dangling_link_in_its_place_is_not_followed(path: Path, tmp_path: Path) 
     assert not (tmp_path / "elsewhere").exists()
 
 
-def test_what_a_crash_left_is_replaced(path: Path) -> None:
+def test_crash_leftover_is_replaced(path: Path) -> None:
     path.with_name(".identity.key.new").write_bytes(b"half a k")
     create_key(path)
     assert list(path.parent.iterdir()) == [path]
@@ -171,7 +171,7 @@ def test_newer_format_says_upgrade(path: Path, version: int, kdf: int) -> None:
     assert "upgrade" in refusal(path).hint
 
 
-def test_key_that_may_not_be_read_is_named_and_kept() -> None:
+def test_unreadable_key_is_reported_and_kept() -> None:
     with open_folder() as folder:
         path = folder / "identity.key"
         seed = create_key(path)
@@ -182,7 +182,7 @@ def test_key_that_may_not_be_read_is_named_and_kept() -> None:
         assert read_key(path) == seed
 
 
-def test_disk_that_fails_while_the_key_is_read_is_no_damage(
+def test_read_error_is_not_reported_as_corruption(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seed = create_key(path)
@@ -202,7 +202,7 @@ def test_disk_that_fails_while_the_key_is_read_is_no_damage(
     assert read_key(path) == seed
 
 
-def test_core_dumps_are_off_for_good() -> None:
+def test_core_dumps_are_permanently_disabled() -> None:
     code = (
         "import resource; from mesh.storage.keyfile import disable_core_dumps as off;"
         "off(); off(); assert resource.getrlimit(resource.RLIMIT_CORE) == (0, 0)"

@@ -1,4 +1,4 @@
-"""kill -9 at random instants: what was acknowledged is there, and no batch is there in part."""
+"""kill -9 at random instants: acknowledged commits survive and batches are atomic."""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ def test_failure_can_be_chosen(store: MemoryStore) -> None:
 
 
 @pytest.mark.parametrize("changed", ["copy", "original"])
-def test_a_copy_has_all_and_goes_its_own_way(store: MemoryStore, changed: str) -> None:
+def test_copy_is_complete_and_independent(store: MemoryStore, changed: str) -> None:
     """As a disk that is copied, and its copy run again: neither may reach into the other."""
     store.commit(ONE_OF_EACH)
     before = state(store)
@@ -76,7 +76,7 @@ def test_a_copy_has_all_and_goes_its_own_way(store: MemoryStore, changed: str) -
     assert state(other) == state(mine)
 
 
-def test_a_copy_has_no_failure_that_waits(store: MemoryStore) -> None:
+def test_copy_has_no_pending_failure(store: MemoryStore) -> None:
     store.fail_next_commit()
     copy = store.copy()
     copy.commit(ONE_OF_EACH)

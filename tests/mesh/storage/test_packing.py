@@ -1,4 +1,4 @@
-"""Rows of many events and numbers read as what was put in."""
+"""Packed rows of events and numbers round-trip."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ VALUES = st.sampled_from([1, True, 0, False, "a", b"", None, (1,), (True,), ("st
     st.lists(st.tuples(st.integers(1, 3), st.sampled_from("ab"), VALUES), max_size=9),
     st.sampled_from([1, EVENTS_PER_ROW]),
 )
-def test_events_come_back(first: int, made: list[tuple[int, str, object]], times: int) -> None:
+def test_events_round_trip(first: int, made: list[tuple[int, str, object]], times: int) -> None:
     events = [
         Event(first + i, hlc, kind, bytes([i % 7]) * 16, b"a" * 32, b"", data)
         for i, (hlc, kind, data) in enumerate(made * times)
@@ -45,7 +45,7 @@ def test_events_come_back(first: int, made: list[tuple[int, str, object]], times
 
 
 @given(st.lists(st.integers(2**40, 2**40 + 2**32 - 1), min_size=1, unique=True).map(sorted))
-def test_numbers_come_back(numbers: list[int]) -> None:
+def test_numbers_round_trip(numbers: list[int]) -> None:
     assert unpack_numbers(numbers[0], pack_numbers(numbers)) == numbers
 
 
@@ -70,19 +70,19 @@ NODES = (b"n" * 16,)
     ],
     ids=repr,
 )
-def test_a_row_that_is_none_of_events_is_refused_by_its_first_cursor(row: Value) -> None:
+def test_invalid_event_row_is_refused_with_its_first_cursor(row: Value) -> None:
     with pytest.raises(CodecError, match=r"^events from 41: "):
         unpack_events(41, encode(row))
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5, 7])
-def test_a_part_of_a_number_is_refused(size: int) -> None:
+def test_truncated_number_is_refused(size: int) -> None:
     with pytest.raises(ValueError, match=f"{size} bytes are not a valid list of numbers"):
         unpack_numbers(1, bytes(size))
 
 
 @given(st.binary(max_size=300), st.integers(1, 500))
-def test_what_is_squeezed_comes_back(data: bytes, times: int) -> None:
+def test_compressed_data_round_trips(data: bytes, times: int) -> None:
     data = encode((data * times,))
     assert expand(squeeze(data)) == data
 
@@ -96,7 +96,7 @@ def test_hashes_are_left_as_they_are_and_the_rest_is_packed() -> None:
     assert len(packed) < 460_000
 
 
-def test_what_was_squeezed_to_fill_the_memory_is_refused() -> None:
+def test_decompression_bomb_is_refused() -> None:
     with pytest.raises(CodecError, match="beyond the limit"):
         expand(zlib.compress(bytes(10_000_000)))
     small = zlib.compress(bytes(60_000))

@@ -1,4 +1,4 @@
-"""What is read of a damaged database: all that can be, each row by itself, and no more."""
+"""Salvaging a damaged database: every readable row is recovered independently."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def others(*lost: int) -> list[Entry]:
     return [entry for entry in ENTRIES if entry.header.seq not in lost]
 
 
-def test_a_whole_database_is_read_whole(path: Path) -> None:
+def test_intact_database_is_read_completely(path: Path) -> None:
     found = salvage(path)
     assert found.entries == ENTRIES
     assert found.meta == {"name": b"ann"}
@@ -71,7 +71,7 @@ def test_a_whole_database_is_read_whole(path: Path) -> None:
     assert found.unreadable == 0
 
 
-async def test_events_keep_their_cursors_and_others_never_come_again(
+async def test_events_keep_their_cursors_and_cursors_are_not_reused(
     path: Path, tmp_path: Path
 ) -> None:
     """A follower may have seen some that are lost, and is not to take new ones for these."""
@@ -140,7 +140,7 @@ def seqs(path: Path, data: bytes, log: bytes) -> list[int]:
     return [entry.header.seq for entry in salvage(copy).entries]
 
 
-def test_a_commit_torn_by_a_loss_of_power_takes_nothing_older_with_it(long: Path) -> None:
+def test_torn_commit_loses_nothing_older(long: Path) -> None:
     before = frames(long)
     data, log = cut_off(long, put(62, 62))
     for frame in range(before, (len(log) - 32) // FRAME):
@@ -149,7 +149,7 @@ def test_a_commit_torn_by_a_loss_of_power_takes_nothing_older_with_it(long: Path
         assert seqs(long, data, torn) == list(range(1, 62))
 
 
-def test_what_the_disk_refused_is_not_brought_back(long: Path) -> None:
+def test_failed_commit_is_not_recovered(long: Path) -> None:
     """Of a commit whose sync failed frames stay behind the smaller one that came after it."""
     twin = long.with_name("twin.db")
     shutil.copy(long, twin)
@@ -160,7 +160,7 @@ def test_what_the_disk_refused_is_not_brought_back(long: Path) -> None:
     assert seqs(long, data, log + refused[len(log) :]) == list(range(1, 63))
 
 
-def test_a_disk_that_refuses_reads_is_not_taken_for_damage(killed: Path) -> None:
+def test_read_errors_are_not_treated_as_corruption(killed: Path) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     # There is room for the log, but not for its index, without which SQLite reads nothing.
     room = wal_of(killed).stat().st_size
@@ -176,7 +176,7 @@ def test_a_disk_that_refuses_reads_is_not_taken_for_damage(killed: Path) -> None
     assert (found.entries, found.unreadable) == (ENTRIES, 0)
 
 
-def test_nothing_is_read_where_nothing_is(tmp_path: Path) -> None:
+def test_missing_database_yields_nothing(tmp_path: Path) -> None:
     for size in (None, 0, 100):
         path = tmp_path / f"{size}.db"
         if size is not None:
@@ -185,7 +185,7 @@ def test_nothing_is_read_where_nothing_is(tmp_path: Path) -> None:
         assert (found.entries, found.meta, found.pending) == ([], {}, [])
 
 
-def test_a_first_page_that_is_lost_is_lent(path: Path) -> None:
+def test_lost_first_page_is_substituted(path: Path) -> None:
     with path.open("r+b") as file:
         file.write(bytes(4096))
     found = salvage(path)
@@ -205,14 +205,14 @@ def test_a_first_page_that_is_lost_is_lent(path: Path) -> None:
         ("sig", 1.5),
     ],
 )
-def test_a_row_that_contradicts_itself_costs_itself(path: Path, column: str, value: Any) -> None:
+def test_inconsistent_row_affects_only_itself(path: Path, column: str, value: Any) -> None:
     change(path, f"UPDATE log SET {column} = ? WHERE n = 4", value)
     found = salvage(path)
     assert found.entries == others(4)
     assert found.unreadable == 1
 
 
-def test_a_signature_is_not_believed_before_it_is_looked_at(path: Path) -> None:
+def test_signature_is_not_trusted_until_verified(path: Path) -> None:
     change(path, "UPDATE log SET sig = ? WHERE n = 4", b"s" * 64)
     found = salvage(path)
     assert [entry.header.seq for entry in found.entries] == [1, 2, 3, 4, 5, 6, 7, 8]
@@ -233,7 +233,7 @@ def test_gaps_between_numbers_hide_nothing_and_an_entry_comes_once(path: Path) -
     assert found.unreadable == 0
 
 
-def test_a_table_that_is_lost_costs_itself(path: Path) -> None:
+def test_lost_table_affects_only_itself(path: Path) -> None:
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         connection.execute("DROP TABLE peer")
     found = salvage(path)
@@ -243,7 +243,7 @@ def test_a_table_that_is_lost_costs_itself(path: Path) -> None:
 
 
 @pytest.mark.parametrize("n", [50, 100])
-def test_a_page_that_is_lost_costs_its_own_rows(tmp_path: Path, n: int) -> None:
+def test_lost_page_affects_only_its_rows(tmp_path: Path, n: int) -> None:
     path = tmp_path / "mesh.db"
     entries = [an_entry(n) for n in range(1, 101)]
     with SqliteStore(path) as store:
@@ -264,7 +264,7 @@ def test_a_page_that_is_lost_costs_its_own_rows(tmp_path: Path, n: int) -> None:
     assert found.pending == [(3, b"row")]
 
 
-def test_the_chain_of_a_ticket_gives_what_the_log_lacks(path: Path) -> None:
+def test_ticket_chain_supplies_entries_missing_from_the_log(path: Path) -> None:
     genesis = new_mesh().genesis
     chain = encode(tuple(entry.encode() for entry in (genesis, ENTRIES[0])))
     with SqliteStore(path) as store:
@@ -277,7 +277,7 @@ def test_the_chain_of_a_ticket_gives_what_the_log_lacks(path: Path) -> None:
 
 
 @pytest.mark.parametrize("chain", [b"\xff", encode(7), encode((7, b"no entry")), b"x" * 70_000])
-def test_a_chain_that_cannot_be_read_is_passed_over(path: Path, chain: bytes) -> None:
+def test_unreadable_chain_is_skipped(path: Path, chain: bytes) -> None:
     with SqliteStore(path) as store:
         store.commit([PutMeta("join_chain", chain)])
     found = salvage(path)

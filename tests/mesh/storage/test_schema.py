@@ -49,7 +49,7 @@ def test_empty_file_becomes_the_current_version(path: Path) -> None:
         assert connection.execute("PRAGMA application_id").fetchone() == (APPLICATION_ID,)
 
 
-def test_version_1_is_brought_to_version_2_with_its_rows(path: Path) -> None:
+def test_version_1_migrates_to_version_2_with_its_rows(path: Path) -> None:
     with SqliteStore(path) as store:
         store.commit(ONE_OF_EACH)
     with closing(open_writer(path, (*MIGRATIONS, add_column))) as connection:
@@ -71,12 +71,12 @@ def test_events_in_rows_of_their_own_are_packed(path: Path) -> None:
         assert (store.last_cursor(), store.touching(b"n" * 16)) == (5, [3, 9])
 
 
-def test_steps_are_taken_once(path: Path) -> None:
+def test_migrations_run_once(path: Path) -> None:
     for _ in range(2):
         open_writer(path, (*MIGRATIONS, add_column)).close()
 
 
-def test_failed_step_leaves_the_old_version_whole(path: Path) -> None:
+def test_failed_migration_leaves_the_old_version_intact(path: Path) -> None:
     with SqliteStore(path) as store:
         store.commit(ONE_OF_EACH)
         before = state(store)

@@ -109,7 +109,7 @@ def test_failed_sync_is_fenced_off(store: SqliteStore, monkeypatch: pytest.Monke
     assert connection.run("SELECT count FROM fence") == [(1,)]
 
 
-def test_failed_fence_is_said(store: SqliteStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_fence_is_reported(store: SqliteStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store, "_writer", Hooked(store._writer, [1, 1]))
     with pytest.raises(StorageError) as caught:
         store.commit([PutMeta("a", b"1")])
@@ -151,7 +151,7 @@ def test_read_only_database_is_a_storage_error(store: SqliteStore) -> None:
 
 
 @pytest.mark.parametrize("where", ["missing/mesh.db", "file/mesh.db", "folder"])
-def test_place_that_cannot_be_written_is_a_storage_error(tmp_path: Path, where: str) -> None:
+def test_unwritable_location_is_a_storage_error(tmp_path: Path, where: str) -> None:
     (tmp_path / "file").write_bytes(b"")
     (tmp_path / "folder").mkdir()
     with pytest.raises(StorageError, match="cannot open") as caught:
@@ -231,7 +231,7 @@ def test_flipped_bit_in_an_entry_is_found(store: SqliteStore, path: Path, column
         ("INSERT INTO events VALUES (1, 1, 'text')", lambda store: store.events(0, 9)),
     ],
 )
-def test_a_column_of_another_type_is_damage(
+def test_column_of_the_wrong_type_is_corruption(
     store: SqliteStore, path: Path, statement: str, read: Callable[[SqliteStore], object]
 ) -> None:
     """A flipped bit in the head of a row makes a number or a text of a blob."""
@@ -265,7 +265,9 @@ def test_missing_number_is_found(store: SqliteStore) -> None:
     assert store.check() == ["numbers are missing in the log"]
 
 
-def test_backup_is_whole_private_and_never_overwrites(store: SqliteStore, tmp_path: Path) -> None:
+def test_backup_is_complete_private_and_never_overwrites(
+    store: SqliteStore, tmp_path: Path
+) -> None:
     store.commit(ONE_OF_EACH)
     copy = tmp_path / "copy.db"
     store.backup_to(copy)
@@ -278,7 +280,7 @@ def test_backup_is_whole_private_and_never_overwrites(store: SqliteStore, tmp_pa
         store.backup_to(tmp_path / "missing" / "copy.db")
 
 
-def test_close_twice_does_nothing_and_a_closed_store_says_so(store: SqliteStore) -> None:
+def test_close_is_idempotent_and_a_closed_store_raises(store: SqliteStore) -> None:
     store.close()
     store.close()
     with pytest.raises(sqlite3.ProgrammingError):

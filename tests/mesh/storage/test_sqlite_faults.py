@@ -1,4 +1,4 @@
-"""Databases that the machine, another process or damage keeps from working: words, and no loss."""
+"""Database faults from the system, other processes or corruption: clear errors, no loss."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_a_commit_while_another_process_writes_is_refused_and_can_be_repeated(
 # ---- the machine
 
 
-def test_a_store_that_gets_no_second_file_holds_none(
+def test_store_that_cannot_open_a_second_file_leaks_none(
     store: SqliteStore, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The process may open no more files once the connection that writes has its own."""
@@ -129,7 +129,7 @@ def test_a_file_system_without_shared_memory_is_refused(
         store.commit(ONE_OF_EACH)
 
 
-def test_a_file_system_that_takes_the_log_and_fails_at_its_memory_is_refused(
+def test_file_system_with_wal_but_failing_shared_memory_is_refused(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def upgrade(*_: object) -> None:
@@ -147,7 +147,7 @@ def test_a_file_system_that_takes_the_log_and_fails_at_its_memory_is_refused(
 
 
 @pytest.mark.parametrize("room", [0, 4096, 20_000])
-def test_a_copy_that_the_disk_refuses_is_not_left_behind(
+def test_failed_copy_is_not_left_behind(
     store: SqliteStore, tmp_path: Path, path: Path, room: int
 ) -> None:
     before = state(store)
@@ -163,7 +163,7 @@ def test_a_copy_that_the_disk_refuses_is_not_left_behind(
         assert state(other) == before
 
 
-def test_no_copy_is_begun_of_a_database_that_is_gone(store: SqliteStore, tmp_path: Path) -> None:
+def test_missing_database_is_not_copied(store: SqliteStore, tmp_path: Path) -> None:
     """The home was moved away under a running node."""
     (tmp_path / "home").rename(tmp_path / "moved")
     copy = tmp_path / "copy.db"
@@ -177,9 +177,7 @@ def test_no_copy_is_begun_of_a_database_that_is_gone(store: SqliteStore, tmp_pat
 # ---- damage
 
 
-def test_events_that_cannot_be_read_are_named_and_hide_no_others(
-    store: SqliteStore, path: Path
-) -> None:
+def test_unreadable_events_are_reported_and_hide_no_others(store: SqliteStore, path: Path) -> None:
     store.commit([PutEvents((an_event(3),)), PutEvents((an_event(4),))])
     store._writer.execute("UPDATE events SET data = x'07' WHERE first = 3")
     with pytest.raises(StorageError) as caught:
@@ -191,9 +189,7 @@ def test_events_that_cannot_be_read_are_named_and_hide_no_others(
     store.commit([PutEvents((an_event(5),))])
 
 
-def test_an_index_that_cannot_be_read_is_named_and_harms_no_other(
-    store: SqliteStore, path: Path
-) -> None:
+def test_unreadable_index_is_reported_and_affects_no_other(store: SqliteStore, path: Path) -> None:
     store._writer.execute(
         "UPDATE touch SET more = x'000001' WHERE k = (SELECT k FROM worknode WHERE id = ?)",
         (a_node(1),),
@@ -209,7 +205,7 @@ def test_an_index_that_cannot_be_read_is_named_and_harms_no_other(
 @pytest.mark.parametrize(
     "change", ["n = 'two'", "data = 'text'", "data = 7", "checksum = x'00'", "checksum = 7"]
 )
-def test_a_snapshot_of_other_types_is_none(store: SqliteStore, change: str) -> None:
+def test_snapshot_with_wrong_types_is_ignored(store: SqliteStore, change: str) -> None:
     assert store.snapshot() == (2, b"fold")
     store._writer.execute(f"UPDATE snapshot SET {change}")
     assert store.snapshot() is None
@@ -218,7 +214,7 @@ def test_a_snapshot_of_other_types_is_none(store: SqliteStore, change: str) -> N
 # ---- the write-ahead log
 
 
-def test_a_log_that_may_not_be_read_is_named_and_kept() -> None:
+def test_unreadable_wal_is_reported_and_kept() -> None:
     with open_folder() as folder:
         path = folder / "home" / "mesh.db"
         path.parent.mkdir(mode=0o700)
@@ -243,7 +239,7 @@ def test_a_log_that_may_not_be_read_is_named_and_kept() -> None:
 
 
 @pytest.mark.parametrize("database", [None, b"", b"x" * 17, bytes(4096)])
-def test_of_a_log_whose_page_size_nothing_tells_nothing_is_said(
+def test_wal_with_an_unknown_page_size_yields_nothing(
     store: SqliteStore, path: Path, tmp_path: Path, database: bytes | None
 ) -> None:
     other = tmp_path / "other.db"
@@ -256,7 +252,7 @@ def test_of_a_log_whose_page_size_nothing_tells_nothing_is_said(
     assert wal_of(other).read_bytes() == data
 
 
-def test_a_repair_that_was_cut_off_is_to_be_ended_first(store: SqliteStore, path: Path) -> None:
+def test_interrupted_repair_must_be_finished_first(store: SqliteStore, path: Path) -> None:
     before = state(store)
     store.close()
     repair_mark(path).touch()

@@ -1,4 +1,4 @@
-"""A sync that fails inside COMMIT, then kill -9: the refused records must not come back."""
+"""A sync fails inside COMMIT, then kill -9: the refused records must not reappear."""
 
 from __future__ import annotations
 
@@ -66,5 +66,5 @@ def test_refused_commit_stays_refused_after_a_crash(library: Path, tmp_path: Pat
     assert after_failed_sync_and_kill(library, tmp_path / "mesh.db", "fenced") == b"1"
 
 
-def test_without_the_fence_it_would_come_back(library: Path, tmp_path: Path) -> None:
+def test_refused_commit_reappears_without_the_fence(library: Path, tmp_path: Path) -> None:
     assert after_failed_sync_and_kill(library, tmp_path / "mesh.db", "unfenced") == b"2"

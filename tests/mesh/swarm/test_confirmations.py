@@ -74,7 +74,7 @@ def test_concurrent_claimants_agree_on_the_winner_when_confirmed(latency_ms: int
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_it_takes_no_fixed_time(hosts: int) -> None:
+def test_confirmation_has_no_fixed_delay(hosts: int) -> None:
     scene = Scene.of(hosts, latency_ms=1)
     assert scene.confirmation_s(scene.world.hosts[0], scene.tasks[0]) < HEARD_S
 

@@ -1,4 +1,4 @@
-"""Who is alive: what is believed, what is passed on, and whom a node thinks silent."""
+"""Heartbeats: validation, relaying, and detection of unresponsive nodes."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def entry_of(signer: SeedSigner, wall_ms: int) -> Entry:
 # -- what is said and passed on
 
 
-def test_a_node_beats_at_once_and_then_each_period() -> None:
+def test_heartbeat_is_sent_immediately_and_then_each_period() -> None:
     beats = linked(BOB)
     beats.agents(Idle(3))
     (first,) = said(beats.tick(at(0))).values()
@@ -90,7 +90,7 @@ def test_a_node_beats_at_once_and_then_each_period() -> None:
     assert list(said(beats.tick(at(BEAT_MS)))) == [1]
 
 
-def test_a_newer_beat_is_passed_on_once_to_whoever_may_lack_it() -> None:
+def test_newer_heartbeat_is_relayed_once_to_peers_that_may_lack_it() -> None:
     beats = linked(BOB, CEC, EVE)
     news = signed(CEC, TODAY_MS)
     assert said(beats.handle(1, news, at(100))) == {3: news}, "not to its author, nor back"
@@ -99,7 +99,7 @@ def test_a_newer_beat_is_passed_on_once_to_whoever_may_lack_it() -> None:
     assert beats.last_beat(CEC.public) == news
 
 
-def test_a_new_link_is_told_the_last_beats_and_whose_it_need_not_bring() -> None:
+def test_new_link_gets_the_latest_heartbeats_and_which_not_to_relay() -> None:
     beats = linked(BOB)
     beats.tick(at(0))
     news = signed(CEC, TODAY_MS)
@@ -112,13 +112,13 @@ def test_a_new_link_is_told_the_last_beats_and_whose_it_need_not_bring() -> None
     ]
 
 
-def test_an_older_version_is_told_nothing() -> None:
+def test_older_version_is_sent_nothing() -> None:
     beats = linked(BOB, features=0)
     assert beats.tick(at(0)) == []
     assert beats.last_heard_s(BOB.public, at(1_000)) == 1.0
 
 
-def test_only_members_are_heard() -> None:
+def test_only_members_heartbeats_are_accepted() -> None:
     beats = linked(BOB, CEC)
     assert beats.handle(1, signed(EVE, TODAY_MS), at(0)) == []
     assert beats.last_heard_s(EVE.public, at(0)) is None
@@ -129,26 +129,26 @@ def test_only_members_are_heard() -> None:
     [evolve(signed(BOB, TODAY_MS), idle=9), signed(BOB, TODAY_MS, mesh=b"N" * 32)],
     ids=["changed", "of another mesh"],
 )
-def test_what_its_author_has_not_signed_is_the_peers_fault(beat: Beat) -> None:
+def test_bad_signature_is_blamed_on_the_peer(beat: Beat) -> None:
     beats = linked(CEC)
     with pytest.raises(ProtocolViolation):
         beats.handle(1, beat, at(0))
     assert beats.last_beat(BOB.public) is None
 
 
-def test_a_stamp_far_ahead_does_not_silence_its_author_afterwards() -> None:
+def test_future_stamp_does_not_suppress_later_heartbeats() -> None:
     beats = linked(BOB, CEC)
     assert beats.handle(1, signed(BOB, TODAY_MS + SKEW_MS_MAX + 1), at(0)) == []
     assert beats.handle(1, signed(BOB, TODAY_MS), at(0)) != []
 
 
-def test_who_beats_without_end_is_heard_at_a_pace() -> None:
+def test_heartbeat_flood_is_rate_limited() -> None:
     beats = linked(BOB, CEC)
     passed = sum(bool(beats.handle(1, signed(BOB, TODAY_MS + ms), at(ms))) for ms in range(1_000))
     assert passed == 20
 
 
-def test_what_is_remembered_is_bounded() -> None:
+def test_heartbeat_state_is_bounded() -> None:
     beats = linked()
     beats.is_member = lambda _key, _now: True
     beats.verify = lambda _public, _data, _signature: True
@@ -159,7 +159,7 @@ def test_what_is_remembered_is_bounded() -> None:
     assert beats.near <= set(beats.heard)
 
 
-def test_a_clock_that_was_set_back_a_little_goes_on_beating() -> None:
+def test_heartbeats_continue_after_a_small_clock_step_back() -> None:
     beats = beats_of(ANN)
     beats.tick(at(0))
     beats.tick(Now(BEAT_MS, TODAY_MS - 5_000))
@@ -172,7 +172,7 @@ def test_a_clock_that_was_set_back_a_little_goes_on_beating() -> None:
 # -- when somebody was heard
 
 
-def test_entries_are_as_good_as_beats_if_they_are_newer() -> None:
+def test_newer_entries_count_as_heartbeats() -> None:
     beats = linked()
     beats.held([entry_of(BOB, TODAY_MS - 7_200_000)], at(0))
     assert beats.last_heard_s(BOB.public, at(0)) == 7_200.0, "it came late, and says so"
@@ -196,7 +196,7 @@ def is_silent(beats: Beats, lease_ms: int = LEASE_MS, lapses: int = 0) -> bool:
     return beats.silent(BOB.public, lease_ms=lease_ms, lapses=lapses)
 
 
-def test_three_missed_beats_are_silence_if_somebody_else_was_heard() -> None:
+def test_three_missed_heartbeats_mean_unresponsive_if_others_were_heard() -> None:
     beats = linked()
     beats.tick(at(0))
     pass_periods(beats, 1, BOB, CEC)
@@ -212,7 +212,7 @@ def test_three_missed_beats_are_silence_if_somebody_else_was_heard() -> None:
     assert not is_silent(beats)
 
 
-def test_who_hears_nobody_waits_longer_and_forgets_that_at_the_first_word() -> None:
+def test_isolated_node_waits_longer_until_it_hears_a_peer() -> None:
     beats = linked()
     beats.tick(at(0))
     pass_periods(beats, 1, BOB)
@@ -225,7 +225,7 @@ def test_who_hears_nobody_waits_longer_and_forgets_that_at_the_first_word() -> N
     assert not is_silent(beats)
 
 
-def test_takeovers_double_the_silence_up_to_two_hours_but_not_what_a_person_asked() -> None:
+def test_takeovers_double_the_timeout_up_to_two_hours_except_an_explicit_one() -> None:
     beats = linked()
     beats.tick(at(0))
     pass_periods(beats, SILENCE_MS_MAX // BEAT_MS - 1, CEC)
@@ -236,7 +236,7 @@ def test_takeovers_double_the_silence_up_to_two_hours_but_not_what_a_person_aske
 
 
 @pytest.mark.parametrize("paused", [Now(10**6, TODAY_MS + 10**6), Now(BEAT_MS, TODAY_MS + 10**6)])
-def test_a_period_in_which_this_node_did_not_run_shows_nothing(paused: Now) -> None:
+def test_local_downtime_is_not_counted(paused: Now) -> None:
     """A process that was stopped, and a machine that slept: the monotonic clock stands then."""
     beats = linked()
     beats.tick(at(0))
@@ -251,7 +251,7 @@ PERIODS = st.lists(
 
 
 @given(PERIODS, st.integers(0, 3))
-def test_silence_is_what_the_periods_say(
+def test_timeout_follows_from_the_periods(
     periods: list[tuple[bool, set[SeedSigner]]], lapses: int
 ) -> None:
     """Against a count over the whole history."""

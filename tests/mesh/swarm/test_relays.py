@@ -1,4 +1,4 @@
-"""How beats travel: by one way to each, and by another one when that ends."""
+"""Heartbeat relaying: one route to each node, with failover."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def unheard_s(world: World) -> float:
     return max(heard.last_heard_s(key, now) or 0.0 for heard, now in beats for key in keys)
 
 
-def test_on_a_full_mesh_each_beat_comes_to_everybody_once() -> None:
+def test_full_mesh_delivers_each_heartbeat_once() -> None:
     world = beating(12)
     world.watch.add(said := Said(world))
     world.run(until_s=world.now_s + 10 * BEAT_S)
@@ -54,7 +54,7 @@ def test_on_a_full_mesh_each_beat_comes_to_everybody_once() -> None:
     assert said.count[Relay] == 0
 
 
-def test_on_few_links_each_beat_comes_to_everybody_about_once() -> None:
+def test_sparse_mesh_delivers_each_heartbeat_about_once() -> None:
     world = beating(8, RING)
     world.watch.add(said := Said(world))
     world.run(until_s=world.now_s + 10 * BEAT_S)
@@ -62,7 +62,7 @@ def test_on_few_links_each_beat_comes_to_everybody_about_once() -> None:
     assert unheard_s(world) <= BEAT_S + 1
 
 
-def test_when_a_way_ends_beats_come_by_another_before_anybody_seems_silent() -> None:
+def test_route_fails_over_before_any_node_seems_unresponsive() -> None:
     world = beating(8, RING)
     for one, two in RING[::3]:
         world.cut([(one, two), (two, one)])
@@ -72,7 +72,7 @@ def test_when_a_way_ends_beats_come_by_another_before_anybody_seems_silent() -> 
             assert unheard_s(world) < MISSED_MIN * BEAT_S
 
 
-def test_the_first_to_bring_a_beat_goes_on_and_others_are_asked_to_stop() -> None:
+def test_first_relay_is_kept_and_others_are_asked_to_stop() -> None:
     relays = Relays()
     relays.came(1, A)
     relays.came_again(1, A, is_own=False, now_ms=0)
@@ -81,14 +81,14 @@ def test_the_first_to_bring_a_beat_goes_on_and_others_are_asked_to_stop() -> Non
     assert list(relays.say((1, 2), GATHER_MS)) == []
 
 
-def test_the_authors_own_link_is_the_best() -> None:
+def test_authors_direct_link_is_preferred() -> None:
     relays = Relays()
     relays.came(1, A)
     relays.came_again(2, A, is_own=True, now_ms=0)
     assert list(relays.say((1, 2), GATHER_MS)) == [(1, Relay(wanted=False, authors=(A,)))]
 
 
-def test_who_asks_again_is_told_of_those_that_were_kept_from_it() -> None:
+def test_resubscribing_peer_gets_withheld_heartbeats() -> None:
     relays = Relays()
     assert relays.asked(1, Relay(wanted=False, authors=(A,))) == []
     assert relays.spares(1, A)
@@ -97,7 +97,7 @@ def test_who_asks_again_is_told_of_those_that_were_kept_from_it() -> None:
     assert not relays.spares(1, A)
 
 
-def test_when_a_way_ends_another_one_is_asked_and_all_if_there_is_none() -> None:
+def test_lost_route_falls_back_to_another_or_to_all() -> None:
     relays = Relays()
     for author in (A, B):
         relays.came(1, author)
@@ -111,7 +111,7 @@ def test_when_a_way_ends_another_one_is_asked_and_all_if_there_is_none() -> None
     assert list(relays.say((2, 3), GATHER_MS)) == []
 
 
-def test_a_beat_that_comes_is_missed_no_more() -> None:
+def test_received_heartbeat_is_no_longer_missing() -> None:
     relays = Relays()
     relays.came(1, A)
     relays.closed(1)
@@ -119,7 +119,7 @@ def test_a_beat_that_comes_is_missed_no_more() -> None:
     assert list(relays.say((2,), GATHER_MS)) == []
 
 
-def test_whose_way_ends_is_wanted_from_all_also_from_those_that_were_late() -> None:
+def test_lost_route_is_requested_from_all_peers_including_slow_ones() -> None:
     relays = Relays()
     relays.came(1, A)
     relays.came_again(2, A, is_own=False, now_ms=0)
@@ -128,7 +128,7 @@ def test_whose_way_ends_is_wanted_from_all_also_from_those_that_were_late() -> N
     assert list(relays.say((2, 3), GATHER_MS)) == [(2, wanted), (3, wanted)]
 
 
-def test_who_repeats_the_last_beat_is_no_source_of_the_next() -> None:
+def test_peer_repeating_the_last_heartbeat_is_not_a_source() -> None:
     """It may wait for this node itself; then both would hear nothing more."""
     relays = Relays()
     relays.came(1, A)

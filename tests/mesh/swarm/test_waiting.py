@@ -1,11 +1,11 @@
-"""Who waits for work, by when he has last asked."""
+"""Tracking agents that wait for work, by the time of their last request."""
 
 from __future__ import annotations
 
 from mesh.swarm.waiting import ASKED_MS, WAITING_MAX, Waiting
 
 
-def test_who_asks_no_more_waits_no_more() -> None:
+def test_agent_that_stops_asking_is_no_longer_waiting() -> None:
     waiting = Waiting()
     waiting.found_none("a", 0)
     waiting.found_none("b", 10)
@@ -18,7 +18,7 @@ def test_who_asks_no_more_waits_no_more() -> None:
     assert waiting.count(ASKED_MS + 10) == 0
 
 
-def test_only_so_many_are_remembered() -> None:
+def test_waiting_agents_are_bounded() -> None:
     waiting = Waiting()
     for number in range(WAITING_MAX + 10):
         waiting.found_none(str(number), 0)

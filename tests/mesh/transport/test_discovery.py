@@ -1,4 +1,4 @@
-"""mDNS on loopback for real; what is read from records and where is spoken, without a network."""
+"""mDNS discovery on real loopback; record parsing and interface selection without a network."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ async def test_two_nodes_of_a_mesh_find_each_other_on_loopback() -> None:
     assert a.lines == b.lines == []
 
 
-async def test_failures_are_logged_and_tried_again_ever_later(
+async def test_failures_are_logged_and_retried_with_backoff(
     autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def inline(function: object, *args: object, **_: object) -> object:
@@ -185,7 +185,7 @@ def test_loopback_is_announced_only_by_a_loopback_only_node(
     assert announcement.interfaces(("10.0.0.5", "127.0.0.1")) == spoken
 
 
-def test_ipv6_is_spoken_where_there_is_no_other_network() -> None:
+def test_ipv6_is_used_when_there_is_no_other_network() -> None:
     announcement = Announcement(MESH, b"a" * 32, (("fd00::5", 1),))
     assert announcement.interfaces(("fd00::5", "127.0.0.1", "::1")) == ("fd00::5",)
     assert announcement.interfaces(("fd00::5", "10.0.0.5")) == ("10.0.0.5",)

@@ -1,4 +1,4 @@
-"""What others are told to dial: addresses that answer, the likeliest first."""
+"""Advertised addresses: reachable ones only, the most likely first."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_addresses_of_a_family_without_a_listener_are_omitted() -> None:
     assert reachable_at(BOTH[1:], ("::1",)) == (("::1", 7),)
 
 
-def test_the_way_out_comes_before_the_bridges_of_containers(
+def test_default_route_precedes_container_bridges(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """However many there are and whenever they were made, its network is among those told."""
@@ -61,7 +61,7 @@ def test_the_way_out_comes_before_the_bridges_of_containers(
     assert {"192.168.1.5", "10.9.0.2"} <= set(own_addresses()[:ADDRESSES_MAX])
 
 
-def test_where_the_peer_gets_through_comes_first() -> None:
+def test_address_reachable_by_the_peer_comes_first() -> None:
     addresses = (("10.0.0.5", 7), ("10.9.0.2", 7), ("fd00::5", 7))
     assert nearest_first(addresses, "10.9.0.2") == (addresses[1], addresses[0], addresses[2])
     assert nearest_first(addresses, "127.0.0.1") == addresses

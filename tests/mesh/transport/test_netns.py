@@ -96,7 +96,7 @@ def test_two_machines_find_each_other_without_a_multicast_route(hosts: dict[str,
     assert found[1][0].splitlines()[:1] == [f"{first} 7001"], found
 
 
-def test_an_address_that_comes_later_is_spoken_on(hosts: dict[str, str]) -> None:
+def test_address_added_later_is_used_for_discovery(hosts: dict[str, str]) -> None:
     one, other = hosts
     ip("-n", one, "addr", "flush", "dev", "e0")
     late = inside(one, FINDER, "7001", "30")

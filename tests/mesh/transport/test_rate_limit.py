@@ -1,4 +1,4 @@
-"""Handshakes begin at a bounded pace, and no address can use up that of another."""
+"""Handshakes are rate-limited, and no address can exhaust another's allowance."""
 
 from attrs import define
 
@@ -79,7 +79,7 @@ def test_all_addresses_together_get_their_burst_and_not_one_more() -> None:
     assert sum(pace.admits(host(1_000 + n)) for n in range(1_000)) == HANDSHAKE_RATE_MAX
 
 
-def test_this_machine_has_a_pace_of_its_own_which_leaves_room_for_others() -> None:
+def test_local_machine_has_its_own_rate_which_leaves_room_for_others() -> None:
     clock = Clock()
     pace = HandshakePace(clock)
     here = ["127.0.0.1", "127.0.0.2", "::1", "::ffff:127.0.0.1"]
@@ -130,7 +130,7 @@ def test_a_refused_host_takes_no_room_in_the_table() -> None:
     assert len(pace) == HANDSHAKE_BURST_MAX
 
 
-def test_no_other_addresses_make_an_empty_bucket_forgotten() -> None:
+def test_other_addresses_cannot_evict_an_empty_bucket() -> None:
     """Whoever has many addresses gains nothing by pushing one of them out of the table."""
     clock = Clock()
     pace = HandshakePace(clock)

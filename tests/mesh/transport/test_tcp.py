@@ -41,7 +41,7 @@ async def test_port_zero_becomes_a_real_port_and_can_be_dialled() -> None:
         await listener.aclose()
 
 
-async def test_everywhere_is_one_port_of_both_families() -> None:
+async def test_wildcard_binds_one_port_for_both_families() -> None:
     listeners = await tcp.bind([(tcp.EVERYWHERE, 0)])
     (one, port), *other = tcp.bound_addresses(listeners)
     assert one == "0.0.0.0"
@@ -54,7 +54,7 @@ async def test_everywhere_is_one_port_of_both_families() -> None:
         await listener.aclose()
 
 
-async def test_everywhere_and_every_ipv4_interface_do_not_exclude_each_other() -> None:
+async def test_wildcard_and_ipv4_wildcard_do_not_conflict() -> None:
     (free,) = await tcp.bind([("127.0.0.1", 0)])
     ((_, port),) = tcp.bound_addresses([free])
     await free.aclose()

@@ -1,4 +1,4 @@
-"""Schedules fire when those who know cron expect it, also on the nights when clocks change."""
+"""Schedules follow cron conventions, including across daylight saving changes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def names(schedule: str, begin: str, end: str, zone: str = BERLIN) -> list[str]:
     return found
 
 
-def test_a_time_of_day_is_that_of_the_zone_in_summer_and_winter() -> None:
+def test_time_of_day_follows_the_zone_in_summer_and_winter() -> None:
     assert following("0 9 * * *", BERLIN, ms("2026-07-01")) is not None
     summer, winter = (
         following("0 9 * * *", BERLIN, ms(day)) for day in ("2026-07-01", "2026-12-01")
@@ -39,7 +39,7 @@ def test_a_time_of_day_is_that_of_the_zone_in_summer_and_winter() -> None:
     assert winter is not None and winter.at_ms == ms("2026-12-01T08:00")
 
 
-def test_what_is_set_for_a_time_of_day_happens_once_when_clocks_change() -> None:
+def test_fixed_time_fires_once_when_clocks_change() -> None:
     # On 29 March 2:30 does not exist, on 25 October it comes twice.
     spring = names("30 2 * * *", "2026-03-28T12:00", "2026-03-30T12:00")
     assert spring == ["2026-03-29T03:00", "2026-03-30T02:30"]
@@ -47,7 +47,7 @@ def test_what_is_set_for_a_time_of_day_happens_once_when_clocks_change() -> None
     assert autumn == ["2026-10-25T02:30", "2026-10-26T02:30"]
 
 
-def test_what_is_set_for_each_half_hour_goes_on_by_time_that_passes() -> None:
+def test_half_hourly_schedule_follows_elapsed_time() -> None:
     found = names("*/30 * * * *", "2026-10-25T00:00", "2026-10-25T02:00")
     assert found == [
         "2026-10-25T02:30",
@@ -66,7 +66,7 @@ SCHEDULES = ("* * * * *", "*/7 * * * *", "0 9 * * 1-5", "30 2 * * *", "0 0 1 * *
     st.integers(ms("2026-01-01"), ms("2027-12-31")),
     st.integers(0, 40 * DAY_MS),
 )
-def test_what_was_missed_is_the_last_and_all_of_the_last_minutes(
+def test_missed_firings_are_the_latest_and_all_recent_ones(
     schedule: str, zone: str, now_ms: int, ago_ms: int
 ) -> None:
     since_ms = now_ms - ago_ms
@@ -82,7 +82,7 @@ def test_what_was_missed_is_the_last_and_all_of_the_last_minutes(
         assert found[0] == every[-1]
 
 
-def test_mistakes_are_said() -> None:
+def test_invalid_schedules_are_reported() -> None:
     for schedule in ("", "0 9 * *", "61 * * * *", "0 9 * * * *" * 40):
         with pytest.raises(UsageError):
             following(schedule, "UTC", 0)

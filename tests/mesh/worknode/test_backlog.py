@@ -1,4 +1,4 @@
-"""A backlog that begins with what is open answers as one that has looked at everything."""
+"""A backlog that loads only open tasks answers like one that has loaded everything."""
 
 from __future__ import annotations
 
@@ -64,9 +64,7 @@ def answers(backlog: Backlog) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_what_is_over_is_read_when_somebody_asks(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_finished_tasks_are_loaded_on_demand(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     store = worked(Random(seed)).node.replica.store
     quick = Backlog(store)
     assert len(quick._over) > 2
@@ -86,7 +84,7 @@ def test_what_is_over_is_read_when_somebody_asks(
 
 
 @pytest.mark.timeout(20)
-def test_places_that_change_places_may_be_read_one_by_one() -> None:
+def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
     """Between two reads each may seem to stand below the other, and a task below both."""
     desk = Desk()
     backlog = Backlog(desk.node.replica.store)
@@ -144,7 +142,7 @@ def claim(n: int, session: bytes) -> Step:
     return Step(n << 16, dot(n, 0), OP_CLAIM, session, 1, 0, ())
 
 
-def test_a_session_works_since_its_last_claim_that_holds() -> None:
+def test_session_is_working_since_its_last_valid_claim() -> None:
     holders = Holders(order)
     first, second = claim(2, b"one"), claim(4, b"one")
     holders.change(b"a", None, first)

@@ -1,4 +1,4 @@
-"""From what is typed to writes: every form of value, every act, and errors with a remedy."""
+"""Composing writes from user input: every value format and action, and error remedies."""
 
 from __future__ import annotations
 
@@ -155,14 +155,12 @@ def test_values_are_read_by_the_schema(field: Field, given: object, value: objec
         (Field("f", value="any"), object()),
     ],
 )
-def test_what_does_not_fit_is_refused_with_the_field_and_the_value(
-    field: Field, given: object
-) -> None:
+def test_invalid_value_is_refused_with_the_field_and_the_value(field: Field, given: object) -> None:
     with pytest.raises(UsageError, match="field 'f'"):
         parse(field, given, DOOR)
 
 
-def test_a_word_that_is_no_priority_is_answered_with_the_list() -> None:
+def test_invalid_priority_lists_the_valid_ones() -> None:
     with pytest.raises(UsageError) as caught:
         updated(set={"priority": "dunno"})
     assert "'dunno'" in caught.value.message
@@ -170,7 +168,7 @@ def test_a_word_that_is_no_priority_is_answered_with_the_list() -> None:
 
 
 @pytest.mark.parametrize(("typed", "meant"), [("cancled", "cancelled"), ("finnished", "completed")])
-def test_a_wrong_choice_is_answered_with_the_nearest_and_all(typed: str, meant: str) -> None:
+def test_invalid_choice_suggests_the_nearest_and_lists_all(typed: str, meant: str) -> None:
     with pytest.raises(UsageError) as caught:
         updated(set={"status": typed})
     assert f"did you mean {meant}?" in caught.value.hint
@@ -189,14 +187,14 @@ def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, mean
     assert all(f"did you mean {meant}?" in text and f"new:{typed}" in text for text in warnings)
 
 
-def test_who_means_a_new_field_says_so_once() -> None:
+def test_new_field_needs_confirming_only_once() -> None:
     wanted = [SetRegister(NODE, NS_PLAIN, "tags", "1")]
     assert updated(set={"new:tags": "1"}) == wanted
     sight = Sight({(NS_PLAIN, "tags", REGISTER): RegisterCell(1, 1, "0")}, ())
     assert updated(set={"tags": "1"}, sight=sight) == wanted
 
 
-def test_members_with_commas_between_them_are_several_in_every_act() -> None:
+def test_comma_separated_members_are_split_in_every_action() -> None:
     assert updated(add=[("labels", "a, b"), ("external_links", "https://x.org/?a=1,2")]) == [
         AddToSet(NODE, NS_PLAIN, "labels", "a"),
         AddToSet(NODE, NS_PLAIN, "labels", "b"),
@@ -207,7 +205,7 @@ def test_members_with_commas_between_them_are_several_in_every_act() -> None:
     assert removed == [RemoveFromSet(NODE, NS_PLAIN, "labels", each) for each in ("a,b", "a", "b")]
 
 
-def test_a_set_is_set_to_members_with_commas_too() -> None:
+def test_setting_a_set_splits_on_commas() -> None:
     cell = DotCell()
     cell.add(1, 1, "a", lambda _: b"")
     cell.add(1, 2, "b", lambda _: b"")
@@ -226,19 +224,19 @@ def test_a_worknode_is_not_linked_to_itself() -> None:
         updated(add=[("depends_on", "this")])
 
 
-def test_a_kind_is_known_in_any_case() -> None:
+def test_kind_is_case_insensitive() -> None:
     assert REGISTRY.known("Task").name == REGISTRY.known("TASK").name == "task"
     with pytest.raises(UsageError) as caught:
         REGISTRY.known("taks")
     assert "did you mean task?" in caught.value.hint
 
 
-def test_a_worknode_that_is_not_there_is_not_found() -> None:
+def test_missing_worknode_is_not_found() -> None:
     with pytest.raises(NotFound):
         updated(add=[("depends_on", "nothing")])
 
 
-def test_each_act_becomes_the_write_of_its_field() -> None:
+def test_each_action_becomes_the_write_for_its_field() -> None:
     assert updated(
         set={"due": "", "description": "", "title": " a  b "},
         add=[("labels", "x"), ("comments", "hm"), ("retry_count", "2"), ("mine", "y")],
@@ -278,7 +276,7 @@ def test_a_multi_value_field_is_set() -> None:
         {"set": {"x" * 129: "x"}},
     ],
 )
-def test_an_act_that_does_not_fit_the_field_is_refused_with_a_remedy(
+def test_action_that_does_not_fit_the_field_is_refused_with_a_remedy(
     acts: dict[str, object],
 ) -> None:
     with pytest.raises(UsageError):
@@ -330,7 +328,7 @@ json_values = st.recursive(
 
 
 @given(json_values)
-def test_json_without_fractions_reads_back(document: object) -> None:
+def test_json_without_fractions_round_trips(document: object) -> None:
     value = from_json(document)
     check_value(value)
     assert to_json(value) == document

@@ -1,4 +1,4 @@
-"""Who writes a tally beside others that he has not seen has met them."""
+"""Contention detection: concurrent writes to a tally."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mesh.worknode.store import Store
 ROOT, SHOP = b"r" * 16, b"s" * 16
 
 
-def test_two_who_had_not_seen_each_other_have_met() -> None:
+def test_concurrent_writers_contend() -> None:
     store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8, "big"))
     cell = (NS_PLAIN, TALLY_PREFIX + "live", MULTI)
 
@@ -35,6 +35,6 @@ def test_two_who_had_not_seen_each_other_have_met() -> None:
     assert tally_of(store, SHOP, "live").met == 0, "it is long ago"
 
 
-def test_what_is_no_tally_says_nothing() -> None:
+def test_other_fields_record_no_contention() -> None:
     for value in (None, "x", (0, 1, 2), (0, 10**9, 1), (0, True, False), (1, 2)):
         assert Tally.from_value(value) in {Tally(), Tally(1, 0)}

@@ -1,4 +1,4 @@
-"""Dates as people type them, against a Wednesday at noon, an hour ahead of UTC."""
+"""Parsing human-readable dates, relative to a Wednesday at noon in UTC+1."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def read(text: str, now: datetime = NOW) -> str:
         ("next week", f"2026-12-23 {END}"),
     ],
 )
-def test_a_date_is_what_people_mean_by_it(text: str, found: str) -> None:
+def test_date_parses_to_its_usual_meaning(text: str, found: str) -> None:
     assert read(text) == found
 
 
@@ -77,7 +77,7 @@ def test_a_date_is_what_people_mean_by_it(text: str, found: str) -> None:
         ("next friday", ("2026-12-18", "2026-12-25")),
     ],
 )
-def test_what_may_mean_two_days_is_refused_with_both(text: str, ways: tuple[str, ...]) -> None:
+def test_ambiguous_date_is_refused_with_both_readings(text: str, ways: tuple[str, ...]) -> None:
     with pytest.raises(UsageError, match="two days") as caught:
         read(text)
     assert all(way in caught.value.hint for way in ways)
@@ -102,7 +102,7 @@ def test_what_may_mean_two_days_is_refused_with_both(text: str, ways: tuple[str,
         *("m 3", "in 99999999999 days", "9999-12-31 24:00", "tomorrow tomorrow", "x" * 1_000),
     ],
 )
-def test_what_is_no_date_is_refused_with_examples(text: str) -> None:
+def test_invalid_date_is_refused_with_examples(text: str) -> None:
     with pytest.raises(UsageError) as caught:
         read(text)
     assert "tomorrow" in caught.value.hint
@@ -149,7 +149,7 @@ def test_any_text_is_a_date_or_refused(text: str) -> None:
         parse_instant(text, round(NOW.timestamp() * 1_000), ZONE)
 
 
-def test_a_day_in_summer_has_the_offset_of_summer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_summer_date_uses_the_summer_offset(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TZ", "Europe/Berlin")
     time.tzset()
     try:

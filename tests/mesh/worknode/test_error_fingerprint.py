@@ -1,4 +1,4 @@
-"""The same error is known again on another machine, and another one is not taken for it."""
+"""Error fingerprints match the same error across machines and distinguish different errors."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def test_paths_numbers_and_addresses_do_not_matter(one: str, other: str) -> None
         ("", "error: x"),
     ],
 )
-def test_another_error_is_not_alike(one: str, other: str) -> None:
+def test_different_errors_do_not_match(one: str, other: str) -> None:
     assert likeness(words_of(one), words_of(other)) < ALIKE
 
 
@@ -118,14 +118,12 @@ def test_another_error_is_not_alike(one: str, other: str) -> None:
         (PYTEST, "total() == 7", "len(names) == 3"),
     ],
 )
-def test_the_same_error_about_another_thing_is_not_the_same(
-    text: str, one: str, other: str
-) -> None:
+def test_same_error_with_a_different_subject_is_distinct(text: str, one: str, other: str) -> None:
     first, second = (words_of(text.replace("{}", name)) for name in (one, other))
     assert likeness(first, second) < SAME
 
 
-def test_the_line_that_tells_is_found() -> None:
+def test_significant_line_is_extracted() -> None:
     assert headline(RUST) == "error[E0308]: mismatched types"
     assert headline(PYTHON).startswith("ConnectionError: cannot reach")
     assert headline("\n  only this\n") == "only this"
@@ -137,7 +135,7 @@ def test_the_line_that_tells_is_found() -> None:
     assert headline("") == ""
 
 
-def test_a_long_message_costs_no_more_than_its_length() -> None:
+def test_cost_is_linear_in_message_length() -> None:
     for text in ("a" * 10**7, "a." * 10**6, "/" * 10**6, "'" * 10**6, "error: " + "f0" * 10**6):
         began = time.process_time()
         assert len(words_of(text)) <= 64

@@ -49,7 +49,7 @@ def test_every_required_kind_ships() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_shipped_kind_has_the_common_fields_once_and_reads_back(name: str) -> None:
+def test_shipped_kind_has_the_common_fields_once_and_round_trips(name: str) -> None:
     kind = SHIPPED[name]
     names = [field.name for field in kind.fields]
     assert len(set(names)) == len(names)
@@ -58,13 +58,13 @@ def test_a_shipped_kind_has_the_common_fields_once_and_reads_back(name: str) -> 
     assert Kind.from_value(name, kind.to_value()) == kind
 
 
-def test_a_task_has_the_life_of_a_task() -> None:
+def test_task_kind_has_the_task_lifecycle() -> None:
     status = SHIPPED["task"].field("status")
     assert status is not None
     assert (status.choices, status.ns, status.default) == (TASK_STATUSES, NS_WORK, "pending")
 
 
-def test_what_an_agent_says_of_itself_is_its_own() -> None:
+def test_agents_self_reported_fields_are_owner_only() -> None:
     heartbeat = SHIPPED["agent"].field("heartbeat")
     assert heartbeat is not None and heartbeat.ns == NS_SELF
 
@@ -92,7 +92,7 @@ def test_a_registered_kind_joins_the_shipped_ones() -> None:
     assert worknode_view(node.replica, store.root)["fields"] == {}
 
 
-def test_only_a_greater_version_takes_the_place_of_a_shipped_kind() -> None:
+def test_only_a_higher_version_replaces_a_shipped_kind() -> None:
     for version, replaced in ((1, False), (2, True)):
         own = Kind("task", version, (Field("mine"),))
         kind = KindRegistry.from_config({"task": own.to_value()}).get("task")

@@ -1,4 +1,4 @@
-"""Which level holds for a field, and which of several decisions stands there."""
+"""Resolving a field's consistency level, and choosing among several decisions."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Mesh:
         return decided(self.store, SHOP).get((NS_PLAIN, "live"))
 
 
-def test_the_nearest_place_counts_and_there_the_kind() -> None:
+def test_nearest_ancestor_wins_and_then_the_kind() -> None:
     mesh = Mesh()
     assert level_of(mesh.store, SHOP, "live") is None
     for place, name, said, now in (
@@ -73,7 +73,7 @@ def test_the_nearest_place_counts_and_there_the_kind() -> None:
     }
 
 
-def test_other_voters_follow_on_what_the_last_ones_have_decided() -> None:
+def test_new_voters_continue_from_the_previous_decisions() -> None:
     mesh = Mesh()
     mesh.say(ROOT, "live", Level("consensus", ROOT, GROUPS[:1]))
     for index, value in ((9, "b"), (3, "a")):

@@ -1,4 +1,4 @@
-"""Walks up birth paths: they end where the naive ones do, and what they remember is bounded."""
+"""Origin path walks match a naive walk and use bounded caches."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_a_walk_ends_where_the_naive_one_does(seed: int) -> None:
             assert found == naive(births, asked, frozenset(stops.nodes))
 
 
-def test_a_chain_with_more_steps_than_may_be_remembered_is_walked_once(
+def test_chain_longer_than_the_cache_is_walked_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Before, one of 270,000 was walked whole at each question: 130 ms."""
@@ -90,7 +90,7 @@ def test_a_chain_with_more_steps_than_may_be_remembered_is_walked_once(
 
 
 @pytest.mark.parametrize("pick", [lambda n, _: n, lambda n, end: end + 1 - n, None])
-def test_wherever_walks_begin_a_chain_costs_about_its_length(
+def test_chain_cost_is_linear_wherever_walks_begin(
     pick: Callable[[int, int], int] | None,
 ) -> None:
     depth, random = 4_000, Random(1)
@@ -104,7 +104,7 @@ def test_wherever_walks_begin_a_chain_costs_about_its_length(
     assert sum(map(len, births._ends.values())) <= depth // 15
 
 
-def test_a_chain_that_is_learned_from_below_is_not_walked_at_each_birth() -> None:
+def test_chain_learned_bottom_up_is_not_walked_per_origin() -> None:
     depth, random = 4_000, Random(1)
     births = Births(ROOT, Counting())
     assert isinstance(births.of, Counting)
@@ -117,9 +117,7 @@ def test_a_chain_that_is_learned_from_below_is_not_walked_at_each_birth() -> Non
 
 
 @pytest.mark.parametrize("width", [1, 64])
-def test_what_is_remembered_of_walks_to_ever_new_places_is_bounded(
-    monkeypatch: pytest.MonkeyPatch, width: int
-) -> None:
+def test_cache_is_bounded_for_ever_new_targets(monkeypatch: pytest.MonkeyPatch, width: int) -> None:
     monkeypatch.setattr(module, "_ENDS_MAX", 1_000)
     births = Births(ROOT, chain(200))
     for number in range(1_000):
@@ -130,7 +128,7 @@ def test_what_is_remembered_of_walks_to_ever_new_places_is_bounded(
         assert len(births._ends) <= 260
 
 
-def test_what_is_remembered_of_walks_to_stops_that_are_added_to_is_bounded(
+def test_cache_is_bounded_for_growing_stop_sets(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "_ENDS_MAX", 100)
@@ -141,14 +139,14 @@ def test_what_is_remembered_of_walks_to_stops_that_are_added_to_is_bounded(
     assert not births._ends
 
 
-def test_a_stop_that_is_added_ends_walks_that_went_past_it() -> None:
+def test_added_stop_ends_walks_that_passed_it() -> None:
     births, stops = Births(ROOT, chain(200)), Stops(set())
     assert stops.missing_ancestor(name(200), births) == (False, None)
     stops.add([name(100)], births)
     assert stops.missing_ancestor(name(200), births) == (True, None)
 
 
-def test_stops_that_are_known_or_not_born_leave_what_is_remembered() -> None:
+def test_known_or_uncreated_stops_keep_the_cache() -> None:
     births, stops = Births(ROOT, chain(200)), Stops({name(100)})
     assert stops.missing_ancestor(name(200), births) == (True, None)
     kept = dict(stops.ends)

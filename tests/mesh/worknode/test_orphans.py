@@ -1,4 +1,4 @@
-"""What came into a folder after that had been archived is found, and nothing else."""
+"""Orphan detection: items added to a folder after it was archived."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Mesh:
         self.store.move([(Move((hlc, by, entry, b"", 0), node, to, b""), hlc, entry << 16)])
 
 
-def test_what_was_made_later_is_astray_whichever_comes_first() -> None:
+def test_later_item_is_orphaned_in_any_delivery_order() -> None:
     for is_archived_first in (True, False):
         mesh = Mesh(BO)
         mesh.create(FOLDER, ROOT, hlc=1)
@@ -49,7 +49,7 @@ def test_what_was_made_later_is_astray_whichever_comes_first() -> None:
         assert Astray(mesh.store, BO).find() == [NEW]
 
 
-def test_whoever_archived_hears_of_what_he_had_not_seen() -> None:
+def test_archiver_is_notified_of_unseen_items() -> None:
     mesh = Mesh(ANNA)
     mesh.create(FOLDER, ROOT, hlc=1)
     mesh.move(FOLDER, TRASH, hlc=9)
@@ -57,7 +57,7 @@ def test_whoever_archived_hears_of_what_he_had_not_seen() -> None:
     assert mesh.astray.find() == [NEW]
 
 
-def test_it_is_astray_no_more_once_somebody_has_moved_it() -> None:
+def test_moved_item_is_no_longer_orphaned() -> None:
     for to in (ROOT, TRASH):
         mesh = Mesh(BO)
         mesh.create(FOLDER, ROOT, hlc=1)

@@ -38,7 +38,7 @@ def test_insertions_anywhere_stay_in_order(places: list[int], jitter: bytes) -> 
 @example(None, b"\0" * 63 + b"\x01", b"")
 @example(None, b"\0\x01\x05", b"")
 @settings(max_examples=500, deadline=None)
-def test_whatever_stands_there_the_place_is_not_outside(
+def test_position_stays_within_any_neighbours(
     left: bytes | None, right: bytes | None, jitter: bytes
 ) -> None:
     position = between(left, right, jitter=jitter)
@@ -52,7 +52,7 @@ def test_whatever_stands_there_the_place_is_not_outside(
 
 @given(any_position, any_position)
 @settings(max_examples=500, deadline=None)
-def test_it_is_strict_where_there_is_room(left: bytes, right: bytes) -> None:
+def test_position_is_strictly_between_when_there_is_room(left: bytes, right: bytes) -> None:
     left, right = sorted((left[:20].rstrip(b"\0"), right[:20].rstrip(b"\0")))
     if left != right:
         assert left < between(left, right) < right
@@ -81,7 +81,7 @@ def test_one_gap_takes_hundreds_of_insertions_and_then_ties() -> None:
     assert between(left, left) == left
 
 
-def test_jitter_tells_two_authors_apart() -> None:
+def test_jitter_separates_two_authors() -> None:
     one, two = (between(b"\x10", b"\x11", jitter=j) for j in (b"a", b"b"))
     assert one != two
     assert all(b"\x10" < position < b"\x11" for position in (one, two))

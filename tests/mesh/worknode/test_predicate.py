@@ -1,4 +1,4 @@
-"""Conditions of `list --where`: what they mean, and that nothing typed does harm."""
+"""`list --where` conditions: their meaning, and safety on arbitrary input."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ TASK = {
         ("tag = bug", True),
     ],
 )
-def test_it_means_what_it_says(text: str, expected: bool) -> None:
+def test_conditions_evaluate_as_written(text: str, expected: bool) -> None:
     assert Predicate(text, DOOR)(TASK) is expected
 
 
@@ -85,7 +85,7 @@ def test_it_means_what_it_says(text: str, expected: bool) -> None:
         ("a" * (CONDITION_CHARACTERS_MAX + 1), "characters"),
     ],
 )
-def test_what_cannot_be_read_is_named(text: str, why: str) -> None:
+def test_syntax_error_is_reported(text: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         Predicate(text, DOOR)
 
@@ -96,7 +96,7 @@ PIECES = st.sampled_from(
 
 
 @given(st.one_of(st.text(max_size=60), st.lists(PIECES, max_size=20).map(" ".join)))
-def test_whatever_is_typed_it_answers_or_is_refused(text: str) -> None:
+def test_any_input_is_evaluated_or_refused(text: str) -> None:
     try:
         found = Predicate(text, DOOR)
     except UsageError:
@@ -105,6 +105,6 @@ def test_whatever_is_typed_it_answers_or_is_refused(text: str) -> None:
 
 
 @given(st.text())
-def test_a_quoted_value_is_exactly_that(text: str) -> None:
+def test_quoted_value_is_literal(text: str) -> None:
     view = {**TASK, "title": text}
     assert Predicate(f"title = {quoted(text[:900])}", DOOR)(view) is (len(text) <= 900)

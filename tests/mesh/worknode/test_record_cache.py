@@ -1,4 +1,4 @@
-"""What rests in bytes is what was put away, and only what is warm is changed."""
+"""The record cache: packed records round-trip, and only unpacked ones are modified."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ records = st.builds(
 
 
 @given(records)
-def test_a_record_comes_back(record: Worknode) -> None:
+def test_record_round_trips(record: Worknode) -> None:
     packed = pack_record(record)
     assert unpack_record(packed) == record
     assert unpack_creates(packed) == record.creates
@@ -77,7 +77,9 @@ def filled(count: int) -> Shelf[Worknode]:
     return made
 
 
-def test_the_oldest_rest_and_what_is_warmed_is_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_records_are_packed_and_unpacked_ones_are_modified(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(record_cache, "HOT_MAX", 2)
     held = filled(5)
     held.cool()
@@ -95,7 +97,7 @@ def test_the_oldest_rest_and_what_is_warmed_is_changed(monkeypatch: pytest.Monke
     assert held.warm(node(7)) is None and held.get(node(7)) is None
 
 
-def test_a_change_is_seen_by_who_read_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_earlier_reader_sees_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record_cache, "HOT_MAX", 0)
     held = filled(1)
     held.cool()
@@ -106,7 +108,7 @@ def test_a_change_is_seen_by_who_read_before(monkeypatch: pytest.MonkeyPatch) ->
     assert held[node(0)].updated == (1, 1)
 
 
-def test_pages_are_opened_by_who_reads_and_made_anew_by_who_changes(
+def test_reads_open_pages_and_writes_rebuild_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(record_cache, "HOT_MAX", 0)
@@ -139,7 +141,7 @@ def test_pages_are_opened_by_who_reads_and_made_anew_by_who_changes(
     assert dict(again) == dict(held) and len(again) == 6
 
 
-def test_a_snapshot_packs_what_has_changed_since_the_last_and_leaves_few_short_pages() -> None:
+def test_snapshot_packs_changes_and_leaves_few_short_pages() -> None:
     held, count = filled(0), 0
     for _ in range(20):
         before = {page for page in held.pages({}) if page.is_full}
@@ -152,7 +154,7 @@ def test_a_snapshot_packs_what_has_changed_since_the_last_and_leaves_few_short_p
     assert sorted(record.updated[0] for _, record in held.items()) == list(range(1, count + 1))
 
 
-def test_a_page_that_is_none_is_told_by_the_record_that_was_asked_for() -> None:
+def test_invalid_page_is_reported_with_the_requested_record() -> None:
     one = filled(2)
     (page,) = one.pages({})
     page.marks = b"\1\0"

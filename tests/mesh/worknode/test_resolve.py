@@ -1,4 +1,4 @@
-"""What people type to name a Worknode, and what they are told when it names none or several."""
+"""Resolving Worknode references, and errors for missing or ambiguous ones."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def made(node: Node, title: str, *, under: bytes | None = None, key: str = "") -
 
 
 @given(st.binary(min_size=16, max_size=16))
-def test_an_id_is_26_characters_and_reads_back(node: bytes) -> None:
+def test_id_is_26_characters_and_round_trips(node: bytes) -> None:
     text = id_text(node)
     assert text == base64.b32encode(node).decode().rstrip("=").lower()
     assert len(text) == 26
@@ -43,7 +43,7 @@ def test_an_id_is_26_characters_and_reads_back(node: bytes) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "abc", "a" * 25 + "b", "!" * 26, "ä" * 26, "a" * 27])
-def test_what_is_no_id_is_refused(text: str) -> None:
+def test_invalid_id_is_refused(text: str) -> None:
     assert id_bytes(text) is None
 
 
@@ -72,7 +72,7 @@ def test_the_case_of_a_name_matters_only_where_two_differ_in_it() -> None:
         resolve(node.replica, "GRÖSSE")
 
 
-def test_what_is_not_there_is_not_found_and_says_what_to_do() -> None:
+def test_missing_worknode_is_not_found_with_a_remedy() -> None:
     node = a_node()
     made(node, "x")
     for text in ("zzzz", "/acme/nothing", "a" * 26, "/x/y", "x/y/z", "//", "abc"):
@@ -92,7 +92,7 @@ def test_an_ambiguous_name_names_the_candidates() -> None:
         assert short_id(node.replica, twin) in caught.value.message
 
 
-def test_a_birth_without_a_create_is_no_candidate() -> None:
+def test_origin_without_a_create_is_not_a_candidate() -> None:
     node = a_node()
     task = made(node, "x")
     ghost = task[:15] + bytes((task[15] ^ 1,))
@@ -103,7 +103,7 @@ def test_a_birth_without_a_create_is_no_candidate() -> None:
         resolve(node.replica, id_text(ghost))
 
 
-def test_the_archived_are_found_by_id_and_in_the_trash() -> None:
+def test_archived_items_are_found_by_id_and_in_the_trash() -> None:
     node = a_node()
     task = made(node, "x")
     node.write(Move(task, TRASH))
@@ -112,7 +112,7 @@ def test_the_archived_are_found_by_id_and_in_the_trash() -> None:
         resolve(node.replica, "/acme/x")
 
 
-def test_a_child_of_the_root_may_be_called_like_the_mesh() -> None:
+def test_child_of_the_root_may_share_the_mesh_name() -> None:
     node = a_node()
     inner = made(node, "acme")
     leaf = made(node, "leaf", under=inner)

@@ -1,4 +1,4 @@
-"""The order of siblings that is kept is the one that sorting anew gives, whatever happened."""
+"""The cached sibling order always equals a fresh sort."""
 
 from __future__ import annotations
 
@@ -44,7 +44,9 @@ def told(store: Store, at: int, act: tuple[str, bytes, object]) -> None:
 
 
 @given(st.lists(acts, max_size=60), st.integers(0, 3))
-def test_the_kept_order_is_the_sorted_one(happened: list[tuple[str, bytes, object]], least: int):
+def test_cached_order_equals_the_sorted_order(
+    happened: list[tuple[str, bytes, object]], least: int
+):
     store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8, "big"))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(siblings, "KEPT_MIN", least)
@@ -57,7 +59,7 @@ def test_the_kept_order_is_the_sorted_one(happened: list[tuple[str, bytes, objec
             assert store.siblings(parent) == sorted(store.tree.family(parent), key=store._place)
 
 
-def test_a_newcomer_costs_no_look_at_the_others() -> None:
+def test_new_sibling_does_not_read_the_others() -> None:
     kept = Siblings()
     looked: list[bytes] = []
 

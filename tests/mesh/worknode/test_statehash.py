@@ -1,4 +1,4 @@
-"""The state hash against a vector that a second encoder has made, and its laws."""
+"""The state hash: its properties, and a vector from an independent encoder."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def hash_of(store: Store, rules: int = 1) -> bytes:
     return running.value(rules)
 
 
-def test_the_frozen_vector_is_what_the_format_says() -> None:
+def test_frozen_vector_matches_the_format() -> None:
     assert json.loads(VECTOR.read_text()) == vector()
 
 
@@ -92,7 +92,7 @@ def test_an_empty_store_hashes_to_the_vector() -> None:
     assert hash_of(empty) == naive_state([], 1)
 
 
-def test_hashing_as_it_grows_equals_hashing_at_the_end() -> None:
+def test_incremental_hash_equals_final_hash() -> None:
     store, running = small_store(), StateHash()
     running.update(store)
     store.put(B, (0, "title", REGISTER), 200, dot(3, 1), "b")

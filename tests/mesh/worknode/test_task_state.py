@@ -1,4 +1,4 @@
-"""The course of a task: its rules one by one, and all of them against a naive reading of them."""
+"""Task state: each rule on its own, and all of them against a naive model."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ def test_rule(rule: str) -> None:
     assert found == naive(story)
 
 
-def test_failures_and_takeovers_are_counted_until_somebody_frees() -> None:
+def test_failures_and_takeovers_are_counted_until_a_forced_release() -> None:
     story = [ANN, fail("ann", 1), claim("bob", 2), claim("cec", 3)]
     assert course_of(story).failures == course_of(story).lapses == 1
     assert course_of([*story, word("pending", 3)]).failures == 0
@@ -335,21 +335,19 @@ STORIES = st.lists(ACTS, max_size=12).map(
 
 
 @given(STORIES, st.randoms(use_true_random=False))
-def test_every_replica_sees_the_same_course_whatever_comes_first(
-    story: list[Act], random: Random
-) -> None:
+def test_replicas_agree_on_task_state_in_any_order(story: list[Act], random: Random) -> None:
     order = list(range(len(story)))
     random.shuffle(order)
     assert summary(story, order) == summary(story) == naive(story)
 
 
-def test_each_order_of_a_race_gives_the_same() -> None:
+def test_every_order_of_a_race_gives_the_same_state() -> None:
     story = [ANN, claim("bob", 1), done("bob", 1), release("bob", 1), word("pending", 0)]
     for order in permutations(range(len(story))):
         assert summary(story, order) == naive(story)
 
 
 @given(STORIES)
-def test_a_record_at_rest_keeps_its_steps(story: list[Act]) -> None:
+def test_packed_record_keeps_its_steps(story: list[Act]) -> None:
     record = Worknode(steps=steps_of(story))
     assert unpack_record(pack_record(record)) == record

@@ -1,4 +1,4 @@
-"""A task of which somebody knows more than is here yet is offered to nobody for a moment."""
+"""A task with updates still in transit is briefly withheld from offers."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ def until_ms(said: str | None, *, status: str = "pending", top: int = 2) -> int:
 
 
 @pytest.mark.parametrize("said", ["completed", "claimed", "cancelled"])
-def test_a_release_that_says_more_than_is_here_puts_the_task_off(said: str) -> None:
+def test_release_citing_missing_entries_defers_the_task(said: str) -> None:
     assert until_ms(said) == AT_MS + UNDER_WAY_MS
 
 
-def test_a_task_that_was_just_given_back_is_free_at_once() -> None:
+def test_released_task_is_available_immediately() -> None:
     assert until_ms("pending") == 0
     assert until_ms(None) == 0
 
 
-def test_what_nobody_has_claimed_and_what_has_ended_is_not_put_off() -> None:
+def test_unclaimed_and_finished_tasks_are_not_deferred() -> None:
     assert until_ms("completed", top=0) == 0
     assert until_ms("completed", status="completed") == 0

@@ -1,4 +1,4 @@
-"""Views: the documented keys, waiting rows on top, conflicts side by side, and stable lists."""
+"""Views: documented keys, pending rows overlaid, conflicts side by side, and stable lists."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_by_gives_the_name_of_a_member() -> None:
     assert view["created"]["by"] == f"ana ({node.signer.public.hex()[:8]})"
 
 
-def test_waiting_rows_lie_over_the_sealed_state() -> None:
+def test_pending_rows_overlay_the_sealed_state() -> None:
     node = a_node()
     task = made(node, "x")
     node.write(SetRegister(task, NS_WORK, "progress", 10))
@@ -164,7 +164,7 @@ def test_two_cells_of_one_name_show_beside_each_other() -> None:
     assert view["fields"]["plain:register:status"] == "mine"
 
 
-def test_fields_of_the_doors_stay_out() -> None:
+def test_interface_fields_are_hidden() -> None:
     node = a_node()
     task = made(node, "x")
     node.write(SetRegister(task, NS_PLAIN, "_import", 1))
@@ -216,7 +216,7 @@ def test_positions_come_before_the_order_of_creation() -> None:
     assert titles(node) == ["2", "1"]
 
 
-def test_what_is_archived_stands_under_the_trash() -> None:
+def test_archived_items_are_listed_under_the_trash() -> None:
     node = a_node()
     project = made(node, "p", kind="project")
     task = made(node, "t", under=project)
@@ -228,7 +228,7 @@ def test_what_is_archived_stands_under_the_trash() -> None:
     assert titles(node, TRASH) == ["p", "t"]
 
 
-def test_a_path_begins_anew_after_so_many_names(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_path_restarts_at_the_depth_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else a chain of 4,000 that a member signed made 100 views of its end take 3.5 s."""
     monkeypatch.setattr(names, "PATH_NAMES_MAX", 2)
     node = a_node()
@@ -250,7 +250,7 @@ def test_a_path_begins_anew_after_so_many_names(monkeypatch: pytest.MonkeyPatch)
     assert worknode_view(node.replica, TRASH)["archived"] is False
 
 
-def test_a_worknode_nobody_knows_has_an_empty_view() -> None:
+def test_unknown_worknode_has_an_empty_view() -> None:
     node = a_node()
     view = worknode_view(node.replica, bytes(16))
     assert set(view) == KEYS

@@ -1,4 +1,4 @@
-"""What a new member asks of who has lent it the state, and what it makes of the answers."""
+"""Backfill: a new member's requests to its bootstrap source, and response handling."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def said(machine: Following, data: bytes, *, done: bool = False) -> list[Effect]
     return machine.handle(7, Lent(data, done), at(FIRST_MS))
 
 
-def test_each_part_is_written_before_the_next_is_asked_for() -> None:
+def test_each_part_is_written_before_the_next_is_requested() -> None:
     machine = begun()
     data = piece(ENTRIES, 1, 256, data=b"one") + piece(ENTRIES, 257, UNTIL, data=b"two")
     assert said(machine, b"") == [asked(0)]
@@ -66,7 +66,7 @@ def test_each_part_is_written_before_the_next_is_asked_for() -> None:
     assert not machine.replica.held.is_behind and machine.deadline is None
 
 
-def test_it_goes_on_where_it_was_and_with_nobody_else() -> None:
+def test_backfill_resumes_with_the_same_source_only() -> None:
     machine = follower(256)
     assert machine.ready(8, OTHER, at(0)) == []
     machine.ready(7, LENDER, at(0))
@@ -74,7 +74,7 @@ def test_it_goes_on_where_it_was_and_with_nobody_else() -> None:
     assert machine.handle(8, Lent(b"", done=True), at(FIRST_MS)) == []
 
 
-def test_who_has_no_time_is_asked_again() -> None:
+def test_busy_source_is_asked_again() -> None:
     machine = begun()
     assert said(machine, b"", done=True) == []
     assert machine.tick(at(FIRST_MS + REACH_MS)) == [asked(0)]
@@ -92,7 +92,7 @@ def test_who_has_no_time_is_asked_again() -> None:
         b"\0\0\0\1\0\0\0\0\xc1",
     ],
 )
-def test_what_was_not_asked_for_is_taken_for_false(data: bytes) -> None:
+def test_unrequested_data_is_treated_as_false(data: bytes) -> None:
     machine = begun()
     (persist,) = said(machine, data)
     assert isinstance(persist, Persist)
@@ -101,7 +101,7 @@ def test_what_was_not_asked_for_is_taken_for_false(data: bytes) -> None:
     assert machine.deadline is None
 
 
-def test_who_has_gone_is_waited_for_until_somebody_else_has_the_log() -> None:
+def test_departed_source_is_awaited_until_another_peer_has_the_log() -> None:
     machine = follower()
     assert machine.tick(at(0)) == machine.tick(at(2 * GONE_MS)) == []
     machine.ready(8, OTHER, at(2 * GONE_MS))

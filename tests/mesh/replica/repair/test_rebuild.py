@@ -1,4 +1,4 @@
-"""What of a home's own entries is set aside when it is rebuilt."""
+"""Which of a home's own entries are set aside when it is rebuilt."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def put_back() -> tuple[World, Host]:
     return world, bob
 
 
-def test_a_whole_home_without_a_mark_has_sent_nothing() -> None:
+def test_intact_home_without_a_sent_mark_has_sent_nothing() -> None:
     _, bob = put_back()
     assert bob.store.meta("sent") is None
     result = rebuilt(bob)
@@ -85,14 +85,14 @@ def test_a_whole_home_without_a_mark_has_sent_nothing() -> None:
     assert META_RECOVER in {getattr(record, "key", "") for record in result.records}
 
 
-def test_what_cannot_be_read_of_the_mark_may_have_left() -> None:
+def test_unreadable_sent_mark_assumes_entries_were_sent() -> None:
     _, bob = put_back()
     result = rebuilt(bob, sent=b"\xc1")
     assert result.kept == 0
     assert result.entries == bob.store.last_n()
 
 
-def test_a_damaged_home_keeps_in_its_log_what_continues_it() -> None:
+def test_damaged_home_keeps_entries_that_extend_its_log() -> None:
     _, bob = put_back()
     assert rebuilt(bob, is_damaged=True).kept == 0
 
@@ -137,7 +137,7 @@ def logged(result: Rebuilt) -> list[bytes]:
     return [r.entry.id for r in result.records if isinstance(r, PutEntry)]
 
 
-def test_a_whole_home_has_all_that_the_old_one_had() -> None:
+def test_intact_home_is_copied_completely() -> None:
     stage = Stage()
     result = made_of(stage, read_of(stage))
     entries = [r for r in result.records if isinstance(r, PutEntry)]
@@ -160,7 +160,7 @@ def test_a_whole_home_has_all_that_the_old_one_had() -> None:
     )
 
 
-def test_own_entries_that_never_left_are_set_aside() -> None:
+def test_unsent_own_entries_are_set_aside() -> None:
     stage = Stage()
     more = [stage.bob.data(put(stage.task, "f", at)) for at in range(2)]
     grant = stage.bob.grant(b"k" * 32)
@@ -174,7 +174,7 @@ def test_own_entries_that_never_left_are_set_aside() -> None:
     assert (damaged.entries, damaged.kept) == (6, 0)
 
 
-def test_entries_out_of_order_find_their_places() -> None:
+def test_out_of_order_entries_are_placed_correctly() -> None:
     stage = Stage()
     more = [stage.bob.data(put(stage.task, "f", at)) for at in range(3)]
     found = read_of(stage)
@@ -185,7 +185,7 @@ def test_entries_out_of_order_find_their_places() -> None:
     assert numbers == list(range(1, 7))
 
 
-def test_of_what_continues_nothing_only_ones_own_is_kept() -> None:
+def test_only_own_disconnected_entries_are_kept() -> None:
     stage = Stage()
     stage.bob.data(put(stage.task, "f", 1))
     mine = stage.bob.data(put(stage.task, "f", 2))
@@ -195,7 +195,7 @@ def test_of_what_continues_nothing_only_ones_own_is_kept() -> None:
     assert (result.entries, result.kept) == (3, 1)
 
 
-def test_what_an_earlier_repair_set_aside_is_kept_on_if_it_is_signed() -> None:
+def test_signed_entries_set_aside_by_an_earlier_repair_are_kept() -> None:
     stage = Stage()
     kept = stage.bob.data(put(stage.task, "f", 1))
     meta = {"sent": encode((0, 9)), META_KEPT: encode_kept([kept, stage.first])}
@@ -220,7 +220,7 @@ def founders(stage: Stage, found: Remains) -> Rebuilt:
     return rebuild(found, author=author, mode=WAIT_FOR_ALL, is_signed=lambda entry: True)
 
 
-def test_who_has_never_met_anybody_waits_for_nobody() -> None:
+def test_home_without_known_peers_does_not_wait() -> None:
     stage = Stage()
     blocked = {META_BLOCKED: b"because", META_RECOVER: b"", "sent": encode((0, 0))}
     found = alone(stage, meta=blocked, entries=[stage.mesh.genesis])
@@ -243,13 +243,13 @@ def test_who_has_never_met_anybody_waits_for_nobody() -> None:
         assert metas(result)[META_RECOVER] == WAIT_FOR_ALL
 
 
-def test_a_founder_alone_waits_if_something_of_its_own_is_set_aside() -> None:
+def test_lone_founder_waits_if_own_entries_are_set_aside() -> None:
     stage = Stage()
     result = founders(stage, alone(stage))
     assert (result.entries, result.kept, result.waits) == (1, 1, True)
 
 
-def test_marks_of_what_has_left_are_two_numbers_or_unknown() -> None:
+def test_sent_marks_are_two_numbers_or_unknown() -> None:
     stage = Stage()
 
     def marks(data: bytes | None, *, is_damaged: bool = False) -> tuple[int, int] | None:
@@ -265,7 +265,7 @@ def test_marks_of_what_has_left_are_two_numbers_or_unknown() -> None:
     assert marks(encode((3, "4" * 80))) is None
 
 
-def test_what_may_be_set_aside_has_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_set_aside_entries_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage()
     more = stage.bob.data(put(stage.task, "f", 1))
     found = read_of(stage, more, meta={"sent": encode((0, 1))})

@@ -1,4 +1,4 @@
-"""How a home that is behind its peers gets its own log back, and what becomes of what was aside."""
+"""How a home behind its peers recovers its own log and restores set-aside entries."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class Home:
 # Whom it waits for.
 
 
-def test_every_member_but_oneself_has_to_speak() -> None:
+def test_every_other_member_must_report() -> None:
     home = Home()
     root, carol = home.desk.root, hand(home.desk.mesh, "carol")
     home.desk.node.receive([root.grant(carol)])
@@ -89,7 +89,7 @@ def test_every_member_but_oneself_has_to_speak() -> None:
     assert home.recovery.is_over()
 
 
-def test_nobody_waits_for_a_key_that_one_had_before() -> None:
+def test_own_former_key_is_not_awaited() -> None:
     home = Home()
     home.recovery.former = frozenset({home.desk.root.author})
     assert home.recovery.absent() == []
@@ -105,7 +105,7 @@ def test_one_peer_may_be_enough() -> None:
     assert home.recovery.is_over()
 
 
-def test_who_is_alone_and_knows_nobody_waits_for_no_one() -> None:
+def test_home_without_known_peers_does_not_wait() -> None:
     home = Home(WAIT_FOR_ONE)
     home.recovery.knows_nobody = True
     assert not home.recovery.is_over(), "there is another member"
@@ -113,7 +113,7 @@ def test_who_is_alone_and_knows_nobody_waits_for_no_one() -> None:
     assert home.recovery.is_over()
 
 
-def test_what_was_stated_must_have_come() -> None:
+def test_reported_entries_must_have_arrived() -> None:
     home = Home(WAIT_FOR_ONE)
     ahead = home.mine.data(put(home.desk.task, "f", 1))
     assert home.recovery.note(b"p" * 32, (None, ahead.signed_header))
@@ -125,7 +125,7 @@ def test_what_was_stated_must_have_come() -> None:
     assert home.recovery.is_over()
 
 
-def test_what_a_peer_has_said_last_stands() -> None:
+def test_latest_report_of_a_peer_wins() -> None:
     home = Home(WAIT_FOR_ONE)
     ahead = home.mine.data(put(home.desk.task, "f", 1))
     home.recovery.note(b"p" * 32, (None, ahead.signed_header))
@@ -133,7 +133,7 @@ def test_what_a_peer_has_said_last_stands() -> None:
     assert home.recovery.is_over()
 
 
-def test_two_entries_at_one_place_are_two_logs() -> None:
+def test_two_entries_at_one_position_are_a_fork() -> None:
     home = Home()
     other = hand(home.desk.mesh, "bob")
     other.leaf = home.desk.bob.leaf
@@ -143,7 +143,7 @@ def test_two_entries_at_one_place_are_two_logs() -> None:
     assert home.recovery.note(b"p" * 32, (None, home.own.signed_header))
 
 
-def test_the_sentence_names_three_and_counts_the_rest() -> None:
+def test_message_names_three_peers_and_counts_the_rest() -> None:
     recovery = Home().recovery
     waits = "this home is being repaired: before it writes again it waits for "
     assert recovery.sentence(()) == f"{waits}its own entries to come back from its peers"
@@ -156,7 +156,7 @@ def test_the_sentence_names_three_and_counts_the_rest() -> None:
 
 
 # What was set aside.
-def test_nothing_aside_leaves_the_log_as_it_is() -> None:
+def test_log_is_unchanged_when_nothing_is_set_aside() -> None:
     home = Home()
     assert home.recovery.is_active
     persist, fresh, fields = home.finish()
@@ -168,7 +168,7 @@ def test_nothing_aside_leaves_the_log_as_it_is() -> None:
     assert home.recovery.kept == ()
 
 
-def test_what_continues_the_log_enters_it_as_it_is() -> None:
+def test_entry_that_extends_the_log_is_appended_unchanged() -> None:
     home = Home()
     kept = [home.mine.data(put(home.desk.task, "f", at)) for at in range(2)]
     persist, fresh, fields = home.finish(*reversed(kept))
@@ -183,13 +183,13 @@ def test_what_continues_the_log_enters_it_as_it_is() -> None:
     assert home.desk.value("f") == 1
 
 
-def test_what_is_held_already_does_not_enter_again() -> None:
+def test_stored_entry_is_not_appended_again() -> None:
     home = Home()
     _, fresh, fields = home.finish(home.own)
     assert (fresh, fields) == ([], {"entries": 0, "signed_anew": 0})
 
 
-def test_what_has_lost_its_place_is_signed_anew_with_its_old_stamps() -> None:
+def test_displaced_entry_is_signed_again_with_its_old_stamps() -> None:
     home = Home()
     other = home.mine.twin()
     kept = home.mine.data(put(home.desk.task, "f", 1, age=3), move(home.desk.task, home.desk.top))
@@ -209,7 +209,7 @@ def test_what_has_lost_its_place_is_signed_anew_with_its_old_stamps() -> None:
     assert home.desk.value("f") == 1
 
 
-def test_a_later_stamp_than_any_is_later_than_what_was_aside() -> None:
+def test_next_stamp_is_later_than_set_aside_entries() -> None:
     home = Home()
     other = home.mine.twin()
     kept = home.mine.data(put(home.desk.task, "f", 1), hlc=home.own.header.hlc + (9_000 << 16))
@@ -219,7 +219,7 @@ def test_a_later_stamp_than_any_is_later_than_what_was_aside() -> None:
     assert made.header.hlc < kept.header.hlc + (1 << 16)
 
 
-def test_what_was_aside_names_its_own_at_their_new_places() -> None:
+def test_references_between_set_aside_entries_are_remapped() -> None:
     """By id where it refers, by distance where it counts back; what stood before stays there."""
     home = Home()
     task = home.desk.task
@@ -247,7 +247,7 @@ def test_what_was_aside_names_its_own_at_their_new_places() -> None:
     assert several.payload.kills == ((-5, 0), (-1, 0))
 
 
-def test_cites_move_like_kills() -> None:
+def test_cites_are_remapped_like_kills() -> None:
     home = Home()
     task = home.desk.task
     other = home.mine.twin()
@@ -259,7 +259,7 @@ def test_cites_move_like_kills() -> None:
     assert op is not None and op.cites == ((-3, 0),)
 
 
-def test_what_no_program_can_read_is_signed_anew_as_it_is() -> None:
+def test_unreadable_body_is_signed_again_unchanged() -> None:
     home = Home()
     other = home.mine.twin()
     odd = [
@@ -272,7 +272,7 @@ def test_what_no_program_can_read_is_signed_anew_as_it_is() -> None:
     assert [entry.header.kind for entry in made] == [KIND_DATA, KIND_ENCRYPTED]
 
 
-def test_operations_of_later_versions_are_said_again_as_they_are() -> None:
+def test_operations_of_later_versions_are_reissued_unchanged() -> None:
     home = Home()
     other = home.mine.twin()
     rows = ((99, "later"), (99, 1, 0), "none", (6, 0, 0, "no dots"), (6, "old", 0, (), 0, 0, 5))
@@ -286,7 +286,7 @@ def test_operations_of_later_versions_are_said_again_as_they_are() -> None:
     assert decode_data(made.body).ops == (*rows, (99, age, 0, ((-2, 0),)))
 
 
-def test_a_value_that_is_a_list_is_no_list_of_dots() -> None:
+def test_list_value_is_not_treated_as_dots() -> None:
     home = Home()
     other = home.mine.twin()
     kept = home.mine.data(put(home.desk.task, "f", (0, 1, 2)))
@@ -295,7 +295,7 @@ def test_a_value_that_is_a_list_is_no_list_of_dots() -> None:
     assert home.desk.value("f") == (0, 1, 2)
 
 
-def test_a_grant_signed_anew_is_what_later_entries_act_by() -> None:
+def test_later_entries_use_the_reissued_grant() -> None:
     home = Home()
     desk = home.desk
     other = home.mine.twin()
@@ -314,7 +314,7 @@ def test_a_grant_signed_anew_is_what_later_entries_act_by() -> None:
     assert desk.value("f") == 1
 
 
-def test_only_what_is_still_to_be_said_is_said() -> None:
+def test_only_outstanding_writes_are_reissued() -> None:
     home = Home()
     first, second = (home.mine.data(put(home.desk.task, "f", at)) for at in range(2))
     less = home.mine.twin().data(put(home.desk.task, "f", 9)).body
@@ -342,7 +342,7 @@ def test_the_first_entry_of_a_log_follows_the_mesh() -> None:
 # On disk.
 
 
-def test_what_was_set_aside_reads_back() -> None:
+def test_set_aside_entries_round_trip() -> None:
     home = Home()
     kept = tuple(home.mine.data(put(home.desk.task, "f", at)) for at in range(2))
     assert decode_kept(encode_kept(kept)) == kept
@@ -355,7 +355,7 @@ def test_what_was_set_aside_reads_back() -> None:
         decode_kept(encode((b"no entry",)))
 
 
-def test_a_home_reads_what_its_last_run_has_left() -> None:
+def test_recovery_state_is_loaded_after_a_restart() -> None:
     home = Home()
     store, kept = home.desk.node.store, home.mine.data(put(home.desk.task, "f", 1))
     fresh = Recovery.load(store, home.held, home.me)
@@ -372,7 +372,7 @@ def test_a_home_reads_what_its_last_run_has_left() -> None:
     assert found.former == {b"a" * 32, b"b" * 32}
 
 
-def test_who_has_a_peer_or_has_sent_something_knows_somebody() -> None:
+def test_home_with_a_peer_or_sent_entries_is_not_alone() -> None:
     home = Home()
     for record in (None, PutPeer(b"p" * 32, b"peer"), PutMeta("sent", encode((1, 1)))):
         store = MemoryStore()
@@ -380,7 +380,7 @@ def test_who_has_a_peer_or_has_sent_something_knows_somebody() -> None:
         assert Recovery.load(store, home.held, home.me).knows_nobody is (record is None)
 
 
-def test_what_was_aside_and_is_damaged_is_told_with_a_remedy() -> None:
+def test_damaged_set_aside_entry_is_reported_with_a_remedy() -> None:
     store = MemoryStore()
     store.commit([PutMeta(META_KEPT, b"\xc1")])
     with pytest.raises(

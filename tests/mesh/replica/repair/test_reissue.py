@@ -1,4 +1,4 @@
-"""What an old key has left is said again under the new one: once, in order, with its times."""
+"""An old key's writes are reissued under the new key once, in order, with their timestamps."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def heir() -> Heir:
 # Whom it waits for.
 
 
-def test_all_are_to_be_met_but_former_keys(heir: Heir) -> None:
+def test_all_members_except_former_keys_are_awaited(heir: Heir) -> None:
     entry = heir.old.data(put(heir.task, "f", 1))
     reissue = heir.takes(entry)
     assert reissue.is_active
@@ -82,7 +82,7 @@ def test_all_are_to_be_met_but_former_keys(heir: Heir) -> None:
     assert not heir.takes().is_active
 
 
-def test_it_is_due_when_all_have_been_equal_at_some_time(heir: Heir) -> None:
+def test_reissue_is_due_once_every_peer_has_been_in_sync(heir: Heir) -> None:
     now, root = heir.desk.node.now, heir.desk.root.author
     dan = hand(heir.desk.mesh, "dan")
     heir.desk.node.receive([heir.desk.root.grant(dan)])
@@ -96,21 +96,21 @@ def test_it_is_due_when_all_have_been_equal_at_some_time(heir: Heir) -> None:
     assert one.is_due([b"p" * 32], now)
 
 
-def test_with_nobody_to_meet_somebody_has_to_be_met(heir: Heir) -> None:
+def test_at_least_one_peer_must_be_met(heir: Heir) -> None:
     reissue = heir.takes(heir.old.data(put(heir.task, "f", 1)))
     reissue.former = frozenset({heir.desk.root.author})
     assert reissue.absent() == []
     assert not reissue.is_due([], heir.desk.node.now)
 
 
-def test_what_has_begun_goes_on_by_itself(heir: Heir) -> None:
+def test_started_reissue_continues_without_peers(heir: Heir) -> None:
     reissue = heir.takes(heir.old.data(put(heir.task, "f", 1)))
     reissue.done = 1
     assert reissue.is_due([], heir.desk.node.now)
     assert reissue.met == set()
 
 
-def test_a_pen_that_is_stopped_or_has_no_grant_says_nothing(heir: Heir) -> None:
+def test_stopped_or_ungranted_writer_reissues_nothing(heir: Heir) -> None:
     now, root = heir.desk.node.now, heir.desk.root.author
     reissue = heir.takes(heir.old.data(put(heir.task, "f", 1)))
     heir.replica.writer.blocked = "because"
@@ -124,7 +124,7 @@ def test_a_pen_that_is_stopped_or_has_no_grant_says_nothing(heir: Heir) -> None:
 # What is said.
 
 
-def test_operations_keep_their_times_but_strict_ones(heir: Heir) -> None:
+def test_operations_keep_their_times_except_strict_ones(heir: Heir) -> None:
     born = create(heir.desk.top, own=(heir.old.author, 1))
     entry = heir.old.data(put(heir.task, "f", 1, age=3), inc(heir.task, "n", 2), born)
     (made,), effects = heir.run(heir.takes(entry))
@@ -141,21 +141,21 @@ def test_operations_keep_their_times_but_strict_ones(heir: Heir) -> None:
     assert log == Log("info", "node.reissued", fields)
 
 
-def test_what_is_stamped_in_the_future_is_said_now(heir: Heir) -> None:
+def test_future_stamp_is_reissued_at_the_current_time(heir: Heir) -> None:
     far = heir.old.data(put(heir.task, "f", 1), hlc=(heir.desk.node.now.wall_ms + 9_999) << 16)
     (made,) = heir.again(far)
     assert [op.age for op in said(made)] == [0]
     assert made.header.hlc < far.header.hlc
 
 
-def test_all_is_over_afterwards(heir: Heir) -> None:
+def test_reissue_state_is_cleared_on_completion(heir: Heir) -> None:
     reissue = heir.takes(heir.old.data(put(heir.task, "f", 1)))
     heir.run(reissue)
     assert not reissue.is_active
     assert (reissue.mode, reissue.runs, reissue.done, reissue.due_ms) == (b"", [], 0, None)
 
 
-def test_which_of_it_were_rows_is_forgotten_with_it(heir: Heir) -> None:
+def test_row_marks_are_cleared_on_completion(heir: Heir) -> None:
     entry = heir.old.data(put(heir.task, "f", 1))
     reissue = heir.takes(entry)
     reissue.handed = Handed(heir.replica.held, frozenset({entry.id}))
@@ -163,7 +163,7 @@ def test_which_of_it_were_rows_is_forgotten_with_it(heir: Heir) -> None:
     assert effects[-2] == Persist((*DONE, PutMeta(META_HANDED, b"")))
 
 
-def test_what_counts_already_is_not_said_again(heir: Heir) -> None:
+def test_already_valid_entry_is_not_reissued(heir: Heir) -> None:
     held, lost = heir.old.data(inc(heir.task, "n", 1)), heir.old.data(inc(heir.task, "n", 2))
     heir.desk.node.receive([held])
     (made,), effects = heir.run(heir.takes(held, lost))
@@ -172,13 +172,13 @@ def test_what_counts_already_is_not_said_again(heir: Heir) -> None:
     assert dict(effects[-1].fields) == {"entries": 2, "reissued": 1, "lost": 0}
 
 
-def test_what_is_held_and_does_not_count_is_said_again(heir: Heir) -> None:
+def test_stored_but_invalid_entry_is_reissued(heir: Heir) -> None:
     void = heir.old.data(inc(heir.task, "n", 1), leaf=b"?" * 32)
     heir.desk.node.receive([void])
     assert len(heir.again(void)) == 1
 
 
-def test_what_cannot_be_said_is_counted(heir: Heir) -> None:
+def test_failures_to_reissue_are_counted(heir: Heir) -> None:
     good = encode((3, 0, 0, (), 0, 0, 5))
     assert good
     value = (b"", (), 0, b"", (heir.task,), ("f",), ((99, 1), (3, 0, 0, (), 0, 0, 5), (99, 2)))
@@ -192,7 +192,7 @@ def test_what_cannot_be_said_is_counted(heir: Heir) -> None:
     assert dict(effects[-1].fields) == {"entries": 4, "reissued": 2, "lost": 4}
 
 
-def test_dots_name_what_they_named(heir: Heir) -> None:
+def test_dots_keep_their_targets(heir: Heir) -> None:
     """In this entry, counted back, by reference; of the old key, of others; or gone."""
     others = heir.desk.bob
     other = heir.desk.root.data(add(heir.task, "s", "other"))
@@ -228,7 +228,7 @@ def test_dots_name_what_they_named(heir: Heir) -> None:
     assert cell is None or (isinstance(cell, DotCell) and not cell.dots)
 
 
-def test_cites_and_kills_of_adds_are_named_anew_too(heir: Heir) -> None:
+def test_cites_and_kills_of_adds_are_remapped(heir: Heir) -> None:
     one = heir.old.data(add(heir.task, "s", "a"))
     cited = Op(ops.OP_REGISTER, 0, heir.task, ((-1, 0),), ops.Register(0, "f", 1))
     two = heir.old.data(cited, add(heir.task, "s", "a", [(-1, 0)]))
@@ -256,14 +256,14 @@ def test_a_session_keeps_its_name(heir: Heir) -> None:
     assert under is not None and (under.akind, under.label) == (SESSION, "agent")
 
 
-def test_a_session_without_a_name_is_said_under_the_nodes_grant(heir: Heir) -> None:
+def test_unnamed_session_is_reissued_under_the_nodes_grant(heir: Heir) -> None:
     entry = heir.old.data(put(heir.task, "f", 1), session=b"s" * 16)
     (made,) = heir.again(entry)
     assert decode_data(made.body).session == b"s" * 16
     assert made.header.leaf == heir.desk.bob.leaf
 
 
-def test_what_only_the_old_key_might_write_is_said_and_refused_by_itself(heir: Heir) -> None:
+def test_write_only_the_old_key_could_make_is_reissued_and_refused_alone(heir: Heir) -> None:
     config = put(heir.task, "x", 1, ns=6)
     entry = heir.old.data(config, put(heir.task, "f", 1))
     assert not permissions.MEMBER & permissions.ADMIN
@@ -273,7 +273,7 @@ def test_what_only_the_old_key_might_write_is_said_and_refused_by_itself(heir: H
     assert heir.replica.store.cell(heir.task, (6, "x", 3)) is None
 
 
-def test_one_grant_covers_all_of_an_entry_with_what_it_creates(heir: Heir) -> None:
+def test_one_grant_covers_an_entry_and_the_items_it_creates(heir: Heir) -> None:
     """Though the Worknode is not born yet, and another grant would come first."""
     desk, label = heir.desk, 0
     while (grant := desk.root.grant(desk.bob, perms=permissions.ALL, label=f"{label}")) is not None:
@@ -292,7 +292,7 @@ def test_one_grant_covers_all_of_an_entry_with_what_it_creates(heir: Heir) -> No
 # Steps.
 
 
-def test_steps_say_how_far_they_came_and_go_on_after_a_restart(
+def test_steps_record_progress_and_resume_after_a_restart(
     heir: Heir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "STEP_ENTRIES_MAX", 2)
@@ -335,7 +335,9 @@ def test_steps_say_how_far_they_came_and_go_on_after_a_restart(
     assert len(removed.payload.kills) == 3
 
 
-def test_one_object_goes_on_where_it_was(heir: Heir, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_same_instance_resumes_from_its_position(
+    heir: Heir, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(module, "STEP_ENTRIES_MAX", 1)
     broken = [heir.old.write(KIND_DATA, b"\xc1") for _ in range(2)]
     reissue = heir.takes(*broken, heir.old.data(append(heir.task, "l", 1)))
@@ -351,7 +353,7 @@ def test_one_object_goes_on_where_it_was(heir: Heir, monkeypatch: pytest.MonkeyP
     )
 
 
-def test_entries_are_said_by_author_and_place(heir: Heir) -> None:
+def test_entries_are_reissued_by_author_and_position(heir: Heir) -> None:
     mal = hand(heir.desk.mesh, "mal")
     entries = [heir.old.data(put(heir.task, "f", at)) for at in range(2)]
     entries += [mal.data(put(heir.task, "f", at)) for at in range(2)]

@@ -1,4 +1,4 @@
-"""What a re-issue has said is found in the own log, though nothing else tells of it."""
+"""Reissue progress is reconstructed from the node's own log alone."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def found_of(heir: Heir, *entries: Entry) -> list[tuple[int, int]]:
     return said_again(Handed(heir.replica.held), heir.desk.bob.author, entries)
 
 
-def test_each_entry_is_found_once_and_no_other_write_is_taken_for_it(heir: Heir) -> None:
+def test_each_entry_matches_once_and_no_other_write_matches_it(heir: Heir) -> None:
     task, bob = heir.task, heir.desk.bob.author
     entries = [
         heir.old.data(inc(task, "n", 1)),
@@ -57,7 +57,7 @@ def test_each_entry_is_found_once_and_no_other_write_is_taken_for_it(heir: Heir)
     assert said_again(Handed(held), bob, [*entries, heir.old.data(inc(task, "n", 1))]) == found
 
 
-def test_what_was_written_in_between_hides_nothing(heir: Heir) -> None:
+def test_interleaved_writes_hide_no_match(heir: Heir) -> None:
     entries = [heir.old.data(inc(heir.task, "n", at)) for at in (1, 2)]
     first = heir.replica.port.own_heads(heir.desk.bob.author)[1] + 1
     heir.again(entries[0])
@@ -66,7 +66,7 @@ def test_what_was_written_in_between_hides_nothing(heir: Heir) -> None:
     assert found_of(heir, *entries) == [(0, first), (1, first + 2)]
 
 
-def test_what_counts_by_itself_needs_no_other_that_says_it(heir: Heir) -> None:
+def test_already_valid_entry_needs_no_reissued_copy(heir: Heir) -> None:
     come = heir.old.data(inc(heir.task, "n", 1))
     void = heir.old.data(inc(heir.task, "n", 2), leaf=b"?" * 32)
     heir.again(come, void)
@@ -75,21 +75,21 @@ def test_what_counts_by_itself_needs_no_other_that_says_it(heir: Heir) -> None:
     assert [at for at, _ in found_of(heir, come, void)] == [1]
 
 
-def test_dots_have_other_names_in_each_log(heir: Heir) -> None:
+def test_dots_differ_between_logs(heir: Heir) -> None:
     cited = Op(ops.OP_REGISTER, 0, heir.task, ((-1, 0),), ops.Register(0, "f", 1))
     entries = [heir.old.data(add(heir.task, "s", "a")), heir.old.data(cited)]
     heir.again(*entries)
     assert [at for at, _ in found_of(heir, *entries)] == [0, 1]
 
 
-def test_what_another_session_said_is_not_the_same(heir: Heir) -> None:
+def test_write_of_another_session_does_not_match(heir: Heir) -> None:
     made = create(heir.desk.top, shared=b"one")
     heir.again(heir.old.data(made))
     assert len(found_of(heir, heir.old.data(made))) == 1
     assert found_of(heir, heir.old.data(made, session=b"s" * 16)) == []
 
 
-def test_what_had_begun_waits_for_a_word_after_a_start(heir: Heir) -> None:
+def test_started_reissue_waits_for_a_peer_after_a_restart(heir: Heir) -> None:
     """The home may have been put back from a copy, and the log be further than it knows."""
     store, now = heir.desk.node.store, heir.desk.node.now
     entries = [heir.old.data(inc(heir.task, "n", at)) for at in (1, 2)]
@@ -100,7 +100,7 @@ def test_what_had_begun_waits_for_a_word_after_a_start(heir: Heir) -> None:
     assert reissue.is_due([], now), "once"
 
 
-def test_after_a_repair_only_the_rest_is_said(heir: Heir) -> None:
+def test_only_the_remainder_is_reissued_after_a_repair(heir: Heir) -> None:
     entries = [heir.old.data(inc(heir.task, "n", at)) for at in (1, 2, 3)]
     heir.again(*entries[:2])
     store = heir.desk.node.store

@@ -1,4 +1,4 @@
-"""From an old key's home to one under a new key: what stays, what is set aside, what ends a log."""
+"""Rekeying a home: which entries stay, which are set aside, and when the old log is ended."""
 
 from __future__ import annotations
 
@@ -78,13 +78,13 @@ def test_the_data_of_the_old_key_is_set_aside(home: Home) -> None:
     assert (estate.unreadable, estate.found.proofs) == (0, ())
 
 
-def test_what_others_wrote_stays(home: Home) -> None:
+def test_entries_of_other_authors_stay(home: Home) -> None:
     theirs = home.stage.root.data(put(home.stage.task, "f", 2))
     assert theirs in home.estate(theirs).placed
 
 
 @pytest.mark.parametrize(("sent", "stays"), [(1, True), (0, False)])
-def test_a_grant_of_the_old_key_stays_if_it_has_left(home: Home, sent: int, stays: bool) -> None:
+def test_grant_of_the_old_key_stays_if_it_was_sent(home: Home, sent: int, stays: bool) -> None:
     grant = home.bob.grant(b"k" * 32)
     home.meta["sent"] = encode((sent, 0))
     estate = home.estate(grant)
@@ -95,7 +95,7 @@ def test_a_grant_of_the_old_key_stays_if_it_has_left(home: Home, sent: int, stay
 # A clock that ran ahead.
 
 
-def test_a_log_that_ran_ahead_is_ended_before_its_first_entry_from_the_future(home: Home) -> None:
+def test_log_is_ended_before_its_first_future_entry(home: Home) -> None:
     good, far, further = home.data(1), home.data(2, hlc=AHEAD), home.data(3)
     estate = home.estate(good, far, further)
     assert good in estate.placed
@@ -120,14 +120,14 @@ def test_a_log_that_ran_ahead_is_ended_before_its_first_entry_from_the_future(ho
     assert held.fork_seq == far.header.seq
 
 
-def test_the_greatest_skew_that_is_folded_is_not_ahead(home: Home) -> None:
+def test_maximum_allowed_skew_is_not_in_the_future(home: Home) -> None:
     edge = home.data(1, hlc=AHEAD - 1)
     estate = home.estate(edge)
     assert estate.found.proofs == ()
     assert edge in estate.stranded and home.stage.first.id in {e.id for e in estate.stranded}
 
 
-def test_what_has_not_left_needs_no_end(home: Home) -> None:
+def test_unsent_entries_need_no_cutoff(home: Home) -> None:
     far = home.data(2, hlc=AHEAD)
     home.meta["sent"] = encode((0, far.header.seq - 1))
     estate = home.estate(far)
@@ -165,7 +165,7 @@ def test_a_log_that_has_forked_is_in_doubt(home: Home) -> None:
 # What an earlier repair had set aside.
 
 
-def test_what_was_aside_before_stays_aside_once(home: Home) -> None:
+def test_earlier_set_aside_entries_are_kept_once(home: Home) -> None:
     kept, stranded = home.data(1), home.data(2)
     grant = home.bob.grant(b"k" * 32)
     home.meta[META_KEPT] = encode_kept([kept, grant, home.stage.first])
@@ -177,7 +177,7 @@ def test_what_was_aside_before_stays_aside_once(home: Home) -> None:
     )
 
 
-def test_what_a_reissue_had_said_is_not_said_twice(home: Home) -> None:
+def test_reissued_entries_are_not_reissued_twice(home: Home) -> None:
     one, two, three = (home.data(at) for at in range(3))
     home.meta[META_STRANDED] = encode_kept([three, two, one])
     home.meta[META_REISSUED] = encode((2, 0, ()))
@@ -186,7 +186,7 @@ def test_what_a_reissue_had_said_is_not_said_twice(home: Home) -> None:
     assert len(home.estate().stranded) == 4
 
 
-def test_what_cannot_be_read_is_counted(home: Home) -> None:
+def test_unreadable_entries_are_counted(home: Home) -> None:
     home.unreadable = 3
     assert home.estate().unreadable == 3
     home.meta[META_KEPT] = b"\xc1"
@@ -223,7 +223,7 @@ def test_rows_of_a_key_that_sealed_nothing_are_its_first_entry(home: Home) -> No
     assert [entry.header.seq for entry in home.estate().stranded] == [1]
 
 
-def test_the_new_home_has_all_of_it(home: Home) -> None:
+def test_new_home_contains_everything(home: Home) -> None:
     home.pending = [(4, Row("", 5, Increment(home.stage.task, 0, "n", 1)).encode())]
     estate = home.estate()
     assert len(estate.stranded) == 2 and estate.handed
@@ -249,7 +249,7 @@ def test_the_new_home_has_all_of_it(home: Home) -> None:
     assert keys == ["name"]
 
 
-def test_what_may_be_set_aside_has_a_bound(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_set_aside_entries_are_limited(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     estate = home.estate()
     size = len(encode_kept(estate.stranded))
     monkeypatch.setattr(rekey, "KEPT_BYTES_MAX", size)

@@ -1,4 +1,4 @@
-"""LOCAL rows that an old key leaves: as which entries, and what of them its log has sealed."""
+"""Converting an old key's LOCAL rows to entries, omitting those that its log has sealed."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def of(heir: Heir, entry: Entry, *, old_until: int = 0, oldest: int = 0) -> Hand
 # What of the rows is left to be said.
 
 
-def test_what_the_old_log_has_sealed_is_not_left(heir: Heir) -> None:
+def test_rows_sealed_in_the_old_log_are_omitted(heir: Heir) -> None:
     first, second = heir.old.data(inc(heir.task, "n", 1)), heir.old.data(inc(heir.task, "n", 2))
     heir.desk.node.receive([first, second])
     one, two = first.header.hlc, second.header.hlc
@@ -62,7 +62,7 @@ def test_what_the_old_log_has_sealed_is_not_left(heir: Heir) -> None:
     assert left(of(heir, entry, oldest=one + 1), entry) == [0, 2, 3], "none of theirs is older"
 
 
-def test_of_what_was_no_row_all_is_left(heir: Heir) -> None:
+def test_writes_that_were_not_rows_are_all_kept(heir: Heir) -> None:
     sealed = heir.old.data(inc(heir.task, "n", 1))
     heir.desk.node.receive([sealed])
     (entry,) = entries(heir, row(heir, 1, sealed.header.hlc))
@@ -70,7 +70,7 @@ def test_of_what_was_no_row_all_is_left(heir: Heir) -> None:
     assert left(Handed(heir.replica.held), entry) == [0]
 
 
-def test_a_row_that_came_with_a_copy_may_have_grown_before_it_was_sealed(heir: Heir) -> None:
+def test_copied_row_may_have_grown_before_it_was_sealed(heir: Heir) -> None:
     grown = heir.old.data(inc(heir.task, "n", 3))
     heir.desk.node.receive([grown])
     stamp = grown.header.hlc - 5
@@ -79,14 +79,14 @@ def test_a_row_that_came_with_a_copy_may_have_grown_before_it_was_sealed(heir: H
     assert left(of(heir, entry, old_until=stamp - 1), entry) == [0]
 
 
-def test_what_does_not_count_has_sealed_nothing(heir: Heir) -> None:
+def test_invalid_entry_seals_nothing(heir: Heir) -> None:
     void = heir.old.data(inc(heir.task, "n", 1), leaf=b"?" * 32)
     heir.desk.node.receive([void])
     (entry,) = entries(heir, row(heir, 1, void.header.hlc))
     assert left(of(heir, entry), entry) == [0]
 
 
-def test_a_key_of_which_no_log_is_held_has_sealed_nothing(heir: Heir) -> None:
+def test_key_without_a_stored_log_has_sealed_nothing(heir: Heir) -> None:
     (entry,) = entries(heir, row(heir, 1, 5))
     assert heir.replica.held.ledger.lane(heir.old.author, 1) is None
     assert left(of(heir, entry), entry) == [0]
@@ -116,7 +116,7 @@ def stamps(entry: Entry) -> list[int]:
     return [entry.header.hlc - op.age for op in said(entry)]
 
 
-def test_rows_stand_behind_what_was_set_aside_by_session(heir: Heir) -> None:
+def test_rows_follow_set_aside_entries_grouped_by_session(heir: Heir) -> None:
     rows = [row(heir, 1, 5, session="b"), row(heir, 1, 7), row(heir, 1, 6, session="b")]
     found = entries(heir, *rows, row(heir, 1, 8, session="c"), after=4)
     assert [entry.header.seq for entry in found] == [5, 6, 7]
@@ -156,18 +156,18 @@ def test_the_mark_names_the_rows_and_their_times(heir: Heir) -> None:
     assert mark_of({}, [], [other]) == b""
 
 
-def test_the_mark_names_what_was_sealed_early(heir: Heir) -> None:
+def test_mark_lists_rows_that_were_sealed_early(heir: Heir) -> None:
     early, other = heir.old.data(put(heir.task, "f", 1, age=3)), heir.old.data()
     meta = {META_EARLY: encode((early.id, SOME))}
     assert marked(meta, [], early, other) == (0, early.header.hlc - 3, (early.id,))
 
 
-def test_what_has_no_time_of_its_own_is_compared_with_the_whole_log(heir: Heir) -> None:
+def test_row_without_its_own_time_is_compared_with_the_whole_log(heir: Heir) -> None:
     early = heir.old.write(KIND_DATA, b"\xc1")
     assert marked({META_EARLY: encode((early.id,))}, [], early) == (0, 0, (early.id,))
 
 
-def test_the_mark_of_an_earlier_change_of_key_goes_on(heir: Heir) -> None:
+def test_mark_of_an_earlier_rekey_is_carried_over(heir: Heir) -> None:
     before = heir.old.data(inc(heir.task, "n", 1))
     (entry,) = entries(heir, row(heir, 1, 5))
     ids = (before.id, entry.id)
@@ -184,20 +184,20 @@ def test_the_mark_of_an_earlier_change_of_key_goes_on(heir: Heir) -> None:
         ((META_FOUND, META_RECOVER), 6),
     ],
 )
-def test_what_was_written_before_a_repair_cannot_have_grown_elsewhere(
+def test_row_written_before_a_repair_cannot_have_grown_elsewhere(
     heir: Heir, keys: tuple[str, ...], until: int
 ) -> None:
     (entry,) = entries(heir, row(heir, 1, 5), row(heir, 1, 9))
     assert marked(dict.fromkeys(keys, encode(6)), [entry]) == (until, 5, (entry.id,))
 
 
-def test_a_mark_reads_back(heir: Heir) -> None:
+def test_mark_round_trips(heir: Heir) -> None:
     held = heir.replica.held
     assert Handed.load(held, encode((7, 5, (SOME, 1)))) == Handed(held, frozenset({SOME}), 7, 5)
 
 
 @pytest.mark.parametrize("mark", [None, b"", b"\xc1", encode(5), encode((7, "a", (SOME,)))])
-def test_a_mark_that_cannot_be_read_names_none(heir: Heir, mark: bytes | None) -> None:
+def test_unreadable_mark_lists_nothing(heir: Heir, mark: bytes | None) -> None:
     held = heir.replica.held
     assert Handed.load(held, mark) == Handed(held, frozenset(), 0, 0)
 

@@ -1,4 +1,4 @@
-"""LOCAL rows that a start finds: which wait for a peer's word, and which were sealed before."""
+"""LOCAL rows found at startup: which wait for a peer, and which were already sealed."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def inc(desk: Desk, amount: int = 1, name: str = "n") -> Increment:
 # What a start makes of what it finds.
 
 
-def test_what_is_found_waits_and_that_is_remembered() -> None:
+def test_startup_rows_wait_and_are_marked() -> None:
     desk = Desk()
     waiting(desk, inc(desk), inc(desk, name="m"))
     found = load(desk)
@@ -55,7 +55,7 @@ def test_what_is_found_waits_and_that_is_remembered() -> None:
     assert found.unsaved == [PutMeta(META_FOUND, encode(last))]
 
 
-def test_a_later_start_finds_anew_what_may_have_come_with_a_copy() -> None:
+def test_later_start_detects_possibly_copied_rows_again() -> None:
     desk = Desk()
     waiting(desk, inc(desk), inc(desk, name="m"))
     first = load(desk).pending.rows[1].hlc
@@ -66,7 +66,7 @@ def test_a_later_start_finds_anew_what_may_have_come_with_a_copy() -> None:
 
 
 @pytest.mark.parametrize("key", [META_BLOCKED, META_RECOVER])
-def test_what_was_written_before_a_repair_is_ones_own(key: str) -> None:
+def test_rows_written_before_a_repair_are_not_copies(key: str) -> None:
     desk = Desk()
     waiting(desk, inc(desk), inc(desk, name="m"))
     first = load(desk).pending.rows[1].hlc
@@ -77,7 +77,7 @@ def test_what_was_written_before_a_repair_is_ones_own(key: str) -> None:
 
 
 @pytest.mark.parametrize("mark", [b"\xc1", encode("no slot"), encode((1,)), encode(b"x" * 20)])
-def test_a_mark_that_cannot_be_read_takes_all_for_found(mark: bytes) -> None:
+def test_unreadable_mark_treats_all_rows_as_startup_rows(mark: bytes) -> None:
     desk = Desk()
     waiting(desk, inc(desk), inc(desk, name="m"))
     found = load(desk, rows_found=mark)
@@ -85,7 +85,7 @@ def test_a_mark_that_cannot_be_read_takes_all_for_found(mark: bytes) -> None:
     assert found.old_until == found.pending.last_hlc()
 
 
-def test_where_nobody_else_is_a_member_nothing_waits() -> None:
+def test_rows_do_not_wait_without_other_members() -> None:
     desk = Desk()
     waiting(desk, inc(desk))
     held = desk.node.replica.held
@@ -102,13 +102,13 @@ def _founder(desk: Desk) -> Held:
     return node_of(desk.mesh, desk.root.signer).replica.held
 
 
-def test_a_start_that_finds_nothing_has_nothing_to_remember() -> None:
+def test_start_without_rows_writes_no_mark() -> None:
     desk = Desk()
     found = load(desk)
     assert (found.waits, found.unsaved, found.pending.due_ms) == (False, [], None)
 
 
-def test_a_mark_of_rows_that_are_gone_goes_when_nothing_is_early() -> None:
+def test_stale_mark_is_removed_when_there_are_no_early_entries() -> None:
     mark = encode(5)
     found = load(Desk(), rows_found=mark)
     assert found.unsaved == [PutMeta(META_FOUND, b"")]
@@ -116,7 +116,7 @@ def test_a_mark_of_rows_that_are_gone_goes_when_nothing_is_early() -> None:
     assert (found.unsaved, found.old_until) == ([], 5)
 
 
-def test_entries_of_found_rows_are_known_after_a_restart() -> None:
+def test_entries_of_startup_rows_are_known_after_a_restart() -> None:
     desk = Desk()
     ids = (b"a" * 32, b"b" * 32)
     found = load(desk, rows_early=encode(ids))
@@ -126,18 +126,18 @@ def test_entries_of_found_rows_are_known_after_a_restart() -> None:
 
 
 @pytest.mark.parametrize("mark", [b"\xc1", encode(5), encode((1, "a"))])
-def test_a_mark_of_early_entries_that_cannot_be_read_names_none(mark: bytes) -> None:
+def test_unreadable_early_entry_mark_lists_nothing(mark: bytes) -> None:
     found = load(Desk(), rows_early=mark)
     assert found.pending.early == []
     assert found.unsaved == [PutMeta(META_EARLY, b"")]
 
 
-def test_what_is_readable_of_a_mark_is_read() -> None:
+def test_readable_part_of_a_mark_is_used() -> None:
     found = load(Desk(), rows_early=encode((1, b"a" * 32)))
     assert found.pending.early == [b"a" * 32]
 
 
-def test_a_row_that_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_row_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     desk = Desk()
     monkeypatch.setattr(desk.node.store, "_pending", {1: b"\xc1"}, raising=False)
     with pytest.raises(StorageError, match="a pending local write cannot be read") as caught:
@@ -148,7 +148,7 @@ def test_a_row_that_cannot_be_read_is_named(monkeypatch: pytest.MonkeyPatch) -> 
 # Whose word lets them go.
 
 
-def test_a_peer_that_states_a_head_of_ones_data_lets_rows_go() -> None:
+def test_peer_reporting_the_own_data_head_releases_rows() -> None:
     desk = Desk()
     waiting(desk, inc(desk))
     found = load(desk)
@@ -164,7 +164,7 @@ def test_a_peer_that_states_a_head_of_ones_data_lets_rows_go() -> None:
     assert found.unsaved == [*before, *SENT], "once"
 
 
-def test_a_head_tells_nothing_to_a_pen_that_is_stopped_or_a_home_that_recovers() -> None:
+def test_head_is_ignored_while_stopped_or_recovering() -> None:
     desk = Desk()
     waiting(desk, inc(desk))
     desk.node.reload()
@@ -180,7 +180,7 @@ def test_a_head_tells_nothing_to_a_pen_that_is_stopped_or_a_home_that_recovers()
     assert not replica.found.waits
 
 
-def test_of_a_log_without_data_anybody_can_tell() -> None:
+def test_any_peer_releases_rows_when_the_data_log_is_empty() -> None:
     desk = Desk()
     waiting(desk, inc(desk))
     found = load(desk)
@@ -189,7 +189,7 @@ def test_of_a_log_without_data_anybody_can_tell() -> None:
     assert not found.waits
 
 
-def test_what_was_released_is_due_if_there_is_any() -> None:
+def test_released_rows_are_due() -> None:
     found = load(Desk(), rows_early=encode((b"a" * 32,)))
     found.release()
     assert found.pending.due_ms is None
@@ -224,7 +224,7 @@ def stamp(desk: Desk, *writes: Write, session: str = "") -> int:
     return desk.node.log()[-1].header.hlc
 
 
-def test_found_rows_that_were_sealed_since_are_dropped() -> None:
+def test_startup_rows_sealed_since_are_dropped() -> None:
     desk = Desk()
     at = stamp(desk, inc(desk), Append(desk.task, 0, "log", "x"), field_of(desk, "f"))
     rows = [
@@ -242,7 +242,7 @@ def test_found_rows_that_were_sealed_since_are_dropped() -> None:
     assert sorted(found.pending.rows) == [at - 10, at - 8, at - 7, at - 6, at + 1]
 
 
-def test_no_more_of_the_log_is_read_than_may_have_sealed_a_row(
+def test_log_is_read_only_as_far_as_a_row_may_be_sealed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The whole of it may be a million entries, and links wait for the engine."""
@@ -266,7 +266,7 @@ def test_no_more_of_the_log_is_read_than_may_have_sealed_a_row(
     assert len(numbers) == len(stamps) + 1
 
 
-def test_rows_written_since_are_dropped_only_if_they_are_in_the_log_themselves() -> None:
+def test_newer_rows_are_dropped_only_if_they_are_in_the_log() -> None:
     desk = Desk()
     at = stamp(desk, inc(desk, 3))
     same, less = row(desk, inc(desk, 3), at), row(desk, inc(desk, 2), at - 1)
@@ -275,7 +275,7 @@ def test_rows_written_since_are_dropped_only_if_they_are_in_the_log_themselves()
     assert list(found.pending.rows) == [at - 1]
 
 
-def test_nothing_to_drop_leaves_no_record_of_it() -> None:
+def test_nothing_is_recorded_when_nothing_is_dropped() -> None:
     desk = Desk()
     found = recovering(desk, row(desk, inc(desk), 1 << 62), found_until=1 << 62)
     found.unsaved = []
@@ -284,7 +284,7 @@ def test_nothing_to_drop_leaves_no_record_of_it() -> None:
     assert found.pending.due_ms == 0
 
 
-def test_of_a_log_that_has_not_come_back_nothing_is_dropped() -> None:
+def test_nothing_is_dropped_until_the_log_is_recovered() -> None:
     desk = Desk()
     at = stamp(desk, inc(desk))
     found = recovering(desk, row(desk, inc(desk), at), found_until=at)
@@ -293,7 +293,7 @@ def test_of_a_log_that_has_not_come_back_nothing_is_dropped() -> None:
     assert dropped([*found.recovered(), PutMeta("", b"")]) == ()
 
 
-def test_all_of_the_log_is_read_with_the_times_of_what_it_says() -> None:
+def test_whole_log_is_read_with_its_write_times() -> None:
     """From the first entry on, whatever stands between."""
     desk = Desk()
     first = desk.root.data(put(desk.task, "f", 1, age=3))
@@ -313,7 +313,7 @@ def test_all_of_the_log_is_read_with_the_times_of_what_it_says() -> None:
     )
 
 
-def test_sealed_writes_are_known_by_place_and_by_themselves() -> None:
+def test_sealed_writes_are_indexed_by_target_and_by_content() -> None:
     sealed = Sealed()
     counter, log = ((b"", b"n" * 16, (0, "a", kind)) for kind in (COUNTER, LOG))
     other = (b"", b"n" * 16, (0, "a", REGISTER))

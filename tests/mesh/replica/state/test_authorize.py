@@ -1,4 +1,4 @@
-"""One operation under one authority: which permission it asks for, on what, and what is missing."""
+"""Authorizing one operation: the required permission, its target, and what is missing."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def counts(stage: Stage, op: Op, perms: int, *, author: bytes = ME) -> bool:
 
 
 @pytest.mark.parametrize("ns", sorted(ASKED))
-def test_a_field_asks_for_what_its_namespace_does(stage: Stage, ns: int) -> None:
+def test_field_requires_the_permission_of_its_namespace(stage: Stage, ns: int) -> None:
     op = put(stage.task, "f", 1, ns=ns)
     assert counts(stage, op, ASKED[ns])
     assert not counts(stage, op, ALL & ~ASKED[ns])
@@ -72,14 +72,14 @@ def test_a_field_asks_for_what_its_namespace_does(stage: Stage, ns: int) -> None
 
 
 @pytest.mark.parametrize("ns", range(7))
-def test_an_owner_writes_what_owning_opens(stage: Stage, ns: int) -> None:
+def test_owner_may_write_owner_fields(stage: Stage, ns: int) -> None:
     op = put(stage.task, "f", 1, ns=ns)
     assert counts(stage, op, OWN, author=stage.bob.author) is (ns in {0, 1, 2, 5})
     assert not counts(stage, op, OWN, author=OTHER)
     assert not counts(stage, op, 0, author=stage.bob.author)
 
 
-def test_what_is_ones_own_alone_is_nobody_elses_whatever_is_granted(stage: Stage) -> None:
+def test_owner_only_field_is_denied_to_others_despite_grants(stage: Stage) -> None:
     op = put(stage.task, "f", 1, ns=5)
     assert not counts(stage, op, ALL, author=OTHER)
     assert not counts(stage, op, ALL & ~OWN, author=stage.bob.author)
@@ -89,7 +89,7 @@ def test_what_is_ones_own_alone_is_nobody_elses_whatever_is_granted(stage: Stage
     assert not counts(stage, below, ALL, author=stage.bob.author)
 
 
-def test_whose_a_worknode_is_waits_for_its_birth(stage: Stage) -> None:
+def test_ownership_check_waits_for_the_origin(stage: Stage) -> None:
     unknown = b"?" * 16
     for op in (put(unknown, "f", 1, ns=5), put(unknown, "f", 1), inc(unknown, "n", 1)):
         judgement = found(stage, op, by(OWN, stage=stage))
@@ -101,7 +101,7 @@ def test_a_namespace_of_a_later_version_is_void(stage: Stage) -> None:
     assert judgement == Judgement(Verdict.VOID, "unknown namespace 7")
 
 
-def test_the_birth_path_must_reach_a_scope(stage: Stage) -> None:
+def test_origin_path_must_reach_a_scope(stage: Stage) -> None:
     below = worknode_id(stage.task, 1, b"below")
     inside = by(WRITE, stage.task, stage=stage)
     assert found(stage, put(below, "f", 1), inside).verdict is Verdict.COUNTS
@@ -112,7 +112,7 @@ def test_the_birth_path_must_reach_a_scope(stage: Stage) -> None:
     assert found(stage, put(b"?" * 16, "f", 1), inside).missing == b"?" * 16
 
 
-def test_a_create_of_ones_own_asks_for_create_and_another_one_for_write(stage: Stage) -> None:
+def test_create_needs_create_for_own_ids_and_write_for_others(stage: Stage) -> None:
     own, shared = create(stage.task, own=(ME, 1)), create(stage.task, shared=b"k")
     theirs = create(stage.task, own=(OTHER, 1))
     assert counts(stage, own, CREATE) and not counts(stage, own, ALL & ~CREATE)
@@ -128,7 +128,7 @@ def test_a_create_of_ones_own_asks_for_create_and_another_one_for_write(stage: S
     assert own_key(ME, (1).to_bytes(16, "big")) == own.payload.key  # type: ignore[union-attr]
 
 
-def test_a_move_asks_for_write_on_both_and_for_archive_on_what_is_archived(stage: Stage) -> None:
+def test_move_needs_write_on_both_parents_and_archive_when_archiving(stage: Stage) -> None:
     below = worknode_id(stage.task, 1, b"below")
     inside = by(WRITE, stage.task, stage=stage)
     assert counts(stage, move(below, stage.top), WRITE)
@@ -168,7 +168,7 @@ def test_strict_operations_have_no_age(stage: Stage) -> None:
     assert counts(stage, put(stage.task, "f", 1, age=1), ALL)
 
 
-def test_caveats_are_asked_about_code_name_session_and_seq(stage: Stage) -> None:
+def test_caveats_check_code_name_session_and_seq(stage: Stage) -> None:
     op = put(stage.task, "f", 1)
     for caveat, denies in (
         ((4, (3,)), False),
@@ -190,7 +190,7 @@ def test_caveats_are_asked_about_code_name_session_and_seq(stage: Stage) -> None
     assert found(stage, born, only_f).verdict is Verdict.COUNTS, "it writes no field"
 
 
-def test_the_course_of_a_task_asks_for_the_right_to_claim(stage: Stage) -> None:
+def test_task_state_changes_need_the_claim_permission(stage: Stage) -> None:
     claim = Op(ops.OP_CLAIM, 0, stage.task, (), ops.Claim(1, 60))
     release = Op(ops.OP_RELEASE, 0, stage.task, (), ops.Release(()))
     result = Op(ops.OP_RESULT, 0, stage.task, (), ops.Result(1, ok=True, value=None))
@@ -199,7 +199,7 @@ def test_the_course_of_a_task_asks_for_the_right_to_claim(stage: Stage) -> None:
         assert found(stage, op, by(ALL & ~CLAIM, stage=stage)).verdict is Verdict.VOID
 
 
-def test_what_nothing_issues_yet_is_inert(stage: Stage) -> None:
+def test_reserved_operations_are_inert(stage: Stage) -> None:
     event = Op(ops.OP_EMIT, 0, stage.task, (), ops.EmitEvent("x", 1))
     attest = Op(ops.OP_ATTEST, 0, stage.task, (), ops.Reserved(ops.OP_ATTEST, (1, None)))
     for op in (event, attest):

@@ -1,4 +1,4 @@
-"""Before, after or at the same time: by what each had seen, against vector clocks."""
+"""Causal order of entries, checked against vector clocks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def three() -> list[Node]:
 
 
 @pytest.mark.parametrize("run", range(20))
-def test_it_is_as_vector_clocks_say(run: int) -> None:
+def test_order_matches_vector_clocks(run: int) -> None:
     rng, nodes = random.Random(run), three()
     clocks: dict[bytes, tuple[int, ...]] = {}
     seen = [[0, 0, 0] for _ in nodes]

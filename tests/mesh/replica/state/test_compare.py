@@ -1,4 +1,4 @@
-"""A start from a snapshot and the tail comes to the same as one that reads the whole log."""
+"""Starting from a snapshot and the log tail gives the same state as a full replay."""
 
 from __future__ import annotations
 
@@ -32,9 +32,7 @@ def loaded(node: Node) -> Held:
 
 
 @given(st.integers(0, 1 << 32), st.sampled_from((1, 3, paged_index.PAGE_ENTRIES)))
-def test_a_node_restarted_quickly_equals_one_that_has_read_the_whole_log(
-    number: int, page: int
-) -> None:
+def test_snapshot_restart_equals_full_replay(number: int, page: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(paged_index, "PAGE_ENTRIES", page)
         patch.setattr(origin_index, "PAGE_BIRTHS", min(page, origin_index.PAGE_BIRTHS))
@@ -75,7 +73,7 @@ def _restart_both_ways(number: int) -> None:
         (lambda held: held.claims.open.add(b"n"), "the open claims"),
     ],
 )
-def test_what_is_another_is_named(change: object, found: str) -> None:
+def test_difference_is_reported(change: object, found: str) -> None:
     stage = Stage()
     one, other = loaded(stage.node), loaded(stage.node)
     assert difference(one, other) == ""
@@ -83,7 +81,7 @@ def test_what_is_another_is_named(change: object, found: str) -> None:
     assert difference(one, other) == found
 
 
-def test_who_waits_for_something_else_is_told_apart() -> None:
+def test_different_pending_dependencies_are_detected() -> None:
     stage = Stage()
     one, other = loaded(stage.node), loaded(stage.node)
     assert waits_alike(one, other)
@@ -91,7 +89,7 @@ def test_who_waits_for_something_else_is_told_apart() -> None:
     assert not waits_alike(one, other)
 
 
-def test_another_value_is_another_state() -> None:
+def test_different_value_is_a_different_state() -> None:
     stage, other = Stage(), Stage()
     stage.node.receive([stage.bob.data(put(stage.task, "f", 1))])
     other.node.receive([other.bob.data(put(other.task, "f", 2))])

@@ -1,4 +1,4 @@
-"""What is held, while a commit is under way in another thread."""
+"""The entry store, while a commit is in progress in another thread."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.mesh.replica.stage import Stage
 from tests.mesh.replica.world import new_mesh, node_of
 
 
-def test_an_entry_touches_once_whatever_has_come_of_its_commit() -> None:
+def test_entry_is_applied_once_whatever_its_commit_outcome() -> None:
     mesh = new_mesh()
     desk = node_of(mesh, mesh.root)
     root = root_worknode(mesh.id)
@@ -42,7 +42,7 @@ def test_an_entry_touches_once_whatever_has_come_of_its_commit() -> None:
     assert desk.replica.held.touching(root) == uncommitted
 
 
-def test_a_lane_that_ends_elsewhere_has_another_row() -> None:
+def test_log_with_a_different_head_has_a_different_row() -> None:
     """Though its author has not been dropped, as another one is, and nothing of it has come."""
     stage = Stage(new_mesh("short", limits=((LIMIT_VOID_SUFFIX, 3),)))
     carol = hand(stage.mesh, "carol")
@@ -69,7 +69,7 @@ def test_a_lane_that_ends_elsewhere_has_another_row() -> None:
     assert other.replica.port.roots() == stage.node.replica.port.roots()
 
 
-def test_what_one_pin_says_of_several_lanes_is_required_of_each() -> None:
+def test_pin_of_several_logs_applies_to_each() -> None:
     stage = Stage()
     hands = [hand(stage.mesh, name) for name in ("carol", "dave", "erin")]
     stage.node.receive([stage.root.grant(each) for each in hands])
@@ -91,7 +91,7 @@ def _author(row: PinRow) -> bytes:
     return row.author
 
 
-def test_a_stamp_ahead_is_parked_in_a_data_lane_alone_and_never_ones_own() -> None:
+def test_future_stamp_is_parked_only_in_data_logs_of_others() -> None:
     stage = Stage()
     held, now = stage.node.replica.held, stage.node.now.wall_ms
     for lane, ahead_ms, may in (
@@ -113,7 +113,7 @@ def test_a_stamp_ahead_is_parked_in_a_data_lane_alone_and_never_ones_own() -> No
         held.author, held.clock.last = other, before
 
 
-def test_what_is_folded_again_is_read_by_the_notary_too() -> None:
+def test_reapplied_entries_are_read_through_the_verifier() -> None:
     stage = Stage()
     seen: list[Entry] = []
 

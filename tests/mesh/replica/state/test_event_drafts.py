@@ -1,4 +1,4 @@
-"""What one entry changed, as events: one for each Worknode and type, in the order of the entry."""
+"""Events from one entry: one per Worknode and type, in entry order."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_an_entry_that_changes_nothing_is_no_event() -> None:
     assert drafts().drafts() == []
 
 
-def test_births_and_moves_come_each_by_itself_and_first() -> None:
+def test_creates_and_moves_are_separate_events_and_come_first() -> None:
     events = drafts()
     born = create(ONE, shared=b"k", kind="task")
     events.note(put(ONE, "f", 1))
@@ -39,7 +39,7 @@ def test_births_and_moves_come_each_by_itself_and_first() -> None:
     ]
 
 
-def test_fields_of_a_worknode_are_told_together_and_once() -> None:
+def test_field_changes_of_a_worknode_form_one_event() -> None:
     events = drafts()
     for op in (put(TWO, "b", 1), put(ONE, "f", 1), add(TWO, "a", 1), put(TWO, "b", 2)):
         events.note(op)
@@ -51,7 +51,7 @@ def test_fields_of_a_worknode_are_told_together_and_once() -> None:
     assert [one.data for one in found] == [("b", "a"), ("f",)]
 
 
-def test_plain_writes_are_told_as_if_each_were_noted() -> None:
+def test_plain_writes_produce_the_same_events_as_individual_ones() -> None:
     together, each = drafts(), drafts()
     written = [(TWO, "b"), (ONE, "f"), (TWO, "a"), (TWO, "b"), (ONE, "f")]
     together.note_fields(written)
@@ -63,7 +63,7 @@ def test_plain_writes_are_told_as_if_each_were_noted() -> None:
     assert together.drafts() == each.drafts()
 
 
-def test_steps_of_a_task_have_events_of_their_own() -> None:
+def test_task_transitions_have_their_own_events() -> None:
     events = drafts()
     events.note(Op(ops.OP_CLAIM, 0, ONE, (), ops.Claim(1, 60)))
     events.note(Op(ops.OP_RESULT, 0, ONE, (), ops.Result(1, ok=False, value=None)))

@@ -1,4 +1,4 @@
-"""Entries of plain register writes are folded as a whole; op by op gives the same to the byte."""
+"""Applying plain register writes in bulk is byte-identical to applying them one by one."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def seen(node: Node) -> tuple[object, ...]:
 
 
 @given(st.integers(0, 1 << 32))
-def test_as_a_whole_is_as_one_by_one(number: int) -> None:
+def test_bulk_apply_equals_individual_apply(number: int) -> None:
     mesh, entries = told(Random(number))
     whole, single = node_of(mesh, mesh.root), node_of(mesh, mesh.root)
     single.replica.held.fold._plain = Never()  # type: ignore[assignment]
@@ -86,9 +86,7 @@ def test_as_a_whole_is_as_one_by_one(number: int) -> None:
 
 
 @pytest.mark.parametrize("number", range(20))
-def test_what_was_remembered_may_be_forgotten_at_any_time(
-    number: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
     mesh, entries = told(Random(number))
     roomy = node_of(mesh, mesh.root)
     roomy.receive(entries)
@@ -109,7 +107,7 @@ def test_what_was_remembered_may_be_forgotten_at_any_time(
 # That this way is taken, where it may be: both give the same, but one costs ten times the other.
 
 
-def test_what_lies_in_scope_is_remembered_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scope_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fast_path, "_COVERED_MAX", 2)
     stage = Stage()
     made = [create(stage.top, shared=b"%d" % at) for at in range(3)]
@@ -136,7 +134,7 @@ def test_what_lies_in_scope_is_remembered_up_to_a_bound(monkeypatch: pytest.Monk
     assert coverage._covered == {other.leaf: {one} for other in others[-2:]}
 
 
-def test_fields_count_if_each_of_them_is_permitted() -> None:
+def test_fields_are_valid_if_each_is_permitted() -> None:
     stage = Stage()
     authority = stage.node.replica.held.ledger.authority(stage.bob.leaf, stage.bob.author)
     assert authority is not None
@@ -148,7 +146,7 @@ def test_fields_count_if_each_of_them_is_permitted() -> None:
         assert fields_count(authority, fields, session=b"", seq=1) is may
 
 
-def test_plain_writes_are_folded_as_a_whole_down_to_the_first_moment_of_all() -> None:
+def test_bulk_apply_works_down_to_the_earliest_timestamp() -> None:
     stage = Stage()
     hlc = stage.bob.tips[1][2] + 1
     store, ledger = stage.node.replica.store, stage.node.replica.held.ledger
@@ -163,7 +161,7 @@ def test_plain_writes_are_folded_as_a_whole_down_to_the_first_moment_of_all() ->
         assert (written and list(written)) == (fields and [(stage.task, f) for f in fields])
 
 
-def test_an_entry_goes_this_way_if_all_of_it_is_folded() -> None:
+def test_fast_path_is_used_only_if_the_whole_entry_applies() -> None:
     stage = Stage()
     seen: list[int] = []
 

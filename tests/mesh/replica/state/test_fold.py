@@ -1,4 +1,4 @@
-"""The fold: whose entries a distance names, where a log has forked."""
+"""Applying entries: resolving relative references, including on forked logs."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def items(node: Node, task: bytes) -> list[object]:
 
 @pytest.mark.parametrize("back", [1, 2, 3, 4])
 @pytest.mark.parametrize("is_main", [False, True])
-def test_an_own_entry_is_counted_back_to_along_the_branch(back: int, is_main: bool) -> None:
+def test_own_entry_reference_is_resolved_along_the_branch(back: int, is_main: bool) -> None:
     """Whether the branch that stands is the main chain of a node or not."""
     stage = Stage()
     before = stage.bob.data(add(stage.task, "s", "before"))
@@ -49,7 +49,7 @@ def test_an_own_entry_is_counted_back_to_along_the_branch(back: int, is_main: bo
     assert items(node, stage.task) == named
 
 
-def test_what_is_folded_again_is_told_to_nobody() -> None:
+def test_reapplying_emits_no_events() -> None:
     stage = Stage()
     fold = stage.node.replica.held.fold
     before = stage.node.replica.state_hash()
@@ -60,7 +60,7 @@ def test_what_is_folded_again_is_told_to_nobody() -> None:
     assert stage.node.replica.state_hash() == before
 
 
-def test_what_waits_goes_up_its_path_without_being_looked_at(
+def test_pending_operation_moves_up_its_path_without_revalidation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A member could let thousands wait, and show the path to them from below."""
@@ -87,7 +87,7 @@ def test_what_waits_goes_up_its_path_without_being_looked_at(
 
 
 @pytest.mark.parametrize("before", [False, True])
-def test_what_waits_counts_once_its_scope_is_reached(*, before: bool) -> None:
+def test_pending_operation_applies_once_its_scope_is_reached(*, before: bool) -> None:
     """However much of the path beyond that is unknown, and whether or not others wait by then."""
     stage = Stage()
     high = create(stage.top, shared=b"high")
@@ -110,7 +110,7 @@ def test_what_waits_counts_once_its_scope_is_reached(*, before: bool) -> None:
     assert isinstance(cell, RegisterCell) and cell.value == 1
 
 
-def test_bodies_are_kept_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bodies_are_cached_temporarily(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "_BODIES_MAX", 2)
     stage = Stage()
     fold = stage.node.replica.held.fold
@@ -120,7 +120,7 @@ def test_bodies_are_kept_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
     assert list(fold._bodies) == [2, 3]
 
 
-def test_what_was_allowed_is_not_judged_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_allowed_operation_is_not_authorized_again(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage()
     # The Worknode of the stage is remembered, too.
     monkeypatch.setattr(module, "_ALLOWED_MAX", 3)
@@ -141,7 +141,7 @@ def test_what_was_allowed_is_not_judged_again(monkeypatch: pytest.MonkeyPatch) -
     assert not stage.refused
 
 
-def test_permissions_are_remembered_of_so_many_grants(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permission_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage()
     monkeypatch.setattr(module, "_ALLOWED_GRANTS_MAX", 2)
     allowed = stage.node.replica.held.fold._allowed
@@ -153,7 +153,7 @@ def test_permissions_are_remembered_of_so_many_grants(monkeypatch: pytest.Monkey
     assert list(allowed) == [(carol.leaf, carol.author)]
 
 
-def test_before_the_first_entry_there_is_none_to_cite() -> None:
+def test_reference_before_the_first_entry_is_invalid() -> None:
     stage = Stage()
     for back in (1, 2, 3):
         cited = Op(OP_REGISTER, 0, stage.task, ((-back, 5),), Register(0, "f", back))
@@ -165,7 +165,7 @@ def test_before_the_first_entry_there_is_none_to_cite() -> None:
         assert node.replica.held.fold.refused == refused
 
 
-def test_no_operation_is_older_than_time() -> None:
+def test_no_operation_predates_the_epoch() -> None:
     stage = Stage()
     hlc = stage.first.header.hlc + 1
     for age in (hlc, hlc + 1):
@@ -181,7 +181,7 @@ def tip_of(entry: Entry) -> tuple[int, bytes]:
 
 
 @pytest.mark.parametrize("write", [inc, put])
-def test_what_was_permitted_below_a_birth_is_not_without_it(write: Callable[..., Op]) -> None:
+def test_permission_through_an_origin_is_lost_with_it(write: Callable[..., Op]) -> None:
     """Else a node that had seen the birth would count what one that never did lets wait."""
     stage = Stage()
     carol, twin = hand(stage.mesh, "carol"), stage.bob.twin()

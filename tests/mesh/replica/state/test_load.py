@@ -1,4 +1,4 @@
-"""A start from a log with holes is refused in words; one from a snapshot that deceives is not."""
+"""Loading state: a log with gaps is refused, and a bad snapshot is bypassed."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_a_home_without_a_mesh_says_how_to_get_one() -> None:
         (5, "log entry 6 is stored at position 5"),
     ],
 )
-def test_a_row_that_is_missing_in_the_log_is_named(tmp_path: Path, lost: int, said: str) -> None:
+def test_missing_log_row_is_reported(tmp_path: Path, lost: int, said: str) -> None:
     stage = Stage()
     for value in (1, 2):
         stage.node.receive([stage.bob.data(put(stage.task, "f", value))])
@@ -81,7 +81,7 @@ def test_a_row_that_is_missing_in_the_log_is_named(tmp_path: Path, lost: int, sa
 
 
 @pytest.mark.parametrize("cut", [1, 5])
-def test_a_record_of_the_snapshot_that_only_the_tail_unpacks_is_not_used(cut: int) -> None:
+def test_snapshot_with_a_bad_record_unpacked_by_the_tail_is_not_used(cut: int) -> None:
     """It is put in packed, so nothing is noticed before something is folded into it."""
     stage = Stage()
     (persist,) = stage.node.replica.snapshot(least=1)
@@ -97,7 +97,7 @@ def test_a_record_of_the_snapshot_that_only_the_tail_unpacks_is_not_used(cut: in
 
 
 @pytest.mark.parametrize("is_kept", [True, False], ids=["snapshot", "log alone"])
-def test_what_was_parked_before_a_restart_wakes_after_it(*, is_kept: bool) -> None:
+def test_parked_entries_wake_after_a_restart(*, is_kept: bool) -> None:
     stage = Stage()
     ahead = TODAY_MS + 3 * SKEW_MS_MAX
     before = stage.node.replica.state_hash()
@@ -119,7 +119,7 @@ def test_what_was_parked_before_a_restart_wakes_after_it(*, is_kept: bool) -> No
 
 
 @pytest.mark.parametrize("more", range(3))
-def test_of_a_log_with_a_snapshot_only_the_tail_is_folded(
+def test_only_the_tail_after_a_snapshot_is_applied(
     more: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage = Stage()

@@ -1,4 +1,4 @@
-"""A start from a snapshot, when what was folded in it rests on verdicts that are others now."""
+"""Starting from a snapshot whose validation results have since changed."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def born(stage: Stage) -> bytes:
     return op.node
 
 
-def test_what_counts_no_more_is_gone() -> None:
+def test_newly_invalid_entry_is_removed() -> None:
     stage = Stage()
     lone = born(stage)
     twin = stage.bob.twin()
@@ -61,7 +61,7 @@ def test_what_counts_no_more_is_gone() -> None:
     assert settled(stage, lone, twin.data(put(stage.task, "g", 1))) == (1, None)
 
 
-def test_what_counts_only_now_is_there() -> None:
+def test_newly_valid_entry_is_applied() -> None:
     stage = Stage()
     lone = born(stage)
     twin = stage.bob.twin()
@@ -70,7 +70,7 @@ def test_what_counts_only_now_is_there() -> None:
     assert settled(stage, lone, stage.root.pin(mine)) == (None, 1)
 
 
-def test_what_nobody_else_touches_is_there_once_it_counts() -> None:
+def test_newly_valid_entry_on_an_untouched_item_is_applied() -> None:
     stage = Stage()
     op = create(stage.top, shared=b"new")
     twin = stage.bob.twin()
@@ -79,7 +79,7 @@ def test_what_nobody_else_touches_is_there_once_it_counts() -> None:
     assert settled(stage, op.node, stage.root.pin(mine)) == (None, 1)
 
 
-def test_what_is_parked_no_more_is_there() -> None:
+def test_unparked_entry_is_applied() -> None:
     stage = Stage()
     lone = born(stage)
     far = pack(stage.node.now.wall_ms + 2 * SKEW_MS_MAX, 0)
@@ -92,7 +92,7 @@ def test_what_is_parked_no_more_is_there() -> None:
     assert value_of(stage.node, lone) == 1
 
 
-def test_a_birth_that_is_required_only_now_lets_count_what_waited_for_it() -> None:
+def test_newly_required_origin_unblocks_pending_operations() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     op = create(stage.top, shared=b"new")
@@ -104,7 +104,7 @@ def test_a_birth_that_is_required_only_now_lets_count_what_waited_for_it() -> No
     assert settled(stage, op.node, stage.root.pin(mine)) == (None, 1)
 
 
-def test_what_rests_on_a_birth_that_is_required_no_more_waits_again() -> None:
+def test_operation_is_pending_again_when_its_origin_is_not_required() -> None:
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     op = create(stage.top, shared=b"new")
@@ -114,7 +114,7 @@ def test_what_rests_on_a_birth_that_is_required_no_more_waits_again() -> None:
     assert settled(stage, op.node, twin.data(put(stage.task, "g", 1))) == (1, None)
 
 
-def test_what_counts_by_its_authors_rights_again_has_lost_those_of_the_adopter() -> None:
+def test_entry_valid_under_its_author_again_loses_the_adopters_permissions() -> None:
     stage = Stage()
     anna, dan = hand(stage.mesh, "anna"), hand(stage.mesh, "dan")
     op = create(stage.top, shared=b"lone")
@@ -181,7 +181,7 @@ def changed(data: bytes, at: int, value: Value) -> bytes:
 
 
 @pytest.mark.parametrize("page", [1, 3, 512])
-def test_all_of_a_fold_comes_back(page: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_materialized_state_round_trips(page: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(born_pages, "PAGE_BIRTHS", page)
     stage = eventful()
     held, found = stage.node.replica.held, empty(stage)
@@ -203,7 +203,7 @@ def test_all_of_a_fold_comes_back(page: int, monkeypatch: pytest.MonkeyPatch) ->
     assert found.hash.value(1) == stage.node.replica.state_hash()
 
 
-def test_what_is_of_another_version_or_length_is_not_touched() -> None:
+def test_snapshot_of_another_version_or_length_is_ignored() -> None:
     stage = eventful()
     held, found = stage.node.replica.held, empty(stage)
     last, good = held.table.last, snapshot.dump(held, rules=RULES).data
@@ -223,7 +223,7 @@ def test_what_is_of_another_version_or_length_is_not_touched() -> None:
     assert restored(found, good, last) is not None
 
 
-def test_one_of_an_earlier_layout_gives_way_to_the_log_and_is_made_anew() -> None:
+def test_old_layout_snapshot_is_rebuilt_from_the_log() -> None:
     node = eventful().node
     state, kept = node.replica.state_hash(), snapshot.dump(node.replica.held, rules=1)
     node.store.commit([PutSnapshot(kept.n, changed(kept.data, 0, FOLD_VERSION - 1))])
@@ -242,7 +242,7 @@ def test_one_of_an_earlier_layout_gives_way_to_the_log_and_is_made_anew() -> Non
         ("ab", (("c", 3), ("d", -1)), "-1 children"),
     ],
 )
-def test_births_that_are_no_tree_are_refused(nodes: str, parents: Any, said: str) -> None:
+def test_origins_that_do_not_form_a_tree_are_refused(nodes: str, parents: Any, said: str) -> None:
     stage = eventful()
     held = stage.node.replica.held
     runs = tuple((name.encode() * 16, count) for name, count in parents)
@@ -253,7 +253,7 @@ def test_births_that_are_no_tree_are_refused(nodes: str, parents: Any, said: str
 
 
 @pytest.mark.parametrize("at", range(3, 9))
-def test_what_says_to_be_of_this_version_and_is_not_is_told(at: int) -> None:
+def test_malformed_current_version_snapshot_is_reported(at: int) -> None:
     stage = eventful()
     held = stage.node.replica.held
     bad = changed(snapshot.dump(held, rules=RULES).data, at, 7)

@@ -1,4 +1,4 @@
-"""The entry table stays on disk: what a start reads of it, and what comes of a false one."""
+"""The on-disk entry index: what startup reads, and how a false index is handled."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ def facts_of(page: TablePage) -> list[TableRow]:
 
 
 @given(rows)
-def test_a_page_comes_back(facts: list[TableRow]) -> None:
+def test_page_round_trips(facts: list[TableRow]) -> None:
     page = TablePage.decode(page_of(facts).encode(), len(facts))
     assert facts_of(page) == facts
     assert page.id(len(facts) - 1) == (len(facts) - 1).to_bytes(32)
 
 
 @given(rows, st.integers(1, 120), st.binary(max_size=3))
-def test_other_bytes_are_refused_or_have_all_rows(
+def test_arbitrary_bytes_are_refused_or_decode_completely(
     facts: list[TableRow], at: int, new: bytes
 ) -> None:
     data = page_of(facts).encode()
@@ -56,7 +56,7 @@ def test_other_bytes_are_refused_or_have_all_rows(
         assert len(facts_of(page)) == len(facts)
 
 
-def test_an_entry_that_cites_what_is_not_there_is_refused() -> None:
+def test_entry_with_a_dangling_reference_is_refused() -> None:
     page = page_of([(b"a", 1, 1, 1, b"")])
     page.leaves[0] = 2
     with pytest.raises(ValueError, match="a missing name"):
@@ -104,7 +104,7 @@ def test_a_full_page_is_written_once(stage: Stage) -> None:
     assert [number for number, _ in dump(held, rules=1).pages] == [full, full + 1]
 
 
-def test_old_entries_are_found_by_id_by_place_by_grant_and_by_time(stage: Stage) -> None:
+def test_old_entries_are_found_by_id_position_grant_and_time(stage: Stage) -> None:
     write(stage, 3)
     held, log = stage.node.replica.held, list(enumerate(stage.node.log(), 1))
     assert held.table.number.get(log[8][1].id[16:] + log[9][1].id[:16]) is None
@@ -118,13 +118,13 @@ def test_old_entries_are_found_by_id_by_place_by_grant_and_by_time(stage: Stage)
         assert held.table.count_since(header.hlc) == sum(e.header.hlc >= header.hlc for _, e in log)
 
 
-def test_asking_for_what_is_not_there_soon_costs_no_search(stage: Stage) -> None:
+def test_repeated_misses_stop_searching(stage: Stage) -> None:
     table = stage.node.replica.table
     assert not any(bytes((i,)) * 32 in table.number for i in range(3))
     assert len(table.number) == table.last
 
 
-def test_a_revocation_reaches_what_stands_in_pages(stage: Stage) -> None:
+def test_revocation_reaches_paged_entries(stage: Stage) -> None:
     node = stage.node
     last = node.log()[-1].header
     assert last.lane == LANE_DATA and last.leaf
@@ -139,7 +139,7 @@ def test_a_revocation_reaches_what_stands_in_pages(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"something else"])
-def test_a_damaged_page_is_told_and_made_anew_from_the_log(stage: Stage, data: bytes) -> None:
+def test_damaged_page_is_reported_and_rebuilt_from_the_log(stage: Stage, data: bytes) -> None:
     node = stage.node
     node.store.commit([evolve(dump(node.replica.held, rules=1), pages=((2, data),))])
     with pytest.raises(DamagedRecord, match="page 2 is not the one"):
@@ -148,7 +148,7 @@ def test_a_damaged_page_is_told_and_made_anew_from_the_log(stage: Stage, data: b
     assert loaded(node).table.ids[9] == node.log()[8].id
 
 
-def test_a_page_cannot_take_an_entry_out_of_its_lane(stage: Stage) -> None:
+def test_page_cannot_move_an_entry_out_of_its_log(stage: Stage) -> None:
     old = stage.node.replica.table.past
     page = old.page(3)
     with pytest.raises(DamagedRecord, match="a duplicate name"):
@@ -174,7 +174,9 @@ def _forges_an_act(held: Held) -> None:
     ("lie", "found"),
     [(_hides_a_page, "which page"), (_shifts_a_lane, "which page"), (_forges_an_act, "the acts")],
 )
-def test_a_lie_is_found_by_the_log(stage: Stage, lie: Callable[[Held], None], found: str) -> None:
+def test_false_index_is_detected_against_the_log(
+    stage: Stage, lie: Callable[[Held], None], found: str
+) -> None:
     held = stage.node.replica.held
     assert difference(loaded(stage.node), from_log(stage)) == ""
     lie(held)

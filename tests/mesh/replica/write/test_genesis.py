@@ -1,4 +1,4 @@
-"""What a home begins with: its records, and the grant by which a ticket's bearer lets itself in."""
+"""A home's initial records, and the grant by which a ticket's bearer admits itself."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def let_in(ticket: Ticket, facts: TicketFacts, *, wall_ms: int = TODAY_MS + 9_00
     return member_grant(ticket, facts, ME.public, "me", wall_ms)
 
 
-def test_a_genesis_has_one_root_and_says_the_limits_that_hold() -> None:
+def test_genesis_has_one_root_and_records_the_limits() -> None:
     entry = genesis_entry(ME, "acme", nonce=b"n" * 16, wall_ms=TODAY_MS)
     verify_entry(entry, entry.id)
     assert (entry.header.hlc, entry.header.seq) == (pack(TODAY_MS, 0), 1)
@@ -89,7 +89,7 @@ def test_a_members_home_keeps_its_chain_beside_the_log() -> None:
     ]
 
 
-def test_a_member_gets_what_the_ticket_has_and_no_caveat_of_its_own() -> None:
+def test_member_gets_the_tickets_permissions_and_no_extra_caveat() -> None:
     ticket, facts = ticket_of(perms=permissions.ALL, exp_ms=TODAY_MS + 50_000)
     entry = let_in(ticket, facts)
     verify_entry(entry, ticket.mesh)
@@ -105,7 +105,7 @@ def test_a_member_gets_what_the_ticket_has_and_no_caveat_of_its_own() -> None:
     assert (grant.nbf_ms, grant.exp_ms) == (0, TODAY_MS + 50_000)
 
 
-def test_each_scope_of_the_ticket_is_passed_on() -> None:
+def test_each_ticket_scope_is_delegated() -> None:
     root = root_worknode(new_mesh().id)
     wanted = sorted(
         (Scope(0, ((1, name),), b"") for name in (b"one", b"two")),
@@ -123,20 +123,20 @@ def _reached(root: bytes, scope: Scope) -> bytes:
     return root
 
 
-def test_what_the_ticket_keeps_for_itself_is_not_passed_on() -> None:
+def test_ticket_only_restrictions_are_not_delegated() -> None:
     mask = permissions.READ | permissions.ADMIN
     ticket, facts = ticket_of(caveats=((CAVEAT_CHILD_PERMS, mask),))
     assert decode_grant(let_in(ticket, facts).body).perms == permissions.READ
 
 
-def test_a_member_lets_itself_in_after_the_grant_it_rests_on_though_its_clock_is_behind() -> None:
+def test_member_grant_follows_its_parent_despite_a_slow_clock() -> None:
     ticket, facts = ticket_of()
     entry = let_in(ticket, facts, wall_ms=TODAY_MS - 60_000)
     assert entry.header.hlc == facts.entries[-1].header.hlc + 1
     assert milliseconds(entry.header.hlc) == TODAY_MS
 
 
-def test_it_is_the_last_grant_of_a_chain_that_is_rested_on() -> None:
+def test_member_grant_derives_from_the_last_grant_of_the_chain() -> None:
     mesh = new_mesh()
     inviter = hand(mesh, "inviter")
     root = root_hand(mesh)
@@ -148,7 +148,7 @@ def test_it_is_the_last_grant_of_a_chain_that_is_rested_on() -> None:
     assert entry.header.hlc == pack(TODAY_MS + 70_000, 4)
 
 
-def test_a_member_who_let_itself_in_counts() -> None:
+def test_self_admitted_member_is_valid() -> None:
     ticket, facts = ticket_of()
     mesh = new_mesh()
     node = node_of(mesh, ME, [*facts.entries[1:], let_in(ticket, facts)])
@@ -163,14 +163,14 @@ def test_a_member_who_let_itself_in_counts() -> None:
         ({"caveats": ((99, None),)}, "caveat_unknown"),
     ],
 )
-def test_a_chain_that_lets_nobody_in_is_said_at_once(grant: dict[str, object], reason: str) -> None:
+def test_unusable_chain_is_refused_immediately(grant: dict[str, object], reason: str) -> None:
     ticket, facts = ticket_of(**grant)
     with pytest.raises(Denied, match=reason) as caught:
         let_in(ticket, facts)
     assert caught.value.hint == "ask the inviter for a new ticket"
 
 
-def test_a_mesh_of_short_chains_lets_nobody_in_beyond_them() -> None:
+def test_chain_length_limit_prevents_admission() -> None:
     ticket, facts = ticket_of()
     short = evolve(facts, genesis=evolve(facts.genesis, limits=((LIMIT_CHAIN_DEPTH, 1),)))
     with pytest.raises(Denied):

@@ -1,4 +1,4 @@
-"""Bodies of grants: nothing is passed on that this node has not itself."""
+"""Grant bodies: a node delegates only permissions that it has."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def holding(**what: object) -> Authority:
     return evolve(root_authority(MESH), **(fields | what))
 
 
-def test_what_is_held_may_be_passed_on_to_the_end_of_the_chain() -> None:
+def test_permissions_can_be_delegated_up_to_the_chain_limit() -> None:
     assert may_issue(holding(), permissions.ALL)
     assert may_issue(holding(chain=(b"g" * 32,) * 2), 0)
     assert not may_issue(holding(chain=(b"g" * 32,) * 3), 0)
@@ -48,7 +48,7 @@ def asked(desk: Desk, *scopes: bytes, **what: object) -> IssueGrant:
     return IssueGrant(1, KEY, MEMBER, scopes, **(fields | what))  # type: ignore[arg-type]
 
 
-def test_a_grant_has_what_was_asked_for_within_what_is_held() -> None:
+def test_grant_is_the_request_limited_to_held_permissions() -> None:
     desk = Desk()
     under = evolve(holding(nbf_ms=5, exp_ms=9_000), scopes=(desk.top,))
     store = desk.node.replica.store
@@ -63,7 +63,7 @@ def test_a_grant_has_what_was_asked_for_within_what_is_held() -> None:
     assert grant_under(under, asked(desk, b"?" * 16), store) is None
 
 
-def test_scopes_are_reached_by_the_births_between() -> None:
+def test_scopes_are_reached_through_origin_paths() -> None:
     desk = Desk()
     reply = desk.node.write(Create(desk.task, "task", shared_key=b"below"))
     assert isinstance(reply, Submitted)
@@ -84,7 +84,7 @@ def test_scopes_are_reached_by_the_births_between() -> None:
     assert scopes_under(top, [below, b"?" * 16], store) is None
 
 
-def test_a_session_may_do_all_that_its_node_may_but_pass_it_on() -> None:
+def test_session_gets_all_node_permissions_except_delegation() -> None:
     scopes = (b"b" * 16, b"a" * 16)
     under = holding(scopes=scopes, nbf_ms=5, exp_ms=9_000)
     name = "a name longer than its label may be"
@@ -108,7 +108,7 @@ def test_a_sessions_label_fits_in_any_alphabet(letter: str) -> None:
     grant.encode()
 
 
-def test_the_session_of_a_grant_is_the_one_that_it_names() -> None:
+def test_grant_belongs_to_the_session_it_names() -> None:
     named = session_grant(holding(), KEY, b"s" * 16, "s")
     assert session_of(named) == b"s" * 16
     assert session_of(evolve(named, caveats=((CAVEAT_SESSION, 5),))) == b""

@@ -1,4 +1,4 @@
-"""The open group and the table: what may join an entry, and how its operations name others."""
+"""The open batch and the entry table: what may join an entry, and references between entries."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def group_of(table: EntryTable) -> Group:
     return Group(Facts(n, b"", b"a" * 32, 4, 9, b""), b"s" * 16, ROOT, table)
 
 
-def test_a_group_takes_what_is_of_its_leaf_and_session_within_its_bounds(table: EntryTable) -> None:
+def test_batch_accepts_writes_of_its_leaf_and_session_within_limits(table: EntryTable) -> None:
     group = group_of(table)
     session = b"s" * 16
     assert group.fits(ROOT, session, GROUP_OPS_MAX, GROUP_BYTES_MAX)
@@ -60,7 +60,7 @@ def test_a_group_takes_what_is_of_its_leaf_and_session_within_its_bounds(table: 
     assert not group.fits(ROOT, session, 1, 1)
 
 
-def test_dots_are_named_by_references_that_grow_as_they_are_needed(table: EntryTable) -> None:
+def test_reference_table_grows_as_dots_are_cited(table: EntryTable) -> None:
     group = group_of(table)
     assert group.cite([]) == ()
     assert group.cite([dot(3, 1), dot(1, 2), dot(group.facts.n, 0)]) == ((0, 0), (1, 1), (2, 2))
@@ -73,7 +73,7 @@ def test_dots_are_named_by_references_that_grow_as_they_are_needed(table: EntryT
     assert len(data.ops) == 1
 
 
-def test_the_table_has_of_an_entry_what_was_appended(table: EntryTable) -> None:
+def test_table_reflects_the_appended_entry(table: EntryTable) -> None:
     grant = header(b"b" * 32, LANE_AUTHORITY, 8, hlc=6, leaf=b"l" * 32)
     n = table.append(b"i" * 32, grant)
     assert n == table.last == 4
@@ -88,7 +88,7 @@ def test_the_table_has_of_an_entry_what_was_appended(table: EntryTable) -> None:
     assert EntryTable().last == 0
 
 
-def test_what_counts_and_is_not_parked_is_folded(table: EntryTable) -> None:
+def test_valid_unparked_entry_is_applied(table: EntryTable) -> None:
     assert not table.counts(1)
     assert table.required[1] == 1
     table.verdicts[1] = Verdict.COUNTS
@@ -97,7 +97,7 @@ def test_what_counts_and_is_not_parked_is_folded(table: EntryTable) -> None:
     assert not table.counts(1)
 
 
-def test_an_open_entry_gets_its_name_once() -> None:
+def test_open_entry_gets_its_id_once() -> None:
     entry = Stage().first
     table = EntryTable()
     n = table.append(b"", entry.header)

@@ -1,4 +1,4 @@
-"""LOCAL writes: shared with nobody until they are sealed, with the time at which they were made."""
+"""LOCAL writes stay unshared until sealed, and keep their original timestamps."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def test_rows_coalesce_up_to_the_end_of_the_range_and_with_the_first_that_has_ro
     assert amounts == [INT_MAX, 2]
 
 
-def test_nothing_coalesces_with_what_was_found() -> None:
+def test_startup_rows_do_not_coalesce() -> None:
     rows = PendingRows(found_until=1)
     rows.load([(1, Row("", 1, Increment(NODE, 0, "n", 5)).encode())])
     slots = [rows.add(Row("", at, Increment(NODE, 0, "n", 1)))[0] for at in (2, 3)]
@@ -105,7 +105,7 @@ def test_nothing_coalesces_with_what_was_found() -> None:
     assert [row.hlc for row in rows.of_node(NODE)] == [1, 3]
 
 
-def test_what_was_found_is_drained_first_and_each_part_by_session() -> None:
+def test_startup_rows_drain_first_and_each_part_by_session() -> None:
     def loaded(found_until: int) -> PendingRows:
         rows = PendingRows(found_until=found_until)
         for slot, session in enumerate("baba", start=1):
@@ -118,7 +118,7 @@ def test_what_was_found_is_drained_first_and_each_part_by_session() -> None:
     assert loaded(2).drain(whole=False) == []
 
 
-def test_the_entries_of_found_rows_are_remembered_with_them() -> None:
+def test_entries_of_startup_rows_are_recorded_with_them() -> None:
     rows = PendingRows(found_until=2)
     first, second = b"a" * 32, b"b" * 32
     assert rows.sealed(first, [1, 2]) == [
@@ -156,7 +156,7 @@ def test_a_write_elsewhere_leaves_the_rows() -> None:
     assert desk.node.replica.counts()["pending"] == 0
 
 
-def test_a_local_submit_that_is_more_than_rows_seals_rows_too() -> None:
+def test_local_submit_with_other_writes_also_seals_rows() -> None:
     desk = Desk()
     desk.node.write(field_of(desk, "a"), level=LOCAL)
     reply = desk.node.write(AddToSet(desk.task, 0, "s", 1), level=LOCAL)
@@ -177,7 +177,7 @@ def test_a_row_written_after_the_group_was_opened_goes_into_a_later_entry() -> N
     desk.agrees()
 
 
-def test_an_older_row_loses_to_what_came_meanwhile() -> None:
+def test_older_row_loses_to_a_newer_write() -> None:
     desk = Desk()
     desk.node.write(field_of(desk, "a", "row"), level=LOCAL)
     desk.node.tick(2_000)
@@ -189,7 +189,7 @@ def test_an_older_row_loses_to_what_came_meanwhile() -> None:
     desk.agrees()
 
 
-def test_rows_are_sealed_at_their_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_are_sealed_at_their_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesh.replica.write.writer.PENDING_ROWS_MAX", 3)
     desk = Desk()
     for at in range(3):
@@ -206,7 +206,7 @@ def found_row(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("by", ["bound", "write"])
-def test_what_was_found_gets_an_entry_of_its_own_when_it_cannot_wait(
+def test_startup_rows_get_their_own_entry_when_they_cannot_wait(
     by: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     desk = Desk()
@@ -229,7 +229,7 @@ def test_what_was_found_gets_an_entry_of_its_own_when_it_cannot_wait(
     desk.agrees()
 
 
-def test_a_heap_of_small_rows_makes_entries_of_bounded_size(
+def test_many_small_rows_make_entries_of_bounded_size(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     desk = Desk()
@@ -249,7 +249,7 @@ def test_a_heap_of_small_rows_makes_entries_of_bounded_size(
     assert len(desk.node.log()) == before + 1
 
 
-def test_sealing_a_large_heap_makes_entries_of_bounded_size() -> None:
+def test_sealing_a_large_backlog_makes_entries_of_bounded_size() -> None:
     desk = Desk()
     for at in range(12):
         desk.node.write(Append(desk.task, 0, "log", "x" * 60_000 + str(at)), level=LOCAL)
@@ -259,7 +259,7 @@ def test_sealing_a_large_heap_makes_entries_of_bounded_size() -> None:
     desk.agrees()
 
 
-def test_what_can_no_longer_be_sealed_at_all_is_kept() -> None:
+def test_unsealable_rows_are_kept() -> None:
     desk = Desk()
     for name in ("a", "b"):
         desk.node.write(field_of(desk, name), level=LOCAL)
@@ -281,7 +281,7 @@ def test_what_can_no_longer_be_sealed_at_all_is_kept() -> None:
     assert desk.node.replica.counts()["pending"] == 2
 
 
-def test_what_was_kept_is_sealed_when_this_node_has_a_right_again() -> None:
+def test_kept_rows_are_sealed_when_permission_returns() -> None:
     desk = Desk()
     ann, cec = hand(desk.mesh, "ann"), hand(desk.mesh, "cec")
     node = node_of(desk.mesh, cec.signer, desk.node.log()[1:])
@@ -330,7 +330,7 @@ def test_a_restart_never_repeats_a_stamp_though_the_wall_clock_stepped_back() ->
     assert other.replica.state_hash() == desk.node.replica.state_hash()
 
 
-def test_rows_read_back_as_they_were_written() -> None:
+def test_rows_round_trip() -> None:
     desk = Desk()
     for write in (
         field_of(desk, "a", "x"),
@@ -356,7 +356,7 @@ def test_rows_read_back_as_they_were_written() -> None:
         encode(("", 1, 7, b"n" * 16, 0, "a", "no amount")),
     ],
 )
-def test_a_damaged_row_is_named_at_the_start(data: bytes) -> None:
+def test_damaged_row_is_reported_at_startup(data: bytes) -> None:
     desk = Desk()
     desk.node.store.commit([PutPending(1, data)])
     with pytest.raises(StorageError, match="a pending local write cannot be read") as caught:
@@ -365,7 +365,7 @@ def test_a_damaged_row_is_named_at_the_start(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("data", [b"no proof", encode((b"", b"")), encode(((b"", b""),) * 2)])
-def test_a_damaged_fork_proof_is_named_at_the_start(data: bytes) -> None:
+def test_damaged_fork_proof_is_reported_at_startup(data: bytes) -> None:
     desk = Desk()
     desk.node.store.commit([PutProof(desk.bob.author, 1, data)])
     with pytest.raises(StorageError, match="a fork proof cannot be read") as caught:
@@ -373,7 +373,7 @@ def test_a_damaged_fork_proof_is_named_at_the_start(data: bytes) -> None:
     assert "mesh doctor" in caught.value.hint
 
 
-def test_early_entries_are_remembered_up_to_their_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recorded_early_entries_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each start off line finds rows anew, so that there may be more of them than rows."""
     monkeypatch.setattr("mesh.replica.write.pending.EARLY_ENTRIES_MAX", 2)
     rows = PendingRows()

@@ -1,4 +1,4 @@
-"""What of a submit is refused at the door, at each bound and one beyond it."""
+"""Validation of submitted writes, at each limit and one beyond it."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_a_create_is_checked_in_every_part(desk: Desk) -> None:
         check(desk, Create(b"?" * 16, "task", shared_key=b""))
 
 
-def test_a_tree_is_so_deep_and_no_deeper(desk: Desk) -> None:
+def test_tree_depth_is_limited(desk: Desk) -> None:
     writes: list[Write] = []
     parent = desk.top
     for _ in range(TREE_DEPTH_MAX):
@@ -147,7 +147,7 @@ def test_a_field_is_checked_in_every_part(desk: Desk) -> None:
 # What writes amount to.
 
 
-def test_births_are_by_a_shared_key_or_ones_own(desk: Desk) -> None:
+def test_origins_use_a_shared_key_or_the_own_key(desk: Desk) -> None:
     plan = planner(desk)
     shared = Create(desk.task, "task", shared_key=b"k")
     own = Create(desk.task, "task", nonce=b"n" * 16)
@@ -187,7 +187,7 @@ def test_each_write_is_one_operation_if_it_changes_anything(desk: Desk) -> None:
     assert plan.created == [node, task]
 
 
-def test_what_is_replaced_is_what_is_live_of_that_very_value(desk: Desk) -> None:
+def test_write_replaces_the_live_dots_of_the_same_value(desk: Desk) -> None:
     task = desk.task
     desk.node.write(*(AddToSet(task, 0, "s", value) for value in (1, True, "1", b"1")))
     desk.node.write(SetMulti(task, 0, "m", "old"))
@@ -211,7 +211,7 @@ def test_what_is_replaced_is_what_is_live_of_that_very_value(desk: Desk) -> None
     assert plan.operation(RemoveFromSet(task, 0, "s", 2), cite) is None
 
 
-def test_of_more_than_an_operation_may_kill_the_oldest_go_first(
+def test_oldest_dots_are_killed_first_when_over_the_limit(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.write.plan.KILLS_MAX", 2)
@@ -233,7 +233,7 @@ def test_of_more_than_an_operation_may_kill_the_oldest_go_first(
     assert taken == sorted(cell.dots)[:2]  # type: ignore[union-attr]
 
 
-def test_a_draft_tells_what_its_citations_will_take(desk: Desk) -> None:
+def test_draft_reports_the_size_of_its_citations(desk: Desk) -> None:
     task = desk.task
     desk.node.write(AddToSet(task, 0, "s", 1))
     desk.node.write(AddToSet(task, 0, "s", 2))

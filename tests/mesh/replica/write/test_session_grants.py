@@ -1,4 +1,4 @@
-"""Under which grant this node writes: in time, covering, a session's own before the node's."""
+"""Choosing the grant for a write: unexpired, covering, and the session's before the node's."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def leaves(found: list[Authority]) -> list[bytes]:
     return [authority.leaf for authority in found]
 
 
-def test_the_tip_is_the_end_of_each_own_lane(desk: Desk) -> None:
+def test_tip_is_the_head_of_each_own_log(desk: Desk) -> None:
     own = desk.node.log()[-1]
     assert standing(desk).tip(LANE_DATA) == (own.header.seq, own.id)
     assert standing(desk).tip(LANE_AUTHORITY) == (0, desk.mesh.id)
@@ -60,7 +60,7 @@ def test_the_next_stamp_is_later_than_the_last_and_not_before_the_wall(desk: Des
         assert standing(desk).stamp_ms(Now(0, 0)) == ms
 
 
-def test_grants_are_candidates_from_their_first_millisecond_to_before_their_last(
+def test_grant_validity_includes_its_start_and_excludes_its_end(
     desk: Desk,
 ) -> None:
     now = desk.node.now
@@ -75,7 +75,7 @@ def test_grants_are_candidates_from_their_first_millisecond_to_before_their_last
     assert sorted(found) == sorted([desk.bob.leaf, made["now"].id])
 
 
-def test_a_root_acts_by_itself_first(desk: Desk) -> None:
+def test_root_prefers_its_own_authority(desk: Desk) -> None:
     root = node_of(desk.mesh, desk.root.signer, [])
     grant = desk.root.grant(desk.root.author)
     root.receive([desk.node.log()[1], grant])
@@ -84,7 +84,7 @@ def test_a_root_acts_by_itself_first(desk: Desk) -> None:
     assert Standing(root.replica.held, b"?" * 32).candidates(b"", root.now) == []
 
 
-def test_a_session_acts_by_its_own_grant_first_and_by_no_other_ones(desk: Desk) -> None:
+def test_session_prefers_its_own_grant_and_never_uses_another_sessions(desk: Desk) -> None:
     for name in ("one", "two"):
         desk.node.write(field_of(desk, name), session=name)
     found = standing(desk).candidates(session_id("one"), desk.node.now)
@@ -94,7 +94,7 @@ def test_a_session_acts_by_its_own_grant_first_and_by_no_other_ones(desk: Desk) 
     assert len(standing(desk).candidates(session_id("new"), desk.node.now)) == 1
 
 
-def test_the_first_that_covers_all_of_a_draft_is_taken(desk: Desk) -> None:
+def test_first_grant_that_covers_the_draft_is_chosen(desk: Desk) -> None:
     admin = desk.root.grant(desk.bob.author, perms=permissions.ALL)
     desk.node.receive([admin])
     births = desk.node.replica.store.judging_births()
@@ -113,7 +113,7 @@ def test_the_first_that_covers_all_of_a_draft_is_taken(desk: Desk) -> None:
     assert caught.value.hint
 
 
-def test_a_draft_is_judged_at_the_seq_that_it_will_have(desk: Desk) -> None:
+def test_draft_is_authorized_at_its_future_seq(desk: Desk) -> None:
     bob = desk.bob.author
     seq = standing(desk).tip(LANE_DATA)[0] + 1
     perms = permissions.ALL
@@ -150,7 +150,7 @@ def test_a_session_is_granted_what_it_lacks_and_may_have(desk: Desk) -> None:
     assert standing(desk).wanted_grant(under, session_id("b"), "b", now) is None
 
 
-def test_a_grant_that_may_not_be_passed_on_makes_no_session(desk: Desk) -> None:
+def test_non_delegable_grant_makes_no_session(desk: Desk) -> None:
     now, bob = desk.node.now, desk.bob.author
     at = standing(desk).stamp_ms(now)
     bare = permissions.ALL & ~permissions.DELEGATE
@@ -173,7 +173,7 @@ def test_a_grant_that_may_not_be_passed_on_makes_no_session(desk: Desk) -> None:
         assert (made is not None) is may, (caveats, perms)
 
 
-def test_sessions_up_to_the_bound_are_granted(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sessions_are_granted_up_to_the_limit(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesh.replica.write.session_grants.SESSIONS_MAX", 2)
     now = desk.node.now
     (under,) = standing(desk).candidates(b"", now)
@@ -184,7 +184,7 @@ def test_sessions_up_to_the_bound_are_granted(desk: Desk, monkeypatch: pytest.Mo
         standing(desk).wanted_grant(under, session_id("three"), "three", now)
 
 
-def test_a_write_does_not_go_through_what_anybody_signs_to_this_node(
+def test_write_does_not_scan_every_grant_issued_to_this_node(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Before, 10,000 grants made each write take 67 ms, later each write after one more of them."""
@@ -216,7 +216,7 @@ def test_a_write_does_not_go_through_what_anybody_signs_to_this_node(
     assert leaves(standing(desk).candidates(b"", desk.node.now)) == [desk.bob.leaf]
 
 
-def test_a_stranger_is_shown_the_grant_that_lets_this_node_in_for_the_longest(desk: Desk) -> None:
+def test_longest_lived_membership_grant_is_presented(desk: Desk) -> None:
     """Else anybody could have it refused, by a grant of little or with an end that comes first."""
     newcomer = node_of(desk.mesh, hand(desk.mesh, "new").signer).replica
     little = [desk.root.grant(desk.bob.author, perms=permissions.COMMENT) for _ in range(3)]
@@ -229,7 +229,7 @@ def test_a_stranger_is_shown_the_grant_that_lets_this_node_in_for_the_longest(de
     assert evidence.member is not None and evidence.member.id == desk.bob.leaf
 
 
-def test_what_lets_nobody_in_is_not_shown_however_long_it_holds(desk: Desk) -> None:
+def test_non_membership_grant_is_never_presented(desk: Desk) -> None:
     carol = hand(desk.mesh, "carol")
     own = desk.root.grant(carol, exp_ms=TODAY_MS + 10**9)
     little = desk.root.grant(carol.author, perms=permissions.COMMENT)
@@ -239,7 +239,7 @@ def test_what_lets_nobody_in_is_not_shown_however_long_it_holds(desk: Desk) -> N
     assert (hers.membership(), hers.memberships()) == (own.id, [own.id])
 
 
-def test_of_those_held_first_what_lets_in_for_the_longest_comes_first(
+def test_earliest_grants_are_ordered_by_longest_membership(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.write.session_grants.MEMBERSHIPS_MAX", 2)
@@ -251,7 +251,7 @@ def test_of_those_held_first_what_lets_in_for_the_longest_comes_first(
     assert hers.membership() == made[2].id
 
 
-def test_a_caller_does_not_make_this_node_go_through_its_grants(
+def test_incoming_connection_does_not_trigger_a_grant_scan(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Anybody may call, and 2,000 grants to this node made each call take a millisecond."""
@@ -274,11 +274,11 @@ def test_a_caller_does_not_make_this_node_go_through_its_grants(
     assert hers.membership() == own_again.id
 
 
-def test_who_holds_no_grant_shows_none(desk: Desk) -> None:
+def test_node_without_a_grant_presents_none(desk: Desk) -> None:
     assert Standing(desk.node.replica.held, b"?" * 32).membership() == b""
 
 
-def test_a_grant_by_somebody_else_does_not_make_writes_rest_on_him(desk: Desk) -> None:
+def test_writes_do_not_depend_on_another_issuers_grant(desk: Desk) -> None:
     """Else who ranks above its inviter could void what a node writes, by forking his own log."""
     ann, mal, cec = (hand(desk.mesh, name) for name in ("ann", "mal", "cec"))
     node = node_of(desk.mesh, cec.signer, desk.node.log()[1:])
@@ -304,7 +304,7 @@ def test_a_later_grant_by_somebody_else_does_not_rename_a_member(desk: Desk) -> 
     assert desk.node.replica.label(b"?" * 32) == ""
 
 
-def test_a_newcomer_writes_by_its_ticket_whatever_it_was_brought_before_that(desk: Desk) -> None:
+def test_new_member_writes_under_its_ticket_despite_earlier_grants(desk: Desk) -> None:
     """Else its first peer could bring a grant of his own first, and void what it writes later."""
     mal, door, cec = (hand(desk.mesh, name) for name in ("mal", "door", "cec"))
     before = [desk.root.grant(mal), mal.grant(cec)]

@@ -1,4 +1,4 @@
-"""The pen: grouping, all or nothing, a home that may not write."""
+"""The writer: batching, atomicity, and homes that may not write."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def test_large_groups_stay_below_the_size_of_an_entry() -> None:
     desk.agrees()
 
 
-def test_what_is_submitted_adds_up_to_the_size_of_a_group() -> None:
+def test_submits_accumulate_up_to_the_batch_size() -> None:
     desk = Desk()
     effects = []
     for at in range(12):
@@ -142,7 +142,7 @@ def test_a_submit_may_be_as_large_as_the_bound(monkeypatch: pytest.MonkeyPatch) 
         desk.submit(field_of(desk, "f", "x" * 1_001))
 
 
-def test_a_submit_of_nothing_has_no_stamp() -> None:
+def test_empty_submit_has_no_stamp() -> None:
     desk = Desk()
     assert desk.node.write(level=LOCAL) == Submitted((), 0)
 
@@ -207,14 +207,14 @@ def test_a_submit_that_fails_changes_nothing(at: int) -> None:
     desk.agrees()
 
 
-def test_a_name_of_a_session_that_no_disk_row_could_hold_is_refused() -> None:
+def test_unstorable_session_name_is_refused() -> None:
     desk = Desk()
     for name in ("x" * 129, "\ud800"):
         with pytest.raises(UsageError):
             desk.submit(field_of(desk, "a"), level=LOCAL, session=name)
 
 
-def test_a_birth_that_was_only_planned_is_not_known() -> None:
+def test_origin_that_was_only_planned_is_unknown() -> None:
     # Else this node alone would find the birth path of what others do below it.
     desk = Desk()
     wanted = create(desk.top, shared=b"new")
@@ -245,7 +245,7 @@ def test_a_failed_commit_leaves_nothing() -> None:
 # -- what will not count --------------------------------------------------------------------------
 
 
-def test_an_own_entry_that_will_not_count_is_not_in_the_state() -> None:
+def test_invalid_own_entry_is_not_in_the_state() -> None:
     desk = Desk(new_mesh("short"))
     carol = hand(desk.mesh, "carol")
     grant = desk.root.grant(carol, exp_ms=TODAY_MS + 30_000)
@@ -271,7 +271,7 @@ def test_an_own_entry_that_will_not_count_is_not_in_the_state() -> None:
         node.write(write)
 
 
-def test_a_home_whose_log_has_forked_does_not_write_on() -> None:
+def test_home_with_a_forked_log_stops_writing() -> None:
     desk = Desk()
     first, second = (desk.bob.twin().data(put(desk.task, "f", at)) for at in (1, 2))
     own = desk.node.log()[-1]
@@ -319,7 +319,7 @@ def test_a_restored_home_is_blocked_by_its_peers_heads() -> None:
 
 
 @pytest.mark.parametrize("first", ["row", "group"])
-def test_what_is_sealed_first_does_not_push_a_write_beyond_its_grant(first: str) -> None:
+def test_sealing_rows_first_does_not_push_a_write_beyond_its_grant(first: str) -> None:
     """It was acknowledged, and nothing of it was folded."""
     desk = Desk()
     cec = hand(desk.mesh, "cec")
