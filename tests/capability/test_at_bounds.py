@@ -1,4 +1,4 @@
-"""Bodies that are as large as they may be: whoever signs one is understood by all."""
+"""Maximum-size bodies: any body that can be signed can be decoded by every node."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ GRANT = Grant(
         ({"scopes": steps(1, KEY_BYTES_MAX)}, {"scopes": steps(1, KEY_BYTES_MAX + 1)}),
     ],
 )
-def test_the_largest_grant_is_read_and_a_larger_one_is_not_made(
+def test_largest_grant_decodes_and_a_larger_one_is_refused(
     largest: dict[str, object], too_large: dict[str, object]
 ) -> None:
     grant = evolve(GRANT, **largest)
@@ -79,7 +79,7 @@ def test_the_largest_grant_is_read_and_a_larger_one_is_not_made(
         evolve(GRANT, **too_large).encode()
 
 
-def test_the_largest_genesis_is_read_and_a_larger_one_is_not_made() -> None:
+def test_largest_genesis_decodes_and_a_larger_one_is_refused() -> None:
     genesis = Genesis(
         name="ü" * (LABEL_BYTES_MAX // 2),
         nonce=bytes(16),
@@ -107,7 +107,7 @@ def test_the_largest_genesis_is_read_and_a_larger_one_is_not_made() -> None:
             evolve(genesis, **change).encode()
 
 
-def test_a_grant_at_the_end_of_every_range_is_read() -> None:
+def test_grant_with_extreme_field_values_decodes() -> None:
     scope = Scope(SCOPES_MAX - 1, ((CLASS_SHARED, b""), (0, b"")), bytes(WORKNODE_BYTES))
     grant = evolve(
         GRANT,
@@ -146,7 +146,7 @@ def test_a_pin_names_entries_by_seq_and_id(tip: Any) -> None:
         Pin((), -1).encode()
 
 
-def test_the_largest_pin_is_read_and_a_larger_one_is_not_made() -> None:
+def test_largest_pin_decodes_and_a_larger_one_is_refused() -> None:
     tip = (1, bytes(32))
     rows = tuple(PinRow(at.to_bytes(32, "big"), tip, tip) for at in range(PIN_ROWS_MAX + 1))
     pin = Pin(rows[:-1], 0)

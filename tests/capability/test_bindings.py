@@ -1,4 +1,4 @@
-"""How far up the branch that stands the entries of one grant count: whose pins bind them."""
+"""Which pins bind a grant, and so how far along the winning branch its entries are valid."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def mesh() -> Mesh:
     return Mesh()
 
 
-def test_a_revoker_binds_nothing_that_ranks_as_it_does(mesh: Mesh) -> None:
+def test_revoker_does_not_bind_grants_of_equal_rank(mesh: Mesh) -> None:
     """Though its pin is heard, for the sake of what the same author makes by a grant below it."""
     mid, ann, warden = mesh.log("mid"), mesh.log("ann"), mesh.log("warden")
     for member in (mid, ann, warden):
@@ -45,7 +45,7 @@ def test_a_revoker_binds_nothing_outside_its_scope(mesh: Mesh) -> None:
     assert ledger.judge(outside.header, outside.id) == void(Reason.FORKED)
 
 
-def test_each_link_of_a_chain_binds_what_is_made_below_it(mesh: Mesh) -> None:
+def test_each_link_of_a_chain_binds_the_grants_derived_from_it(mesh: Mesh) -> None:
     """Without REVOKE, and of a chain of three not only the first."""
     ann, ben, cec = mesh.log("ann"), mesh.log("ben"), mesh.log("cec")
     without = ALL & ~REVOKE
@@ -62,7 +62,7 @@ def test_each_link_of_a_chain_binds_what_is_made_below_it(mesh: Mesh) -> None:
     assert ledger.judge(second.header, second.id) == COUNTS
 
 
-def test_a_root_key_binds_whatever_is_made_below_it(mesh: Mesh) -> None:
+def test_root_key_binds_the_grants_derived_from_it(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann, perms=ALL & ~REVOKE)
     ann.grant(ben, perms=ALL & ~REVOKE)

@@ -1,3 +1,5 @@
+"""Encoding, decoding and limits of authority entry bodies."""
+
 from __future__ import annotations
 
 import contextlib
@@ -81,7 +83,7 @@ bodies = pytest.mark.parametrize("name", CODECS)
 
 @bodies
 @given(data=st.data())
-def test_a_body_is_read_as_it_was_written(name: str, data: st.DataObject) -> None:
+def test_body_round_trips(name: str, data: st.DataObject) -> None:
     made, decode = CODECS[name]
     body = data.draw(made)
     assert decode(body.encode()) == body
@@ -89,7 +91,7 @@ def test_a_body_is_read_as_it_was_written(name: str, data: st.DataObject) -> Non
 
 @bodies
 @given(data=st.data())
-def test_damaged_bodies_raise_nothing_but_form_errors(name: str, data: st.DataObject) -> None:
+def test_corrupt_bodies_raise_only_form_errors(name: str, data: st.DataObject) -> None:
     made, decode = CODECS[name]
     raw = data.draw(damaged(made.map(lambda body: body.encode())))
     with contextlib.suppress(FormError):
@@ -99,7 +101,7 @@ def test_damaged_bodies_raise_nothing_but_form_errors(name: str, data: st.DataOb
 
 @bodies
 @given(data=st.data())
-def test_a_body_with_a_field_more_or_less_is_refused(name: str, data: st.DataObject) -> None:
+def test_body_with_an_extra_or_missing_field_is_refused(name: str, data: st.DataObject) -> None:
     made, decode = CODECS[name]
     body = data.draw(made).encode()
     for changed in (b"\xc0", b"\x90", body + b"\x00", body[:-1]):
@@ -125,14 +127,14 @@ def test_a_body_with_a_field_more_or_less_is_refused(name: str, data: st.DataObj
         {"limits": tuple((at, 0) for at in range(65))},
     ],
 )
-def test_a_genesis_out_of_bounds_is_not_written(change: dict[str, Any]) -> None:
+def test_out_of_range_genesis_is_not_encoded(change: dict[str, Any]) -> None:
     GENESIS.encode()
     with pytest.raises(FormError, match=r"^genesis"):
         evolve(GENESIS, **change).encode()
 
 
 @pytest.mark.parametrize("other", [GENESIS_FORMAT - 1, GENESIS_FORMAT + 1])
-def test_a_genesis_of_another_format_is_not_read(other: int) -> None:
+def test_genesis_of_another_format_is_refused(other: int) -> None:
     fields = decode(GENESIS.encode(), size_max=BODY_BYTES_MAX)
     assert isinstance(fields, tuple) and fields[0] == GENESIS_FORMAT
     with pytest.raises(FormError, match="genesis fmt"):
@@ -158,25 +160,25 @@ def test_a_genesis_of_another_format_is_not_read(other: int) -> None:
         {"label": "ü" * 33},
     ],
 )
-def test_a_grant_out_of_bounds_is_not_written(change: dict[str, Any]) -> None:
+def test_out_of_range_grant_is_not_encoded(change: dict[str, Any]) -> None:
     GRANT.encode()
     with pytest.raises(FormError):
         evolve(GRANT, **change).encode()
 
 
-def test_a_grant_with_unknown_caveats_and_permissions_is_read() -> None:
+def test_grant_with_unknown_caveats_and_permissions_decodes() -> None:
     grant = evolve(GRANT, perms=1 << 40, caveats=((10, "no number"), (99, (1, (b"?",)))))
     assert decode_grant(grant.encode()) == grant
     assert grant.caveat(99) == (1, (b"?",))
     assert grant.caveat(98) is None
 
 
-def test_a_body_of_too_many_bytes_is_not_written() -> None:
+def test_oversized_body_is_not_encoded() -> None:
     with pytest.raises(FormError, match="a body of"):
         evolve(GRANT, caveats=((99, bytes(BODY_BYTES_MAX)),)).encode()
 
 
-def test_a_caveat_that_nests_too_deeply_is_not_written() -> None:
+def test_too_deeply_nested_caveat_is_not_encoded() -> None:
     deep: Any = None
     for _ in range(14):
         deep = (deep,)
@@ -207,7 +209,7 @@ def test_a_scope_is_reached_by_its_origin_keys() -> None:
     assert Scope(0, (), start).reached_from(start)
 
 
-def test_a_limit_that_the_genesis_does_not_set_has_the_default() -> None:
+def test_limit_missing_from_the_genesis_has_the_default() -> None:
     assert GENESIS.limit(LIMIT_VOID_SUFFIX, 5) == 9
     assert GENESIS.limit(77, 5) == 5
 

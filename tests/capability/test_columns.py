@@ -1,4 +1,4 @@
-"""A body of plain register writes: by columns it is what it is op by op, and nothing else is."""
+"""Columnar decoding of plain register writes matches per-operation decoding."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_plain_registers_are_read_by_columns(ops: list[object]) -> None:
     assert found is not None and found.are_all
 
 
-def test_a_body_comes_with_the_columns_of_its_plain_registers() -> None:
+def test_decoded_body_includes_columns_for_plain_registers() -> None:
     good = (OP_REGISTER, 0, 0, (), 0, 0, "done")
     data = decode_data(body((good, good)))
     assert data.registers == registers(data.ops, nodes=3, names=2)
@@ -102,7 +102,7 @@ def test_invalid_values_are_refused_next_to_plain_registers(odd: object) -> None
         {1: INT_MAX + 1},
     ],
 )
-def test_whatever_else_is_left_to_the_op(change: dict[int, object]) -> None:
+def test_other_ops_fall_back_to_per_op_decoding(change: dict[int, object]) -> None:
     row = [OP_REGISTER, 0, 0, (), 0, 0, "done"]
     for at, value in change.items():
         row[at] = value

@@ -1,3 +1,5 @@
+"""Encoding, decoding and limits of data entry bodies and their operations."""
+
 from __future__ import annotations
 
 import contextlib
@@ -39,7 +41,7 @@ bodies = st.builds(
 
 
 @given(bodies, st.lists(st.lists(anything, max_size=4).map(tuple), max_size=3))
-def test_ops_that_were_parsed_for_all_readers_are_the_same(data: Data, odd: list[Value]) -> None:
+def test_shared_parsed_ops_are_identical(data: Data, odd: list[Value]) -> None:
     data = evolve(data, ops=(*data.ops, *odd))
     assert [parse_op(parsed(data), i) for i in range(len(data.ops))] == [
         parse_op(data, i) for i in range(len(data.ops))
@@ -49,13 +51,13 @@ def test_ops_that_were_parsed_for_all_readers_are_the_same(data: Data, odd: list
 
 
 @given(st.lists(any_op, max_size=8))
-def test_ops_are_read_as_they_were_written(listed: list[Op]) -> None:
+def test_ops_round_trip(listed: list[Op]) -> None:
     data = decode_data(encode_data(build_data(listed, session=NODE)))
     assert [parse_op(data, index) for index in range(len(listed))] == listed
 
 
 @given(damaged(bodies.map(encode_data)))
-def test_damaged_bodies_raise_nothing_but_form_errors(raw: bytes) -> None:
+def test_corrupt_bodies_raise_only_form_errors(raw: bytes) -> None:
     with contextlib.suppress(FormError):
         data = decode_data(raw)
         assert encode_data(data) == raw
@@ -64,17 +66,17 @@ def test_damaged_bodies_raise_nothing_but_form_errors(raw: bytes) -> None:
 
 
 @given(anything)
-def test_an_op_of_any_value_is_read_or_none(value: Value) -> None:
+def test_arbitrary_value_decodes_to_an_op_or_none(value: Value) -> None:
     assert parse_op(evolve(EMPTY, ops=(value,)), 0) is None
 
 
 @given(st.integers(0, 20), st.lists(anything, max_size=8))
-def test_an_op_of_any_fields_is_read_or_none(code: int, rest: list[Value]) -> None:
+def test_arbitrary_fields_decode_to_an_op_or_none(code: int, rest: list[Value]) -> None:
     parse(code, 0, 0, (), *rest)
 
 
 @given(st.data())
-def test_one_bad_op_strands_no_other(data: st.DataObject) -> None:
+def test_malformed_op_does_not_affect_other_ops(data: st.DataObject) -> None:
     listed = data.draw(st.lists(any_op, min_size=1, max_size=4))
     body = build_data(listed)
     at = data.draw(st.integers(0, len(listed)))
@@ -105,7 +107,7 @@ def test_one_bad_op_strands_no_other(data: st.DataObject) -> None:
         {"ops": None},
     ],
 )
-def test_a_table_out_of_bounds_is_not_written(change: dict[str, Any]) -> None:
+def test_out_of_range_table_is_not_encoded(change: dict[str, Any]) -> None:
     encode_data(EMPTY)
     with pytest.raises(FormError):
         encode_data(evolve(EMPTY, **change))
@@ -156,7 +158,7 @@ def test_a_dot_names_a_reference_or_an_own_op(dot: ops.WireDot) -> None:
     "dot",
     [(2, 0), (0, 2), (0, 3), (1, OPS_MAX), (1, -1), (1, True), (False, 1), (1,), (1, 0, 0), 1],
 )
-def test_a_dot_that_names_nothing_makes_the_op_malformed(dot: Value) -> None:
+def test_dangling_dot_makes_the_op_malformed(dot: Value) -> None:
     assert parse(3, 0, 0, (dot,), 0, 0, None, before=2) is None
 
 
@@ -192,17 +194,17 @@ def test_a_key_of_class_own_is_author_and_nonce() -> None:
     assert create(key_class=2, key=b"k") is None
 
 
-def test_a_mode_of_a_later_version_is_not_read() -> None:
+def test_mode_from_a_later_version_is_not_decoded() -> None:
     assert create(mode=1) is not None
     assert create(mode=2) is None
 
 
-def test_every_op_is_loose_or_strict_but_an_event() -> None:
+def test_every_op_except_an_event_is_loose_or_strict() -> None:
     assert ops.LOOSE | ops.STRICT | {ops.OP_EMIT} == set(range(1, 14))
     assert not ops.LOOSE & ops.STRICT
 
 
-def test_a_body_of_too_many_bytes_is_not_written() -> None:
+def test_oversized_body_is_not_encoded() -> None:
     row = (3, 0, 0, (), 0, 0, bytes(250_000))
     encode_data(evolve(EMPTY, ops=(row,)))
     with pytest.raises(FormError, match="a body of"):
@@ -248,7 +250,7 @@ def test_invalid_values_are_refused(value: Value) -> None:
 
 
 @pytest.mark.parametrize("digits", ["0", "-1", "10", "0.5", "-0.05", "123456789.000001"])
-def test_a_decimal_in_its_one_spelling_is_a_value(digits: str) -> None:
+def test_canonical_decimal_is_a_valid_value(digits: str) -> None:
     check_value((3, digits))
 
 

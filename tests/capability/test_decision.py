@@ -1,4 +1,4 @@
-"""A decision holds for the field about which a majority has signed it, and for no other."""
+"""A decision is valid only for the field for which a majority signed it."""
 
 from __future__ import annotations
 
@@ -41,18 +41,18 @@ def test_a_majority_is_enough() -> None:
         encode((0, "live", (9, 9), 7, ((SIGNERS[0].public, bytes(64)),))),
     ],
 )
-def test_anything_less_is_none(forged: bytes) -> None:
+def test_anything_less_than_a_majority_is_invalid(forged: bytes) -> None:
     assert checked(GROUP, NODE, forged) is None
 
 
 @given(st.integers(0, 2**16), st.integers(1, 255))
-def test_one_flipped_byte_makes_it_none(at: int, change: int) -> None:
+def test_flipped_byte_invalidates_the_decision(at: int, change: int) -> None:
     data = bytearray(decision(*SIGNERS[:2]))
     data[at % len(data)] ^= change
     assert checked(GROUP, NODE, bytes(data)) is None
 
 
-def test_another_worknode_has_another_field() -> None:
+def test_decision_does_not_apply_to_another_worknode() -> None:
     assert checked(GROUP, b"m" * 16, decision(*SIGNERS[:2])) is None
 
 

@@ -1,3 +1,5 @@
+"""Encoding, decoding and signatures of log entries."""
+
 from __future__ import annotations
 
 import contextlib
@@ -82,7 +84,7 @@ entries = st.builds(
 
 
 @given(entries)
-def test_an_entry_is_read_as_it_was_written(entry: Entry) -> None:
+def test_entry_round_trips(entry: Entry) -> None:
     again = decode_entry(entry.encode())
     assert again == entry
     assert again.header.encode() == entry.header_bytes
@@ -91,7 +93,7 @@ def test_an_entry_is_read_as_it_was_written(entry: Entry) -> None:
     verify_entry(again.signed_header, MESH)
 
 
-def test_every_single_bit_matters() -> None:
+def test_any_flipped_bit_is_detected() -> None:
     entry = entry_with()
     data = entry.encode()
     for at in range(len(data) * 8):
@@ -104,19 +106,19 @@ def test_every_single_bit_matters() -> None:
 
 
 @given(damaged(entries.map(Entry.encode)))
-def test_damaged_entries_raise_nothing_but_form_errors(data: bytes) -> None:
+def test_corrupt_entries_raise_only_form_errors(data: bytes) -> None:
     with contextlib.suppress(FormError):
         decode_entry(data)
 
 
 @given(damaged(entries.map(lambda entry: entry.header_bytes)))
-def test_damaged_headers_raise_nothing_but_form_errors(data: bytes) -> None:
+def test_corrupt_headers_raise_only_form_errors(data: bytes) -> None:
     with contextlib.suppress(FormError):
         decode_header(data)
 
 
 @given(anything)
-def test_a_signed_header_of_any_value_raises_nothing_but_form_errors(value: Value) -> None:
+def test_arbitrary_signed_header_raises_only_form_errors(value: Value) -> None:
     with contextlib.suppress(FormError):
         decode_signed_header(value)
 
@@ -124,7 +126,7 @@ def test_a_signed_header_of_any_value_raises_nothing_but_form_errors(value: Valu
 GOOD = (1, b"a" * 32, 1, 3, b"p" * 32, 7, 16, b"", 4, b"h" * 32)
 
 
-def test_a_lane_that_there_is_not_is_refused() -> None:
+def test_unknown_lane_is_refused() -> None:
     """The kind alone would not tell: a grant belongs in any lane but that of data."""
     for lane in (2, INT_MAX):
         with pytest.raises(FormError, match="lane"):
@@ -162,11 +164,11 @@ def test_a_header_with_another_number_of_fields_is_refused() -> None:
             decode_header(encode(value))
 
 
-def test_the_greatest_numbers_are_read() -> None:
+def test_maximum_numbers_decode() -> None:
     assert decode_header(encode((*GOOD[:3], INT_MAX, *GOOD[4:]))).seq == INT_MAX
 
 
-def test_the_authority_lane_ends() -> None:
+def test_authority_lane_has_a_length_limit() -> None:
     entry_with(kind=KIND_GRANT, seq=AUTHORITY_SEQ_MAX)
     with pytest.raises(FormError, match="authority seq"):
         entry_with(kind=KIND_GRANT, seq=AUTHORITY_SEQ_MAX + 1)

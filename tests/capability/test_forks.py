@@ -1,4 +1,4 @@
-"""Who is known, and what counts where a lane has forked; one test per clause."""
+"""Key introduction and the validity of entries in a forked lane; one test per clause."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def mesh() -> Mesh:
 # Who is known.
 
 
-def test_introduction_reports_everybody_once(mesh: Mesh) -> None:
+def test_introduction_reports_each_key_once(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)
     ann.grant(ben)
@@ -38,7 +38,7 @@ def test_introduction_reports_everybody_once(mesh: Mesh) -> None:
     ]
 
 
-def test_members_and_grants_are_those_that_count(mesh: Mesh) -> None:
+def test_members_and_grants_include_only_valid_ones(mesh: Mesh) -> None:
     ann, door = mesh.log("ann"), mesh.log("door")
     grant = mesh.root.grant(ann)
     mesh.root.grant(door, akind=JOIN)
@@ -54,7 +54,7 @@ def test_members_and_grants_are_those_that_count(mesh: Mesh) -> None:
     assert not ledger.introduced(key("ben"))
 
 
-def test_another_mesh_of_the_same_root_is_foreign_and_no_fork(mesh: Mesh) -> None:
+def test_another_mesh_with_the_same_root_is_foreign_and_not_a_fork(mesh: Mesh) -> None:
     other = Mesh("other")
     ledger = mesh.ledger()
     assert ledger.place(other.genesis.header, other.genesis.id) is Place.FOREIGN
@@ -83,7 +83,7 @@ def test_a_malformed_genesis_changes_nothing() -> None:
     assert ledger.place(bad.header, bad.id) is Place.NEXT
 
 
-def test_a_lane_of_authority_ends_where_the_genesis_says() -> None:
+def test_authority_lane_ends_at_the_genesis_limit() -> None:
     mesh = Mesh(limits=((bodies.LIMIT_AUTHORITY_SEQ, 2),))
     mesh.root.write(KIND_REVOKE, b"")
     beyond = mesh.root.write(KIND_REVOKE, b"")
@@ -219,7 +219,7 @@ def test_a_void_pin_has_no_effect(mesh: Mesh) -> None:
     assert judged(mesh, left) == void(Reason.FORKED)
 
 
-def test_a_fork_of_authority_takes_its_grants_along(mesh: Mesh) -> None:
+def test_authority_fork_voids_its_grants(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)
     twin = ann.twin()
@@ -238,7 +238,7 @@ def test_a_fork_of_authority_takes_its_grants_along(mesh: Mesh) -> None:
     assert ledger.judge(entry.header, entry.id) == COUNTS
 
 
-def test_a_proof_forks_without_either_entry(mesh: Mesh) -> None:
+def test_proof_forks_a_lane_without_either_entry(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     before = ann.data()

@@ -1,4 +1,4 @@
-"""The checks that decoders are written with: at each bound, and one beyond it."""
+"""Decoder validation helpers, tested at each limit and one past it."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_rows_must_ascend_strictly() -> None:
             ascending(bad, "what")  # type: ignore[type-var]
 
 
-def test_a_body_is_opened_as_so_many_fields_or_as_items() -> None:
+def test_body_decodes_as_a_fixed_number_of_fields_or_as_items() -> None:
     assert open_body(encode((1, 2)), 2, "what") == (1, 2)
     assert open_body(encode((1, 2, 3)), None, "what") == (1, 2, 3)
     assert open_body(encode(()), None, "what") == ()
@@ -105,7 +105,7 @@ def test_a_body_is_opened_as_so_many_fields_or_as_items() -> None:
             open_body(bad, count, "what")
 
 
-def test_a_body_is_closed_up_to_its_greatest_size() -> None:
+def test_body_encodes_up_to_its_maximum_size() -> None:
     fill = BODY_BYTES_MAX - len(encode((bytes(70_000),))) + 70_000
     body = close_body((bytes(fill),), "what")
     assert len(body) == BODY_BYTES_MAX

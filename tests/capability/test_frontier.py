@@ -1,4 +1,4 @@
-"""The frontier: rows, roots against naive code and the frozen vector, what moved since when."""
+"""The frontier: rows, change tracking, and roots against a reference and the frozen vector."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def random_row(random: Random) -> FrontierRow:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_roots_are_those_of_naive_code(seed: int) -> None:
+def test_roots_match_the_reference_implementation(seed: int) -> None:
     random = Random(seed)
     frontier = Frontier()
     rows: dict[tuple[bytes, int], FrontierRow] = {}

@@ -1,4 +1,4 @@
-"""The ledger against the definitions: every order of delivery, at every moment."""
+"""The ledger against its definitions, at every step of every delivery order."""
 
 from __future__ import annotations
 
@@ -168,12 +168,12 @@ def follows_from_the_set(seed: int, *, steps: int, is_calm: bool) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_verdicts_follow_from_the_set(seed: int) -> None:
+def test_validation_depends_only_on_the_set_of_entries(seed: int) -> None:
     follows_from_the_set(seed, steps=60 + seed % 4 * 50, is_calm=seed % 5 == 0)
 
 
 @pytest.mark.parametrize("number", range(FRESH))
-def test_verdicts_of_a_fresh_history_follow_from_the_set(
+def test_validation_of_a_random_history_depends_only_on_the_set_of_entries(
     number: int, record_property: Callable[[str, object], None]
 ) -> None:
     # Both names are those of tests/conftest.py, which draws the first seed and prints what is said.
@@ -187,7 +187,7 @@ def test_an_adoption_depends_only_on_required_grants() -> None:
 
 
 @pytest.mark.skipif(FEW, reason="few of them do not show everything")
-def test_histories_show_what_they_are_for() -> None:
+def test_histories_cover_their_intended_cases() -> None:
     reasons: Counter[Reason] = Counter()
     forked = selected = ended = 0
     for seed in SEEDS:
@@ -211,7 +211,7 @@ def test_histories_show_what_they_are_for() -> None:
 
 
 @pytest.mark.parametrize("seed", range(0, 3 * len(SEEDS), 9))
-def test_proofs_that_a_full_place_dropped_count_when_they_come_again(
+def test_proofs_dropped_at_capacity_are_accepted_when_resent(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The lanes of these meshes end early, and a proof that stands behind an end waits for ever.

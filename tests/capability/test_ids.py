@@ -1,3 +1,5 @@
+"""Derivation of ids and domain separation of hashes."""
+
 from __future__ import annotations
 
 import pytest
@@ -18,7 +20,7 @@ from capability.ids import (
 AUTHOR = b"a" * 32
 
 
-def test_every_use_has_a_domain_of_its_own_that_is_no_prefix_of_another() -> None:
+def test_hash_domains_are_distinct_and_prefix_free() -> None:
     domains = [value for name, value in vars(ids).items() if name.startswith("DOMAIN_")]
     assert len(domains) == 17
     for one in domains:
@@ -29,7 +31,7 @@ def test_every_use_has_a_domain_of_its_own_that_is_no_prefix_of_another() -> Non
 
 
 @given(st.binary(max_size=40))
-def test_hashes_of_two_uses_never_agree(data: bytes) -> None:
+def test_hashes_in_different_domains_differ(data: bytes) -> None:
     assert ids.entry_id(data) != ids.body_hash(data)
 
 
@@ -43,14 +45,14 @@ def test_a_worknode_id_identifies_one_origin(
     assert (worknode_id(*one) == worknode_id(*two)) == (one == two)
 
 
-def test_the_root_worknode_is_nobodys_child() -> None:
+def test_root_worknode_has_no_parent() -> None:
     # A mesh id whose 17th byte is a class reads as parent ‖ class ‖ key.
     mesh_id = b"m" * 16 + bytes((CLASS_SHARED,)) + b"m" * 15
     assert root_worknode(mesh_id) != worknode_id(mesh_id[:16], CLASS_SHARED, mesh_id[17:])
     assert len(root_worknode(mesh_id)) == 16
 
 
-def test_an_own_key_names_its_author_and_nobody_else() -> None:
+def test_own_key_names_only_its_author() -> None:
     key = own_key(AUTHOR, b"n" * 16)
     assert names_author(CLASS_OWN, key, AUTHOR)
     assert not names_author(CLASS_OWN, key, b"b" * 32)
@@ -59,7 +61,7 @@ def test_an_own_key_names_its_author_and_nobody_else() -> None:
     assert not names_author(CLASS_OWN, key + b"x", AUTHOR)
 
 
-def test_a_nonce_has_one_size() -> None:
+def test_nonce_has_a_fixed_size() -> None:
     with pytest.raises(ValueError, match="16 bytes, got 15"):
         own_key(AUTHOR, b"n" * 15)
 

@@ -1,4 +1,4 @@
-"""Joining by tickets: what an inviter is to pin, and who is told that a use was confirmed."""
+"""Join keys: which uses of a ticket the inviter must pin, and which pins confirm a use."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def use(door: Log, name: str) -> Entry:
 # What is to be pinned.
 
 
-def test_every_use_is_to_be_pinned_as_far_as_there_may_be_uses(mesh: Mesh) -> None:
+def test_each_use_needs_a_pin_up_to_the_use_limit(mesh: Mesh) -> None:
     ann, door = invited(mesh)
     for seq in (1, 2):
         entry = use(door, str(seq))
@@ -46,7 +46,7 @@ def test_every_use_is_to_be_pinned_as_far_as_there_may_be_uses(mesh: Mesh) -> No
     assert mesh.ledger().join_keys.pins_wanted(ann.author) == ()
 
 
-def test_a_ticket_that_nobody_used_hides_no_other(mesh: Mesh) -> None:
+def test_unused_ticket_does_not_mask_another(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     doors = sorted((mesh.log(f"door {n}") for n in range(3)), key=lambda door: door.author)
@@ -67,7 +67,7 @@ def test_the_use_of_a_void_invitation_is_not_pinned(mesh: Mesh) -> None:
     assert ledger.join_keys.pins_wanted(ann.author) == ()
 
 
-def test_a_pin_is_made_by_the_grant_by_which_the_key_was_invited(mesh: Mesh) -> None:
+def test_pin_is_signed_under_the_inviting_grant(mesh: Mesh) -> None:
     """Others may sign grants to the same key, and an invitation may be void."""
     ann, ben, door = mesh.log("ann"), mesh.log("ben"), mesh.log("door")
     mesh.root.grant(ann, exp_ms=EXPIRY_MS)
@@ -99,7 +99,7 @@ def test_a_pin_of_an_earlier_use_does_not_hide_that_of_a_later_one(mesh: Mesh) -
     assert not mesh.ledger().join_keys.provisional(key("second"))
 
 
-def test_a_void_pin_confirms_nobody(mesh: Mesh) -> None:
+def test_void_pin_confirms_no_use(mesh: Mesh) -> None:
     ann, door = invited(mesh)
     entry = use(door, "guest")
     pin = ann.pin(entry, ms=EXPIRY_MS)

@@ -1,3 +1,5 @@
+"""Signing keys, signature verification and the self-test of the signature library."""
+
 from __future__ import annotations
 
 import pytest
@@ -10,15 +12,15 @@ from capability.errors import CapabilityError
 from capability.keys import SeedSigner, self_test, verify
 
 
-def test_the_library_answers_the_edge_cases_as_every_node_must() -> None:
+def test_library_gives_the_required_results_for_the_edge_cases() -> None:
     self_test()
 
 
-def test_there_are_twelve_edge_cases_of_which_the_fourth_is_a_signature() -> None:
+def test_only_the_fourth_of_twelve_edge_cases_is_a_valid_signature() -> None:
     assert [case.accepted for case in EDGE_CASES] == [number == 3 for number in range(12)]
 
 
-def test_a_library_with_other_verdicts_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_library_that_verifies_differently_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keys, "verify", lambda public, data, signature: True)
     with pytest.raises(CapabilityError, match=r"accepts edge case 0 \(S = 0"):
         self_test()
@@ -27,7 +29,7 @@ def test_a_library_with_other_verdicts_is_refused(monkeypatch: pytest.MonkeyPatc
         self_test()
 
 
-def test_a_library_that_signs_otherwise_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_library_that_signs_differently_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SeedSigner, "sign", lambda self, data: bytes(64))
     with pytest.raises(CapabilityError, match="RFC 8032"):
         self_test()
@@ -42,7 +44,7 @@ def test_a_signature_verifies_under_its_key_and_data_only(seed: bytes, data: byt
     assert not verify(SeedSigner(b"other seed".ljust(32)).public, data, signature)
 
 
-def test_a_signature_is_cut_from_the_data_at_one_place() -> None:
+def test_boundary_between_signature_and_data_is_fixed() -> None:
     """Shorter or longer, it would be the signature of other data."""
     signer = SeedSigner(b"s" * 32)
     signature = signer.sign(b"data")

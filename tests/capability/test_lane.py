@@ -1,4 +1,4 @@
-"""One lane: places, branches, paths, fork proofs that come before what they prove."""
+"""A single lane: positions, branches, paths, and fork proofs that arrive before their entries."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def chain(log: Log, text: str, count: int) -> list[Entry]:
     return [log.data(f"{text} {n}") for n in range(count)]
 
 
-def test_entries_follow_one_another(mesh: Mesh) -> None:
+def test_entries_form_a_chain(mesh: Mesh) -> None:
     one, two, three = chain(mesh.log("ann"), "", 3)
     lane = fill(Lane(mesh.id), one)
     assert place(lane, one) is Place.HELD
@@ -45,7 +45,7 @@ def test_entries_follow_one_another(mesh: Mesh) -> None:
     assert lane.proof == ()
 
 
-def test_what_precedes_a_lane_is_no_entry_of_it(mesh: Mesh) -> None:
+def test_predecessor_of_a_lane_is_not_one_of_its_entries(mesh: Mesh) -> None:
     lane = fill(Lane(mesh.id), mesh.log("ann").data())
     assert lane.at(0) == mesh.id
     assert not lane.holds(0, mesh.id)
@@ -78,7 +78,7 @@ def test_a_lane_lacks_what_is_beyond_its_longest_branch(mesh: Mesh) -> None:
     assert lane.lacks(3)
 
 
-def test_a_prev_that_is_not_held_where_something_else_is(mesh: Mesh) -> None:
+def test_missing_prev_whose_position_holds_another_entry(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     one, _ = first = chain(ann.twin(), "first", 2)
     other = chain(ann.twin(), "other", 2)
@@ -134,7 +134,7 @@ def test_fork_and_proof_do_not_depend_on_the_order(mesh: Mesh) -> None:
         assert sorted(lane.held_from(3)) == sorted((3, branch[1].id) for branch in branches)
 
 
-def test_the_least_fork_is_the_one_that_matters(mesh: Mesh) -> None:
+def test_earliest_fork_takes_precedence(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     early = ann.twin()
     main = chain(ann, "main", 3)
@@ -165,7 +165,7 @@ def test_paths_run_along_branches_into_the_main_chain(mesh: Mesh) -> None:
     assert lane.path(9, main[0].id) is None
 
 
-def test_a_stretch_of_a_path_has_both_its_ends_and_nothing_beside(mesh: Mesh) -> None:
+def test_path_range_includes_both_ends_and_nothing_else(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     main = chain(ann, "main", 4)
     branch = chain(Log(mesh, ann.author, b"", {0: None, 1: main[1]}), "branch", 3)
@@ -191,7 +191,7 @@ def test_a_proof_waits_for_its_prev(mesh: Mesh) -> None:
     assert (lane.fork_seq, lane.proof) == (3, tuple(sorted((left.id, right.id))))
 
 
-def test_a_third_branch_joins_the_proof_of_two_that_are_not_held(mesh: Mesh) -> None:
+def test_third_branch_joins_the_proof_of_two_missing_entries(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     rivals = sorted((ann.twin().data(text) for text in "abcd"), key=lambda entry: entry.id)
     lane = Lane(mesh.id)
@@ -233,7 +233,7 @@ def test_a_proof_alone_is_no_stray_entry(mesh: Mesh) -> None:
     assert lane.stray(None) == 0
 
 
-def test_only_halves_of_the_proof_that_are_not_held_are_kept_for_it(mesh: Mesh) -> None:
+def test_only_missing_halves_of_a_proof_are_kept(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     rivals = sorted((ann.twin().data(text) for text in "abcd"), key=lambda entry: entry.id)
     halves = [entry.signed_header for entry in rivals]
@@ -244,7 +244,7 @@ def test_only_halves_of_the_proof_that_are_not_held_are_kept_for_it(mesh: Mesh) 
     assert kept == [None, halves[1], None, None]
 
 
-def test_nothing_but_the_genesis_begins_its_lane(mesh: Mesh) -> None:
+def test_only_the_genesis_can_begin_its_lane(mesh: Mesh) -> None:
     genesis = mesh.genesis
     lane = Lane.of_genesis(genesis.id, genesis.header.hlc)
     assert lane.tip == (1, genesis.id)

@@ -1,4 +1,4 @@
-"""Where data lanes end: after so many dead entries, and never by what anybody received first."""
+"""Data lanes end after a limited number of dead entries, regardless of delivery order."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def covered(ledger: Ledger, log: Log) -> int:
     return 0 if found is None else found[0]
 
 
-def test_a_lane_takes_as_many_dead_entries_as_the_limit_and_none_beyond() -> None:
+def test_lane_accepts_dead_entries_up_to_the_limit() -> None:
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -47,7 +47,7 @@ def test_a_lane_takes_as_many_dead_entries_as_the_limit_and_none_beyond() -> Non
     assert ledger.place(after.header, after.id) is Place.FULL
 
 
-def test_one_dead_entry_fewer_and_the_lane_goes_on() -> None:
+def test_lane_continues_one_dead_entry_below_the_limit() -> None:
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -60,7 +60,7 @@ def test_one_dead_entry_fewer_and_the_lane_goes_on() -> None:
     assert covered(ledger, ann) == DEAD_MAX
 
 
-def test_what_makes_an_entry_dead() -> None:
+def test_conditions_that_make_an_entry_dead() -> None:
     """Each alone, as often as the limit, ends a lane: by its grant or its time."""
     for kind in ("nobody's", "another's", "void", "late", "unlinked"):
         mesh = mesh_of()
@@ -86,7 +86,7 @@ def test_what_makes_an_entry_dead() -> None:
         assert ledger.place(last.header, last.id) is Place.FULL, kind
 
 
-def test_where_no_dead_entry_is_allowed_a_lane_ends_before_its_first() -> None:
+def test_zero_limit_ends_a_lane_before_its_first_dead_entry() -> None:
     mesh = mesh_of(0)
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -97,7 +97,7 @@ def test_where_no_dead_entry_is_allowed_a_lane_ends_before_its_first() -> None:
     assert ledger.judge(entry.header, entry.id) == void(Reason.LANE_ENDED)
 
 
-def test_authority_lanes_end_by_no_verdict() -> None:
+def test_invalid_entries_never_end_an_authority_lane() -> None:
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -245,7 +245,7 @@ def test_nothing_changes_without_dead_entries() -> None:
     assert ZERO_ID != NOBODYS
 
 
-def test_an_end_is_looked_at_again_only_for_grants_that_entries_cite() -> None:
+def test_end_is_recomputed_only_for_cited_grants() -> None:
     """Anybody may grant something to a key that has written for years, again and again."""
     mesh = mesh_of()
     ann = mesh.log("ann")
@@ -289,7 +289,7 @@ def test_an_end_is_looked_at_again_only_for_grants_that_entries_cite() -> None:
 
 
 @given(st.data())
-def test_an_end_that_is_kept_up_to_date_is_that_of_a_fresh_look(data: st.DataObject) -> None:
+def test_incremental_end_matches_a_full_recomputation(data: st.DataObject) -> None:
     """Whatever grants come to count, or count no more, in whatever order, while the log grows."""
     mesh = mesh_of()
     ann = mesh.log("ann")
@@ -321,7 +321,7 @@ def test_an_end_that_is_kept_up_to_date_is_that_of_a_fresh_look(data: st.DataObj
         assert moved == (was != now)
 
 
-def test_an_end_that_rests_on_nothing_new_hides_no_other() -> None:
+def test_unaffected_end_does_not_mask_another() -> None:
     """One late grant says something new of many authors at once."""
     mesh = mesh_of()
     chief, mid = mesh.log("chief"), mesh.log("mid")

@@ -1,4 +1,4 @@
-"""The ledger, one test per clause; `test_histories` compares it with the definitions as a whole."""
+"""The ledger, one test per clause; `test_histories` checks it against the full definitions."""
 
 from __future__ import annotations
 
@@ -40,18 +40,18 @@ def test_a_member_is_valid_through_its_chain(mesh: Mesh) -> None:
     assert authority.scopes == (root_worknode(mesh.id),)
 
 
-def test_signed_without_a_chain_is_not_even_placed(mesh: Mesh) -> None:
+def test_entry_signed_without_a_chain_is_not_stored(mesh: Mesh) -> None:
     entry = mesh.log("stranger").data()
     assert mesh.ledger().place(entry.header, entry.id) is Place.UNINTRODUCED
 
 
-def test_a_member_without_a_leaf_is_no_root(mesh: Mesh) -> None:
+def test_member_without_a_leaf_is_not_a_root(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     assert judged(mesh, ann.data(leaf=b"")) == void(Reason.NOT_A_ROOT)
 
 
-def test_one_root_of_several_needed_does_not_count() -> None:
+def test_single_root_is_invalid_when_several_are_required() -> None:
     mesh = Mesh(roots=("root", "other"), m=2)
     ann = mesh.log("ann")
     grant = mesh.root.grant(ann)
@@ -59,14 +59,14 @@ def test_one_root_of_several_needed_does_not_count() -> None:
     assert mesh.ledger().authority(b"", mesh.root.author) is None
 
 
-def test_a_leaf_that_is_not_held_leaves_undecided(mesh: Mesh) -> None:
+def test_missing_leaf_leaves_the_entry_undecided(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     waits = ann.data(leaf=key("no grant"))
     assert judged(mesh, waits) == (Verdict.UNDECIDED, Reason.NO_SUCH_GRANT)
 
 
-def test_a_broken_chain_leaves_undecided_until_it_is_mended(mesh: Mesh) -> None:
+def test_broken_chain_leaves_the_entry_undecided_until_completed(mesh: Mesh) -> None:
     ann, ben, eve = (mesh.log(name) for name in ("ann", "ben", "eve"))
     mesh.root.grant(ann)
     mesh.root.grant(eve)
@@ -89,7 +89,7 @@ def test_a_grant_to_another_key_is_useless(mesh: Mesh) -> None:
     assert judged(mesh, ann.data(leaf=ben.leaf)) == void(Reason.NOT_THE_AUDIENCE)
 
 
-def test_the_audience_is_looked_at_even_where_the_chain_has_a_gap(mesh: Mesh) -> None:
+def test_audience_is_checked_even_if_the_chain_has_a_gap(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)
     eve = mesh.log("eve")
@@ -105,7 +105,7 @@ def test_the_audience_is_looked_at_even_where_the_chain_has_a_gap(mesh: Mesh) ->
     assert judged(mesh, wrong) == void(Reason.NOT_THE_AUDIENCE)
 
 
-def test_malformed_acts_are_held_and_void(mesh: Mesh) -> None:
+def test_malformed_authority_entries_are_stored_and_void(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     for kind in (1, 3):
@@ -113,7 +113,7 @@ def test_malformed_acts_are_held_and_void(mesh: Mesh) -> None:
     assert judged(mesh, ann.data()) == COUNTS
 
 
-def test_reserved_kinds_are_judged_and_change_nothing(mesh: Mesh) -> None:
+def test_reserved_kinds_are_validated_and_change_nothing(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     grant = mesh.root.grant(ann)
     before = ann.data()
@@ -228,7 +228,7 @@ def test_a_child_at_its_limits_is_valid(
     assert judged(mesh, grant) == COUNTS
 
 
-def test_a_scope_is_reached_by_its_steps_or_refused(mesh: Mesh) -> None:
+def test_scope_is_resolved_through_its_steps_or_refused(mesh: Mesh) -> None:
     ann, ben = mesh.log("ann"), mesh.log("ben")
     above = mesh.scope("docs")
     mesh.root.grant(ann, scopes=(above,))
@@ -257,7 +257,7 @@ def test_a_mesh_may_set_a_shorter_chain() -> None:
     assert judged(mesh, mesh.root.grant(mesh.log("cec"), max_depth=2)) == void(Reason.WIDER_DEPTH)
 
 
-def test_time_is_judged_by_the_entrys_own_stamp(mesh: Mesh) -> None:
+def test_validity_period_is_checked_against_the_entry_timestamp(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann, nbf_ms=2_000, exp_ms=3_000)
     expected = {
@@ -320,7 +320,7 @@ def test_caveats_that_are_malformed_or_unknown_deny(mesh: Mesh, caveat: tuple[in
     assert authority.denies(op_code=3, field=None, session=b"", seq=1)
 
 
-def test_a_session_caveat_wants_its_session(mesh: Mesh) -> None:
+def test_session_caveat_requires_its_session(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann, caveats=((8, session_id("s")),))
     authority = mesh.ledger().authority(ann.leaf, ann.author)
@@ -334,7 +334,7 @@ def test_a_session_caveat_wants_its_session(mesh: Mesh) -> None:
         assert authority.denies(op_code=3, field=None, session=session, seq=1) is reason
 
 
-def test_a_member_is_one_until_the_last_of_its_grants_ends() -> None:
+def test_membership_lasts_until_the_last_grant_expires() -> None:
     mesh = Mesh()
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)

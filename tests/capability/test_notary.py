@@ -1,3 +1,5 @@
+"""The signature verifier and its replacement by a stub."""
+
 from __future__ import annotations
 
 from typing import Any
@@ -17,7 +19,7 @@ ENTRY = make_entry(SeedSigner(b"a" * 32), mesh_id=MESH, leaf=b"", body=b"", **WH
 UNSIGNED = evolve(ENTRY, signature=bytes(64))
 
 
-def test_a_node_reads_and_verifies_by_itself() -> None:
+def test_default_verifier_decodes_and_verifies() -> None:
     assert ED25519.read is decode_entry
     ED25519.check(ENTRY, MESH)
     ED25519.check(ENTRY.signed_header, MESH)
@@ -26,13 +28,13 @@ def test_a_node_reads_and_verifies_by_itself() -> None:
             ED25519.check(refused, mesh)
 
 
-def test_a_stand_in_is_asked_in_place_of_the_library() -> None:
+def test_stub_verifier_replaces_the_library() -> None:
     Notary(verify=lambda *_: True).check(UNSIGNED, MESH)
     with pytest.raises(SignatureRefused):
         Notary(verify=lambda *_: False).check(ENTRY, MESH)
 
 
-def test_a_body_is_read_if_it_is_one_of_data() -> None:
+def test_only_data_bodies_are_decoded() -> None:
     data = Data(b"", (), 0, b"", (), (), ())
     body = encode_data(data)
     signer, where = SeedSigner(b"a" * 32), {**WHERE, "mesh_id": MESH, "leaf": b""}

@@ -1,4 +1,4 @@
-"""A file that is sealed with a passphrase."""
+"""Passphrase encryption of files."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ def open_(data: bytes, passphrase: bytes = b"right") -> bytes:
 
 
 @pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 2 * CHUNK_BYTES])
-def test_it_comes_back(size: int) -> None:
+def test_encryption_round_trips(size: int) -> None:
     data = b"ab" * (size // 2) + b"c" * (size % 2)
     assert data[:16] not in seal(data) or not data
     assert open_(seal(data)) == data
 
 
-def test_nothing_opens_it_but_its_passphrase() -> None:
+def test_wrong_passphrase_is_refused() -> None:
     with pytest.raises(WrongPassphrase, match="another passphrase"):
         open_(seal(b"text"), b"wrong")
     with pytest.raises(WrongPassphrase, match="not encrypted"):
         open_(b"PK text that is no sealed file at all")
 
 
-def test_a_chunk_that_is_changed_moved_or_gone_is_noticed() -> None:
+def test_modified_reordered_or_missing_chunk_is_detected() -> None:
     data, part = seal(b"a" * CHUNK_BYTES + b"b" * CHUNK_BYTES + b"c"), CHUNK_BYTES + 16
     head, first, second, last = (
         data[: len(SEALED) + 16],

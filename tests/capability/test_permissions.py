@@ -1,3 +1,5 @@
+"""Permission bits and their names."""
+
 from __future__ import annotations
 
 import pytest
@@ -18,12 +20,12 @@ def test_names_and_parse_are_inverse() -> None:
     assert parse("read, Write") == permissions.READ | permissions.WRITE
 
 
-def test_an_unknown_word_is_named_with_the_known_ones() -> None:
+def test_error_for_an_unknown_permission_lists_the_valid_ones() -> None:
     with pytest.raises(ValueError, match="unknown permission 'fly'; choose from: read, comment"):
         parse("read fly")
 
 
-def test_unknown_bits_have_no_name_but_count_as_bits() -> None:
+def test_unknown_bits_are_unnamed_but_preserved() -> None:
     assert names(1 << 20) == ()
     assert not attenuates(1 << 20, ALL)
     assert attenuates(MEMBER, ALL)

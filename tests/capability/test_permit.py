@@ -1,4 +1,4 @@
-"""A permit counts for whom a majority has signed it, and for nothing else."""
+"""A quorum certificate is valid only for the holder and content that a majority signed."""
 
 from __future__ import annotations
 
@@ -42,19 +42,19 @@ def test_an_unsigned_permit_allows_nothing(forged: bytes) -> None:
     assert allowed(GROUP.encode(), forged, HOLDER, SESSION) is None
 
 
-def test_it_is_for_one_session_alone() -> None:
+def test_certificate_is_bound_to_one_session() -> None:
     found = permit(*SIGNERS[:2])
     assert allowed(GROUP.encode(), found, HOLDER, b"") is None
     assert allowed(GROUP.encode(), found, HOLDER, b"t" * 16) is None
 
 
 @given(st.binary(max_size=400))
-def test_any_bytes_are_read_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_are_decoded_or_refused(data: bytes) -> None:
     assert allowed(data, permit(*SIGNERS[:2]), HOLDER, SESSION) is None
     assert allowed(GROUP.encode(), data, HOLDER, SESSION) is None
 
 
-def test_voters_are_few_and_each_is_named_once() -> None:
+def test_voters_are_limited_and_unique() -> None:
     assert Voters.decode(GROUP.encode()) == GROUP
     one = SIGNERS[0].public
     for keys in ((), (one, one), (one,) * (VOTERS_MAX + 1)):

@@ -1,4 +1,4 @@
-"""Judging anew what a fork bears on gives what judging everything gives, in every history."""
+"""Incremental revalidation after a fork matches full revalidation in every history."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_only_grants_whose_verdict_changed_are_reported() -> None:
     assert change == Change(leaves=(good.id,), lanes=(where,), introduced=whom)
 
 
-def test_an_earlier_fork_voids_what_stood_before_the_later_one() -> None:
+def test_earlier_fork_voids_entries_that_preceded_the_later_one() -> None:
     mesh = Mesh()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -141,7 +141,7 @@ def test_an_author_introduced_by_both_branches_is_never_dropped(first: int) -> N
     assert [grant_id for grant_id, _ in ledger.grants_to(ben.author)] == [two.id]
 
 
-def test_a_root_is_introduced_whatever_becomes_of_a_grant_to_it() -> None:
+def test_root_stays_introduced_regardless_of_grants_to_it() -> None:
     mesh = Mesh()
     ann, root = mesh.log("ann"), mesh.root.author
     mesh.root.grant(ann)

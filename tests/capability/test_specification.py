@@ -1,4 +1,4 @@
-"""The ledger against the specification of revocations, which knows no order and no caches."""
+"""The ledger against the revocation specification, which is order-independent and uncached."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who decides about a task after its voters, and what shows it."""
+"""Voter succession: who decides about a task after its voters change, and the proof of it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def signed(seat: Seat, index: int, keys: tuple[bytes, ...], *signers: bytes) -> 
     return Succession(index, keys, pairs).encode()
 
 
-def test_the_voters_change_again_and_again_and_come_back() -> None:
+def test_voters_can_change_repeatedly_and_return() -> None:
     one = signed(Seat(FIRST), 7, KEYS[1:4], *KEYS[:2])
     (first, second) = seats(FIRST, (one,))
     assert first == Seat(FIRST) and (second.base, second.keys) == (7, KEYS[1:4])
@@ -43,7 +43,7 @@ def test_a_succession_needs_a_majority_of_the_voters() -> None:
     assert seats(FIRST, (signed(other, 7, KEYS[3:6], *KEYS[:3]),)) == (Seat(FIRST),)
 
 
-def test_attempts_count_on() -> None:
+def test_attempt_numbers_continue_across_handovers() -> None:
     last = seats(FIRST, (signed(Seat(FIRST), 7, KEYS[3:6], *KEYS[:3]),))[-1]
     said = permit_statement(last.lot, KEYS[0], b"", 2)
     permit = Permit(2, tuple((key, SIGNERS[key].sign(said)) for key in KEYS[3:5])).encode()

@@ -1,3 +1,5 @@
+"""Encoding, decoding and verification of tickets and join proofs."""
+
 from __future__ import annotations
 
 import base64
@@ -116,12 +118,12 @@ def ticket_bytes(ticket: Ticket) -> bytes:
     return base64.b32decode(letters + "=" * (-len(letters) % 8))[:-4]
 
 
-def test_a_ticket_is_read_as_it_was_written() -> None:
+def test_ticket_round_trips() -> None:
     assert decode_ticket(TEXT) == TICKET
     assert decode_ticket(ticket_of(GENESIS, LINK, JOIN_LINK, addresses=()).encode()).addresses == ()
 
 
-def test_blanks_line_breaks_and_capitals_do_not_matter() -> None:
+def test_whitespace_and_case_are_ignored() -> None:
     wrapped = "\n  ".join(TEXT[at : at + 64] for at in range(0, len(TEXT), 64))
     assert decode_ticket(f"\t{wrapped.upper()}\r\n") == TICKET
 
@@ -141,14 +143,14 @@ def test_a_root_invites_without_a_link_of_its_own() -> None:
     assert (facts.exp_ms, facts.uses) == (90_000, None)
 
 
-def test_a_bound_of_nothing_is_a_bound() -> None:
+def test_zero_limit_is_preserved() -> None:
     caveats = ((CAVEAT_GRANTS, 0), (CAVEAT_ISSUE_BEFORE, 0))
     link = issued(ROOT, MESH, grant_to(JOINER, MESH, akind=JOIN, caveats=caveats))
     facts = verify_ticket(ticket_of(GENESIS, link, inviter=ROOT.public))
     assert (facts.exp_ms, facts.uses) == (0, 0)
 
 
-def test_a_ticket_as_long_as_may_be_is_read_with_as_many_blanks() -> None:
+def test_longest_ticket_decodes_with_as_much_whitespace() -> None:
     ticket = evolve(TICKET, chain=(b"", bytes(TICKET_BYTES_MAX - 1_000)))
     fill = TICKET_BYTES_MAX - len(ticket_bytes(ticket))
     ticket = evolve(ticket, chain=(b"", bytes(TICKET_BYTES_MAX - 1_000 + fill)))
@@ -162,14 +164,14 @@ def test_a_ticket_as_long_as_may_be_is_read_with_as_many_blanks() -> None:
 
 
 @given(st.integers(6, len(TEXT) - 1), st.sampled_from("abcdefghijklmnopqrstuvwxyz234567"))
-def test_one_wrong_letter_is_noticed(at: int, letter: str) -> None:
+def test_single_wrong_character_is_detected(at: int, letter: str) -> None:
     if TEXT[at] != letter:
         with pytest.raises(TicketError, match="mistyped"):
             decode_ticket(TEXT[:at] + letter + TEXT[at + 1 :])
 
 
 @given(st.integers(0, len(TEXT) - 1))
-def test_a_ticket_cut_short_is_noticed(length: int) -> None:
+def test_truncated_ticket_is_detected(length: int) -> None:
     with pytest.raises(TicketError):
         decode_ticket(TEXT[:length])
 
@@ -210,14 +212,14 @@ def test_errors_give_the_cause_and_a_remedy(words: str, says: str) -> None:
 
 
 @given(st.text(max_size=60) | anything.map(text_of))
-def test_any_text_raises_nothing_but_ticket_errors(words: str) -> None:
+def test_arbitrary_text_raises_only_ticket_errors(words: str) -> None:
     for text in (words, "wnjoin" + words):
         with contextlib.suppress(TicketError):
             decode_ticket(text)
 
 
 @given(st.lists(anything, min_size=8, max_size=8))
-def test_any_inside_raises_nothing_but_ticket_errors(fields: list[Any]) -> None:
+def test_arbitrary_payload_raises_only_ticket_errors(fields: list[Any]) -> None:
     with contextlib.suppress(TicketError):
         decode_ticket(text_of((1, *fields)))
 
@@ -239,7 +241,7 @@ def test_any_inside_raises_nothing_but_ticket_errors(fields: list[Any]) -> None:
         {"chain": (b"", bytes(TICKET_BYTES_MAX))},
     ],
 )
-def test_a_ticket_out_of_bounds_is_not_written(change: dict[str, Any]) -> None:
+def test_out_of_range_ticket_is_not_encoded(change: dict[str, Any]) -> None:
     with pytest.raises(TicketError):
         evolve(TICKET, **change).encode()
 
@@ -264,7 +266,7 @@ def test_a_chain_of_another_mesh_is_refused() -> None:
         verify_ticket(ticket_of(both, LINK, JOIN_LINK, mesh=both.id))
 
 
-def test_an_entry_of_another_kind_begins_no_mesh() -> None:
+def test_chain_must_start_with_a_genesis() -> None:
     """Even where its body reads as a genesis and its id is the mesh that it is signed for."""
     body = GENESIS.body
     first = issued(ROOT, ZERO_ID, body, prev=ZERO_ID)
@@ -288,7 +290,7 @@ def test_signatures_are_checked_by_the_supplied_verifier() -> None:
         verify_ticket(TICKET, by=lambda *_: False)
 
 
-def test_a_mesh_founded_by_no_root_of_its_own_is_refused() -> None:
+def test_genesis_not_signed_by_one_of_its_roots_is_refused() -> None:
     odd = founded(STRANGER, by=ROOT)
     link = issued(STRANGER, odd.id, grant_to(JOINER, odd.id, akind=JOIN))
     with pytest.raises(TicketError, match="root keys"):
@@ -336,7 +338,7 @@ def test_a_chain_that_ends_elsewhere_is_refused() -> None:
 
 
 @given(st.integers(0, 2), st.data())
-def test_a_damaged_chain_raises_only_refusals(number: int, data: st.DataObject) -> None:
+def test_corrupt_chain_raises_only_ticket_errors(number: int, data: st.DataObject) -> None:
     chain = list(TICKET.chain)
     at = data.draw(st.integers(0, len(chain[number]) * 8 - 1))
     raw = bytearray(chain[number])

@@ -1,4 +1,4 @@
-"""Who is above whom, against walking up; and trees that are deep cost little more than others."""
+"""Ancestor queries against a parent walk, and their cost in deep trees."""
 
 import random
 
@@ -21,7 +21,7 @@ def above(parents: dict[bytes, bytes], node: bytes) -> list[bytes]:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_whatever_moves_the_answer_is_that_of_a_walk(seed: int) -> None:
+def test_ancestry_matches_a_parent_walk_after_any_moves(seed: int) -> None:
     choose = random.Random(seed)
     nodes = [name(number) for number in range(60)]
     parents: dict[bytes, bytes] = {}
@@ -39,7 +39,7 @@ def test_whatever_moves_the_answer_is_that_of_a_walk(seed: int) -> None:
         assert ancestry.reaches(node, above(parents, node)[-1])
 
 
-def test_questions_in_the_worst_order_cost_no_more_than_others(
+def test_worst_case_query_order_costs_no_more_than_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Turned by single steps, and not by two at once, each would go through half of the chain."""

@@ -25,7 +25,7 @@ def test_a_context_is_a_set_of_dots(a: frozenset[Dot], b: frozenset[Dot], dot: D
 
 @LONG
 @given(sets)
-def test_the_form_is_compact(members: frozenset[Dot]) -> None:
+def test_encoding_is_compact(members: frozenset[Dot]) -> None:
     context = CausalContext.of(members)
     assert all(context.vector.values())
     for dot in context.cloud:
@@ -40,7 +40,7 @@ def test_the_next_dot_is_above_all_of_its_replica(members: frozenset[Dot], repli
     assert following == Dot(replica, max(mine, default=0) + 1)
 
 
-def test_a_late_dot_empties_the_cloud() -> None:
+def test_late_dot_compacts_the_dot_cloud() -> None:
     ahead = CausalContext.of([Dot(b"x", 3), Dot(b"x", 2)])
     assert (ahead.vector, len(ahead.cloud)) == ({}, 2)
     full = ahead.join(CausalContext.of([Dot(b"x", 1)]))

@@ -1,4 +1,4 @@
-"""A class describes itself as attrs would have it."""
+"""Generated `repr`, equality and hashing match those of attrs."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ def made(define: Any) -> Any:
 
 
 @pytest.mark.parametrize("name", ["define", "frozen"])
-def test_it_is_described_as_by_attrs(name: str) -> None:
+def test_repr_matches_attrs(name: str) -> None:
     theirs, ours = made(getattr(attrs, name)), made(getattr(classes, name))
     assert repr(ours("a", b"secret", 255)) == repr(theirs("a", b"secret", 255))
     assert "secret" not in repr(ours("a", b"secret", 255))
 
 
 @pytest.mark.parametrize("module", [attrs, classes])
-def test_it_is_compared_and_hashed_as_by_attrs(module: Any) -> None:
+def test_equality_and_hash_match_attrs(module: Any) -> None:
     def kind(define: Any) -> Any:
         @define
         class Thing:
@@ -55,7 +55,7 @@ def test_a_recursive_object_has_a_repr() -> None:
     assert "[...]" in repr(thing)
 
 
-def test_a_class_may_describe_itself() -> None:
+def test_class_may_define_its_own_repr() -> None:
     @classes.frozen
     class Own:
         size: int

@@ -1,4 +1,4 @@
-"""The byte form: total on values, and a refusal for every byte string that is not canonical."""
+"""The codec encodes every valid value and refuses all non-canonical bytes."""
 
 import enum
 import tracemalloc
@@ -55,7 +55,7 @@ def test_decode_inverts_encode(value: Value) -> None:
 
 @LONG
 @given(st.binary(max_size=60) | st.lists(values, max_size=4).map(msgpack.packb))
-def test_what_decodes_is_canonical(data: bytes) -> None:
+def test_decodable_bytes_are_canonical(data: bytes) -> None:
     try:
         value = decode(data, size_max=SIZE_MAX)
     except CodecError:
@@ -65,7 +65,7 @@ def test_what_decodes_is_canonical(data: bytes) -> None:
 
 @BOUNDED
 @given(values, st.data())
-def test_one_changed_byte_never_raises_anything_else(value: Value, draw: st.DataObject) -> None:
+def test_changed_byte_raises_only_codec_errors(value: Value, draw: st.DataObject) -> None:
     data = bytearray(encode(value))
     data[draw.draw(st.integers(0, len(data) - 1))] = draw.draw(st.integers(0, 255))
     try:
@@ -90,7 +90,7 @@ def test_lists_and_tuples_encode_alike_and_decode_as_tuples() -> None:
 
 
 @given(st.lists(values, min_size=1, max_size=4))
-def test_the_first_item_comes_without_the_others(items: list[Value]) -> None:
+def test_first_item_decodes_without_the_rest(items: list[Value]) -> None:
     assert (first(encode(items)),) == decode(encode(items[:1]), size_max=SIZE_MAX)
 
 
@@ -162,7 +162,7 @@ def test_nesting_is_bounded_in_both_directions() -> None:
         encode(nested(2000))
 
 
-def test_lists_nest_as_deep_as_tuples_and_a_large_int_not_at_all() -> None:
+def test_lists_nest_as_deep_as_tuples_and_large_ints_are_refused() -> None:
     value: list[object] = []
     for _ in range(2):
         value = [value]
@@ -172,7 +172,7 @@ def test_lists_nest_as_deep_as_tuples_and_a_large_int_not_at_all() -> None:
     assert decode(encode(INT_MAX, depth_max=0), size_max=9, depth_max=0) == INT_MAX
 
 
-def test_each_byte_that_could_be_the_header_of_a_long_array_is_counted() -> None:
+def test_every_possible_long_array_header_byte_is_counted() -> None:
     """Also the one after another: the first of two may be a number's last."""
     header = b"\xdc\x00\x05"
 
@@ -187,7 +187,7 @@ def test_each_byte_that_could_be_the_header_of_a_long_array_is_counted() -> None
     assert claimed(b"\xdc\x00\x07\x00\x00\x00") == 0, "more than all bytes can hold"
 
 
-def test_a_tuple_of_nothing_nests_too() -> None:
+def test_empty_tuple_counts_toward_nesting() -> None:
     with pytest.raises(CodecError, match="deeper than 0"):
         encode((), depth_max=0)
     assert encode(b"scalar", depth_max=0)
@@ -195,7 +195,7 @@ def test_a_tuple_of_nothing_nests_too() -> None:
 
 
 @given(st.lists(st.binary(max_size=300), max_size=4))
-def test_binaries_that_are_vouched_for_encode_alike(parts: list[bytes]) -> None:
+def test_trusted_binaries_encode_identically(parts: list[bytes]) -> None:
     assert encode_bytes(*parts) == encode(tuple(parts))
 
 
@@ -272,7 +272,7 @@ def test_hostile_headers_cost_little_memory(data: bytes) -> None:
 
 @BOUNDED
 @given(st.lists(values, min_size=1, max_size=5), st.binary(min_size=1, max_size=3))
-def test_the_careful_path_agrees_with_the_fast_one(items: list[Value], salt: bytes) -> None:
+def test_slow_path_agrees_with_fast_path(items: list[Value], salt: bytes) -> None:
     # Long strings full of 0xdd look like headers and force the walk over the headers.
     value = (tuple(items), salt + b"\xdd\x00\x00\x01\x00" * 200, tuple(range(300)))
     data = encode(value)
@@ -281,7 +281,7 @@ def test_the_careful_path_agrees_with_the_fast_one(items: list[Value], salt: byt
 
 @LONG
 @given(values)
-def test_the_walk_over_the_headers_knows_every_value_and_where_it_ends(value: Value) -> None:
+def test_header_scan_finds_the_end_of_every_value(value: Value) -> None:
     data = encode((value, b"\xc4", "\u0100" * 40))
     _walk_headers(data, DEPTH_MAX)
     for size in range(len(data)):
@@ -290,14 +290,14 @@ def test_the_walk_over_the_headers_knows_every_value_and_where_it_ends(value: Va
 
 
 @pytest.mark.parametrize("item", [(1,) * 16, (1,) * 70_000, b"x" * 300, b"y" * 70_000, "z" * 40])
-def test_the_walk_over_the_headers_reads_lengths_of_every_width(item: Value) -> None:
+def test_header_scan_reads_lengths_of_every_width(item: Value) -> None:
     data = encode((item, 2**40, -(2**40), item, "e" * 300, "e" * 70_000))
     _walk_headers(data, DEPTH_MAX)
     with pytest.raises(CodecError):
         _walk_headers(data[:-1], DEPTH_MAX)
 
 
-def test_the_walk_over_the_headers_bounds_the_nesting_exactly() -> None:
+def test_header_scan_enforces_the_exact_nesting_limit() -> None:
     for depth in range(1, 20):
         data = encode((1, nested(depth - 1), 2), depth_max=20)
         _walk_headers(data, depth)
@@ -314,7 +314,7 @@ def head_of(value: Value) -> tuple[int, tuple[bool, int, int]]:
     return data[0], (isinstance(value, tuple), width, 0 if width else len(value))
 
 
-def test_the_table_of_first_bytes_is_what_the_packer_writes() -> None:
+def test_first_byte_table_matches_the_packer() -> None:
     sizes = (*range(33), 300, 70_000)
     seen = [head_of(value) for value in (None, False, True)]
     seen += [head_of(sign * (1 << power)) for power in range(63) for sign in (1, -1)]
@@ -336,7 +336,7 @@ def test_the_header_walk_refuses_types_outside_the_format() -> None:
             _walk_headers(data, DEPTH_MAX)
 
 
-def test_a_short_list_of_hashes_is_not_walked_and_a_longer_one_is_refused(
+def test_short_hash_list_skips_the_scan_and_a_longer_one_is_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     hashes = tuple(b"\xdd\x00\x00\x10\x00" * 6 + bytes((n,)) for n in range(200))

@@ -1,4 +1,4 @@
-"""Threads share the codec, also where msgpack is not compiled."""
+"""The codec is thread-safe, including with pure-Python msgpack."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Dot stores against the sentence that defines them, over any stores and contexts."""
+"""Dot stores against their definition, over arbitrary stores and contexts."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -45,7 +45,7 @@ def test_order_and_delta_follow_from_join(
 
 @LONG
 @given(cells, sets, cells, sets)
-def test_a_dot_given_twice_still_converges(
+def test_duplicate_dot_still_converges(
     a: dict[Dot, bytes], seen_a: frozenset[Dot], b: dict[Dot, bytes], seen_b: frozenset[Dot]
 ) -> None:
     # Only a faulty author writes two values under one dot; the laws hold for them too.

@@ -1,4 +1,4 @@
-"""Stamps: strictly growing under any wall clock, and never repeated by a restart."""
+"""Hybrid logical clock: timestamps increase under any wall clock and across restarts."""
 
 import pytest
 from hypothesis import given
@@ -16,7 +16,7 @@ stamps = st.integers(0, 2**60)
 
 @BOUNDED
 @given(st.integers(0, 2**47 - 1), st.integers(0, 2**16 - 1))
-def test_pack_is_inverted_by_its_parts(ms: int, counter: int) -> None:
+def test_pack_round_trips(ms: int, counter: int) -> None:
     stamp = hlc.pack(ms, counter)
     assert (hlc.milliseconds(stamp), hlc.counter(stamp)) == (ms, counter)
     assert 0 <= stamp <= STAMP_MAX
@@ -29,7 +29,7 @@ def test_parts_out_of_range_are_refused(ms: int, counter: int) -> None:
         hlc.pack(ms, counter)
 
 
-def test_the_last_stamp_is_a_stamp() -> None:
+def test_maximum_timestamp_is_valid() -> None:
     assert hlc.pack(2**47 - 1, 2**16 - 1) == STAMP_MAX
     assert Clock(last=STAMP_MAX - 1).tick(0) == STAMP_MAX
     assert Clock(last=STAMP_MAX).reserve(0, ahead_ms=0) == STAMP_MAX
@@ -93,7 +93,7 @@ def test_restarts_from_a_reservation_never_repeat(lives: list[list[int]], ahead_
 
 @BOUNDED
 @given(st.integers(0, 3 << 16), st.integers(0, 3 << 16), st.integers(0, 3))
-def test_covered_is_what_the_next_tick_stays_within(last: int, reserved: int, wall: int) -> None:
+def test_next_tick_stays_within_the_covered_bound(last: int, reserved: int, wall: int) -> None:
     clock = Clock(last=last, reserved=reserved)
     assert clock.covered(wall) == (Clock(last=last).tick(wall) <= reserved)
     clock.reserved = clock.last + 1

@@ -44,7 +44,7 @@ def test_join_is_a_least_upper_bound(case: Case, data: st.DataObject) -> None:
 @every_lattice
 @BOUNDED
 @given(data=st.data())
-def test_parts_join_back_and_none_can_be_spared(case: Case, data: st.DataObject) -> None:
+def test_decomposition_is_complete_and_irredundant(case: Case, data: st.DataObject) -> None:
     state = data.draw(pools(case))[0]
     parts = list(state.decompose())
     assert join_all(parts, case.bottom) == state
@@ -59,7 +59,7 @@ def test_parts_join_back_and_none_can_be_spared(case: Case, data: st.DataObject)
 @every_lattice
 @BOUNDED
 @given(data=st.data())
-def test_delta_is_enough_and_no_part_of_it_can_be_spared(case: Case, data: st.DataObject) -> None:
+def test_delta_is_sufficient_and_minimal(case: Case, data: st.DataObject) -> None:
     pool = data.draw(pools(case))
     b = pool[-1]
     for a in pool:
@@ -98,9 +98,7 @@ def test_mutators_are_pure_and_return_deltas(case: Case, data: st.DataObject) ->
 @every_lattice
 @BOUNDED
 @given(data=st.data())
-def test_every_replica_reads_what_the_naive_definition_says(
-    case: Case, data: st.DataObject
-) -> None:
+def test_every_replica_matches_the_naive_definition(case: Case, data: st.DataObject) -> None:
     world = World.after(case, data.draw(histories(case.operations)))
     for index in range(REPLICAS):
         assert encode(case.read(world.states[index])) == encode(world.expected(index))

@@ -1,10 +1,10 @@
-"""The append log: its order, and its names."""
+"""The append-only log: ordering and identity of items."""
 
 from crdt.causal import Dot
 from crdt.logs import AppendLog
 
 
-def test_a_late_append_takes_its_place_by_stamp() -> None:
+def test_late_append_is_ordered_by_timestamp() -> None:
     log = AppendLog()
     for replica, stamp, value in [(b"y", 5, "last"), (b"x", 1, "first"), (b"y", 3, "middle")]:
         log = log.join(log.append(replica=replica, stamp=stamp, value=value))

@@ -1,4 +1,4 @@
-"""Registers: who wins, and what survives."""
+"""Registers: conflict resolution and concurrent writes."""
 
 import pytest
 from hypothesis import given
@@ -40,7 +40,7 @@ def test_a_written_none_differs_from_no_write() -> None:
     assert written.value is None
 
 
-def test_no_write_has_the_stamp_of_the_register_that_was_never_written() -> None:
+def test_write_cannot_use_the_timestamp_of_an_unwritten_register() -> None:
     with pytest.raises(AssertionError):
         LWWRegister().write(replica=b"x", stamp=0, value=1)
 

@@ -1,4 +1,4 @@
-"""Sets: removal takes what it saw and nothing else."""
+"""Observed-remove sets: a removal affects only the additions that it has seen."""
 
 from crdt.sets import AWSet, GSet
 
@@ -12,7 +12,7 @@ def test_remove_loses_to_concurrent_add() -> None:
     assert removed.join(added).values() == ("v",)
 
 
-def test_remove_of_the_absent_is_bottom() -> None:
+def test_removing_an_absent_value_is_bottom() -> None:
     assert AWSet().remove(value=1) == AWSet()
 
 
@@ -30,7 +30,7 @@ def test_a_removed_value_leaves_only_its_dots_in_the_context() -> None:
     assert (emptied.context.vector, emptied.context.cloud) == ({b"x": 1}, frozenset())
 
 
-def test_values_are_told_apart_as_the_codec_does() -> None:
+def test_values_are_distinguished_by_their_encoding() -> None:
     kinds = GSet().add(1).join(GSet().add(True))
     assert kinds.values() == (1, True)
     assert [type(value) for value in kinds.values()] == [int, bool]

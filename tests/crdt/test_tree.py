@@ -1,4 +1,4 @@
-"""The movable tree against the oracle that knows all births first, sorts all moves and replays."""
+"""The movable tree against an oracle that applies all creations, then replays sorted moves."""
 
 import random
 from unittest import mock
@@ -138,7 +138,7 @@ def test_every_interleaving_equals_sort_and_replay(
 
 @BOUNDED
 @given(birth_maps(), move_lists(), st.integers(0, 2**32))
-def test_replicas_that_hold_the_same_agree(
+def test_replicas_with_the_same_operations_agree(
     births: dict[bytes, bytes], moves: list[Move], seed: int
 ) -> None:
     at_once = MovableTree()
@@ -158,7 +158,9 @@ def test_replicas_that_hold_the_same_agree(
 
 @BOUNDED
 @given(birth_maps(), move_lists(), st.integers(0, 2**32))
-def test_a_deep_tree_is_no_other(births: dict[bytes, bytes], moves: list[Move], seed: int) -> None:
+def test_deep_tree_matches_the_oracle(
+    births: dict[bytes, bytes], moves: list[Move], seed: int
+) -> None:
     """As if every way up were too long to be walked."""
     tree = MovableTree()
     known: dict[bytes, bytes] = {}
@@ -197,7 +199,7 @@ def test_of_two_moves_that_would_close_a_cycle_the_later_is_skipped() -> None:
     assert (tree.parent(b"a"), tree.parent(b"b")) == (ROOT, b"a")
 
 
-def test_a_late_birth_undoes_a_move_under_a_descendant() -> None:
+def test_late_creation_undoes_a_move_under_a_descendant() -> None:
     tree = MovableTree()
     tree.birth(b"b", ROOT)
     assert tree.apply([Move((1,), b"b", b"d", b"m")]) == (b"b",)
@@ -209,7 +211,7 @@ def test_a_late_birth_undoes_a_move_under_a_descendant() -> None:
     assert [move.key for move in tree.moves()] == [(1,)]
 
 
-def test_births_are_idempotent_and_refuse_what_no_hash_allows() -> None:
+def test_creations_are_idempotent_and_impossible_origins_are_refused() -> None:
     tree = small_tree()
     assert tree.birth(b"c", b"b") == ()
     for child, parent in [(b"c", b"a"), (ROOT, ROOT), (ROOT, b"c")]:
@@ -232,7 +234,7 @@ def test_a_move_to_the_current_position_changes_nothing() -> None:
     assert tree.apply([]) == tree.retract([]) == tree.births([]) == ()
 
 
-def test_a_move_that_leaves_its_node_where_it_was_hides_no_other_one() -> None:
+def test_no_op_move_does_not_mask_another_move() -> None:
     tree = MovableTree()
     tree.births([(b"a", ROOT), (b"b", ROOT), (b"c", ROOT)])
     tree.apply([Move((1, 0), b"a", b"c", b"at")])

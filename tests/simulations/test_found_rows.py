@@ -88,7 +88,7 @@ def test_signed_row_is_not_signed_again(alone_s: float, more: int) -> None:
     assert notes == ["once"]
 
 
-def test_unsealed_rows_are_sealed_after_a_peer_reports() -> None:
+def test_unsigned_rows_are_signed_after_a_peer_reports() -> None:
     world, node = three_hosts()
     host = world.hosts[2]
     world.submit(host, Increment(node, 0, "spent", 3), level=LOCAL)
@@ -148,7 +148,7 @@ def notes_of(host: Host, node: bytes) -> list[object]:
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("more", [0, 2])
-def test_a_row_that_an_operation_sealed_offline_appears_once(more: int, is_restarted: bool) -> None:
+def test_a_row_that_an_operation_signed_offline_appears_once(more: int, is_restarted: bool) -> None:
     world, node = three_hosts()
     host = world.hosts[2]
     world.submit(host, Increment(node, 0, "spent", 3), level=LOCAL)
@@ -175,7 +175,7 @@ def test_a_row_that_an_operation_sealed_offline_appears_once(more: int, is_resta
         assert notes_of(one, node) == ["once", "own", "later"]
 
 
-def test_a_row_that_was_only_sealed_offline_is_not_lost() -> None:
+def test_a_row_that_was_only_signed_offline_is_not_lost() -> None:
     world, node = three_hosts()
     host = world.hosts[2]
     world.submit(host, Increment(node, 0, "spent", 3), level=LOCAL)
@@ -220,7 +220,7 @@ def test_copy_of_a_waiting_home_signs_nothing_twice(is_overlaid: bool, more: int
         assert notes_of(one, node) == ["once", "own"][: 1 + is_overlaid]
 
 
-def test_a_startup_row_is_never_sealed_after_a_later_write_to_its_cell() -> None:
+def test_a_startup_row_is_never_signed_after_a_later_write_to_its_cell() -> None:
     # Else the later one would be taken for the row, coalesced, and the row be dropped.
     world, node = found_alone()
     host = world.hosts[2]
