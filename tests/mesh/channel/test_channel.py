@@ -1,4 +1,4 @@
-"""The channel between honest ends: handshake, messages, pings, close, limits of our own side."""
+"""The channel between honest peers: handshake, messages, pings, close and local limits."""
 
 import hashlib
 import json

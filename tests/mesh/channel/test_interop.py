@@ -1,4 +1,4 @@
-"""A second opinion: the `noiseprotocol` package on the other end, in both roles."""
+"""Interoperability with the `noiseprotocol` package, in both roles."""
 
 import warnings
 from typing import Any

@@ -1,4 +1,4 @@
-"""The code that two people compare, and what somebody who stands between them can do about it."""
+"""The pairing code that two people compare, and its resistance to a man-in-the-middle."""
 
 from __future__ import annotations
 

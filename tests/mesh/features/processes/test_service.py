@@ -1,4 +1,4 @@
-"""What a node makes of the processes that its last run has left, wherever that was killed."""
+"""Recovery of supervised processes that a killed node left behind."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def started(folder: Path, plan: Plan, state: State) -> AsyncIterator[Membe
         nursery.cancel_scope.cancel()
 
 
-async def test_the_first_look_shows_what_is_started_again_with_its_number(
+async def test_first_listing_shows_restarted_processes_with_their_pid(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start = launch.start
@@ -53,7 +53,7 @@ async def test_the_first_look_shows_what_is_started_again_with_its_number(
         assert one["status"] == "running" and one["pid"] is not None
 
 
-async def test_no_look_waits_for_a_pause_between_two_tries(
+async def test_listing_does_not_wait_for_retry_backoff(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(supervisor, "RESTART_S", 3_600)
@@ -64,7 +64,7 @@ async def test_no_look_waits_for_a_pause_between_two_tries(
         assert one["status"] == "starting" and "could not be started" in one["reason"]
 
 
-async def test_a_start_that_hangs_holds_up_no_look_for_ever(
+async def test_hung_start_does_not_block_listing_forever(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def never(*_: object) -> None:
@@ -77,7 +77,7 @@ async def test_a_start_that_hangs_holds_up_no_look_for_ever(
         assert (one["status"], one["pid"]) == ("starting", None)
 
 
-async def test_a_stop_that_was_under_way_is_finished(tmp_path: Path) -> None:
+async def test_interrupted_stop_is_finished(tmp_path: Path) -> None:
     child = await trio.lowlevel.open_process(SLEEP, start_new_session=True)
     state = State("stopping", identity(child.pid), is_wanted=False)
     try:
@@ -90,7 +90,9 @@ async def test_a_stop_that_was_under_way_is_finished(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("state", [State("starting"), State("stopping", is_wanted=False)])
-async def test_what_has_no_process_and_gets_none_is_not_shown(tmp_path: Path, state: State) -> None:
+async def test_entry_without_a_current_or_future_process_is_not_listed(
+    tmp_path: Path, state: State
+) -> None:
     async with started(tmp_path, Plan("one", "agent", SLEEP, restart="never"), state) as anna:
         assert await anna.do("ps") == []
         assert [one["status"] for one in await anna.do("ps", all=True)] == ["stopped"]

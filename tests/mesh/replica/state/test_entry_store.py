@@ -22,7 +22,7 @@ from tests.mesh.replica.stage import Stage
 from tests.mesh.replica.world import new_mesh, node_of
 
 
-def test_entry_is_applied_once_whatever_its_commit_outcome() -> None:
+def test_entry_is_indexed_once_at_every_stage_of_its_commit() -> None:
     mesh = new_mesh()
     desk = node_of(mesh, mesh.root)
     root = root_worknode(mesh.id)

@@ -123,7 +123,7 @@ def _reached(root: bytes, scope: Scope) -> bytes:
     return root
 
 
-def test_ticket_only_restrictions_are_not_delegated() -> None:
+def test_permissions_that_only_the_ticket_has_are_not_delegated() -> None:
     mask = permissions.READ | permissions.ADMIN
     ticket, facts = ticket_of(caveats=((CAVEAT_CHILD_PERMS, mask),))
     assert decode_grant(let_in(ticket, facts).body).perms == permissions.READ
