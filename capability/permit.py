@@ -53,7 +53,7 @@ class Voters:
         return needed == 0
 
     def encode(self) -> bytes:
-        """Return the bytes stored in the task's field."""
+        """Serialize it for storage in a field of the exclusive task."""
         return self.lot + b"".join(self.keys)
 
     @classmethod
@@ -83,7 +83,7 @@ class Permit:
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Return the bytes stored in the task's field."""
+        """Serialize it for storage in a field of the exclusive task."""
         return close_body((self.index, self.signatures), "permit")
 
     @classmethod

@@ -36,7 +36,7 @@ class Succession:
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Return the bytes stored in the task's field."""
+        """Serialize it for storage in a field of the exclusive task."""
         return close_body((self.index, self.keys, self.signatures), "succession")
 
     @classmethod

@@ -594,6 +594,7 @@ class ListArgs(TypedDict):
     type: str | None
     description: str | None
     stage: str | None
+    due: str | None
     brief: bool
     sort: str | None
     fields: str | None
@@ -845,6 +846,7 @@ class SearchArgs(TypedDict):
     type: str | None
     description: str | None
     stage: str | None
+    due: str | None
     brief: bool
     sort: str | None
     fields: str | None

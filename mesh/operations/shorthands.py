@@ -45,6 +45,7 @@ def changes_of(args: Mapping[str, Any], caller: str, *, is_create: bool = False)
             (field, caller if field == "assignees" and value in _ME else value)
             for option, field in options.items()
             for value in args.get(option) or ()
+            if value.strip()
         )
 
     names = _REGISTERS[1:] if is_create else _REGISTERS

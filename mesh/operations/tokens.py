@@ -50,7 +50,7 @@ class Token:
         return self.name.startswith((CODE_PREFIX, PAGE_PREFIX))
 
     def allows(self, operation: Operation, args: object) -> bool:
-        """Whether its `may` covers *operation* with these arguments."""
+        """Return whether the token's permissions cover *operation* with these arguments."""
         if "all" in self.may or operation.name in self.may:
             return True
         # `ready --claim` is a read that claims what it finds.

@@ -32,6 +32,11 @@ def test_commands_of_other_trackers(running):
     text("defer", task, "--until", "in 3 days")
     text("reopen", task)
     assert task in text("ready", "--brief")
+    text("update", task, "--due", "in 3 days", "--session", "ada")
+    assert task in text("list", "--due-before", "in 4 days")
+    assert task not in text("list", "--due", "tomorrow")
+    assert running.ok("log", task)[0]["by"].startswith("ada at ")
+    assert "nothing to update" in running.run("update", task, "-a", "").stderr
 
 
 def test_continue_names_the_files_of_today(running, tmp_path):

@@ -30,7 +30,7 @@ _TOKENS: Final = (0.0, 1.0, 1.0, 1.5, 3.0)
 COMMANDS: Final = """\
 Commands (ID: an id or its first characters; all take --json and work offline):
 - Find: `mesh ready --brief`, `mesh list --brief` (filters: --stage open, --label, --type, \
---assignee, --parent, --mine), `mesh search WORDS --brief`, `mesh show ID`, `mesh why ID`, \
+--assignee, --parent, --due, --mine), `mesh search WORDS --brief`, `mesh show ID`, `mesh why ID`, \
 `mesh log --since 1d`, `mesh backlog`. Without --brief, lists can be very long
 - Take: `mesh ready --claim` or `mesh claim ID`. Claims end with your session; \
 `mesh claim ID --offline 8h` survives going offline
@@ -40,7 +40,8 @@ Commands (ID: an id or its first characters; all take --json and work offline):
 - Create: `mesh create "Title" -d "…" -t bug -p 1 -l LABEL -a WHO --parent ID --after ID \
 --discovered-from ID` (priority 0 is highest, 4 lowest); many at once: `mesh batch JSON`, an array \
 of {title, after: [titles], subtasks}
-- Change: `mesh update ID` with those options, --title or --append; `mesh dep add ID BLOCKER`, \
+- Change: `mesh update ID` with those options (-a and -l add), --remove-assignee, \
+--remove-label, --due, --title or --append; `mesh dep add ID BLOCKER`, \
 `mesh dep remove`, `mesh close ID --duplicate-of ID`, `mesh cancel ID`, `mesh reopen ID`, \
 `mesh defer ID --until monday`
 - Remember: `mesh decide "Question?" --choice "…" --why "…"`, `mesh remember "…"`, \

@@ -158,5 +158,8 @@ def _require_landing(context: Context, task_id: WorknodeId, commit: str | None =
     if stage is not Stage.LANDING or delivery is None or target is None:
         raise Conflict(f"{short} is not waiting to land", hint=f"mesh show {short}")
     if commit is not None and delivery.document.get("commit") != commit:
-        raise Conflict(f"{commit[:12]} is not the delivery of {short}", hint=f"mesh diff {short}")
+        raise Conflict(
+            f"{commit[:12]} is not the commit that was submitted for {short}",
+            hint=f"mesh diff {short}",
+        )
     return target

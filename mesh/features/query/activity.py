@@ -10,6 +10,7 @@ from capability import ops
 from capability.data_body import parse_op
 from capability.ids import TRASH, WorknodeId
 from crdt.hlc import milliseconds
+from mesh.features.agents.registry import called
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.reports import begin_of
 from mesh.operations.args import LogArgs
@@ -70,6 +71,10 @@ def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activit
     for index in range(len(data.ops)) if data else ():
         if op := data and parse_op(data, index):
             by_item[op.node].append(op.payload)
+    author = table.authors[n]
+    by = context.labels()(author) or author.hex()[:8]
+    if data and (session := called(replica, author, data.session)):
+        by = f"{session} at {by}"
     for item, payloads in reversed(by_item.items()):
         is_below = root is None or root == item or root in above(store, item)
         if not is_below or kind_of(store, item) in _BOOKKEEPING or not context.can_see(item):
@@ -78,7 +83,7 @@ def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activit
         if action := _action(payloads, names):
             yield {
                 "at": iso(milliseconds(table.hlcs[n])),
-                "by": context.labels()(table.authors[n]) or table.authors[n].hex()[:8],
+                "by": by,
                 "action": action,
                 "fields": list(dict.fromkeys(names)) if action == "updated" else [],
                 **reference(replica, item),

@@ -111,6 +111,7 @@ class Query:
     type: str | None = None
     description: str | None = None
     stage: str | None = None
+    due: str | None = None
     brief: bool = False
     sort: str | None = None
     fields: str | None = None
@@ -278,6 +279,8 @@ def _conditions(query: Query, door: Door) -> list[Predicate]:
             texts.append(f"{name} = {quoted(value)}")
     if query.description is not None:
         texts.append(f"description ~ {quoted(query.description)}")
+    if query.due is not None:
+        texts.append(f"due <= {quoted(query.due)}")
     if query.stage == _OPEN:
         texts.append(f"stage and stage != {Stage.DONE} and stage != {Stage.CANCELLED}")
     elif query.stage is not None:

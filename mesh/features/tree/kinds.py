@@ -56,7 +56,10 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
             hint="choose another name; fields of your own need no kind: --set new:NAME=VALUE",
         )
     if not name.isprintable() or not 0 < len(name.encode()) <= NAME_BYTES_MAX - len(KIND_PREFIX):
-        raise UsageError(f"{args['name']!r:.80} cannot be the name of a kind", hint="give a word")
+        raise UsageError(
+            f"{args['name']!r:.80} cannot be the name of a kind",
+            hint="use one word, such as recipe",
+        )
     known = registry.kinds.get(name)
     fields = {field.name: field for field in (known.fields if known else ())}
     for field in map(_field, args["fields"]):

@@ -65,7 +65,8 @@ async def submit(
     decided = [one for one in every if one.now == "consensus"]
     if expect and len(decided) != 1:
         raise UsageError(
-            "--if needs exactly one field that voters decide", hint="see `mesh levels list`"
+            "--if needs an update of exactly one field with the consistency level `consensus`",
+            hint="see `mesh levels list`",
         )
     if len(decided) > 1:
         names = ", ".join(one.write.name for one in decided if isinstance(one.write, SetRegister))

@@ -166,7 +166,7 @@ async def _replace(
 
 
 def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
-    """Give the successor the task's fields and gates."""
+    """Copy a stuck task's fields and required checks to the task that replaces it."""
     fields = look(context.node.replica, task)
     for ns, name, cell_type in fields.cell_keys():
         is_setting = name in _HIDDEN_SETTINGS or not name.startswith(HIDDEN)
@@ -179,7 +179,7 @@ def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> I
 
 
 def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
-    """Give the successor the task's subtasks, plans and dependants."""
+    """Move a stuck task's subtasks, plans and dependants to the task that replaces it."""
     replica, backlog = context.node.replica, context.node.tasks
     for child in replica.store.siblings(task):
         if kind_of(replica.store, child) in CLAIMABLE | {"plan"}:

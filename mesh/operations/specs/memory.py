@@ -101,7 +101,7 @@ _RECALL: Final = Operation(
         Argument(
             "text", place="WORDS", help="Search terms. Default: list the newest.", is_words=True
         ),
-        Argument("kind", choices=("decision", "error", "note"), help="Only this kind."),
+        Argument("kind", choices=("decision", "error", "note"), help="Only records of this kind."),
         _LIMIT,
     ),
     effect="read",
