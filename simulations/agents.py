@@ -20,7 +20,7 @@ from mesh.core.effects import Reply
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import Course, Step
+from mesh.worknode.task_state import Step, TaskState
 from simulations.watch import Watcher
 
 if TYPE_CHECKING:
@@ -160,7 +160,7 @@ def _is_own(host: Host, claim: Step, agent: Agent) -> bool:
     return author == host.signer.public and claim.session == session_id(agent.session)
 
 
-def _may_deliver(course: Course, claim: Step) -> bool:
+def _may_deliver(course: TaskState, claim: Step) -> bool:
     """Whether no result has been reported for the claim yet."""
     results = (course.result, *course.alternates)
     return all(result is None or result.attempt != claim.attempt for result in results)

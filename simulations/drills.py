@@ -162,7 +162,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "stamps come again": Drill(
         "start-up ignores the node's own timestamps (`mesh.replica.state.entry_store`)",
-        plant("mesh.replica.state.entry_store:Held", "observe", mistakes.forgets_own_stamps),
+        plant("mesh.replica.state.entry_store:EntryStore", "observe", mistakes.forgets_own_stamps),
         evolve(_KILLS, faults=("kill", "step"), load=Load(eventual_per_s=1.0)),
         # The lane itself rejects an entry whose timestamp is not later.
         (ASSERTION, "stamps"),
@@ -224,7 +224,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "nothing parked": Drill(
         "future timestamps are not parked (`mesh.replica.state.entry_store`)",
-        plant("mesh.replica.state.entry_store:Held", "observe", mistakes.parks_nothing),
+        plant("mesh.replica.state.entry_store:EntryStore", "observe", mistakes.parks_nothing),
         evolve(_CALM, nodes=5, strikes=(_lying("future"),)),
         ("stamps",),
     ),
@@ -255,7 +255,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "deaf to stamps": Drill(
         "a write may be older than the value that it replaces (`replica.bookkeeping`)",
-        plant("mesh.replica.state.entry_store:Held", "observe", mistakes.hears_no_stamps),
+        plant("mesh.replica.state.entry_store:EntryStore", "observe", mistakes.hears_no_stamps),
         evolve(_KILLS, faults=("step",)),
         ("stamps",),
     ),
@@ -296,33 +296,33 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "steps as they come": Drill(
         "a late claim is applied out of order (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:Course", "follows", never(value=True)),
+        plant("mesh.worknode.task_state:TaskState", "follows", never(value=True)),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("one course",),
     ),
     "words know everything": Drill(
         "a status undoes a result that its author did not know (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:Course", "_cites", mistakes.knows_all),
+        plant("mesh.worknode.task_state:TaskState", "_cites", mistakes.knows_all),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("reopened knowingly",),
         seed=1,
     ),
     "old work counts": Drill(
         "work claimed before a reopening completes the task again (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:Course", "_is_new", never(value=True)),
+        plant("mesh.worknode.task_state:TaskState", "_is_new", never(value=True)),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("new work",),
         seed=29,
     ),
     "one result is enough": Drill(
         "losing results are discarded (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:Course", "_result", mistakes.drops_alternates),
+        plant("mesh.worknode.task_state:TaskState", "_result", mistakes.drops_alternates),
         evolve(_AT_WORK, strikes=(_SPLIT,)),
         ("results kept",),
     ),
     "held for ever": Drill(
         "a task is never taken over (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:Course", "_claim", mistakes.never_takes_over),
+        plant("mesh.worknode.task_state:TaskState", "_claim", mistakes.never_takes_over),
         _AT_WORK,
         ("claimable",),
     ),
@@ -339,13 +339,13 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "kept in mind": Drill(
         "a lost claim is not released (`mesh.replica.replica`)",
-        plant("mesh.replica.replica", "give_back", never([])),
+        plant("mesh.replica.replica", "release_dead_claims", never([])),
         _AT_WORK,
         ("told to stop",),
     ),
     "words cite nothing": Drill(
         "a manual status does not cite the steps that it overrides (`mesh.replica.write.task_ops`)",
-        plant("mesh.replica.write.task_ops:CoursePlanner", "word", mistakes.cites_nothing),
+        plant("mesh.replica.write.task_ops:TaskOpPlanner", "word", mistakes.cites_nothing),
         _AT_WORK,
         ("read your writes",),
     ),

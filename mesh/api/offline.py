@@ -8,7 +8,7 @@ from typing import Any
 
 import trio
 
-from mesh.features.tasks.claim_reaper import give_back
+from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS
@@ -40,7 +40,7 @@ def perform(
             context = Context(node, is_running=False, emit=tell, has_listener=told is not None)
             operation = OPERATIONS[name]
             if operation.acts:
-                await give_back(node)
+                await release_dead_claims(node)
             result = await perform_operation(context, operation, arguments)
             if on_warning is not None:
                 for warning in context.warnings:

@@ -144,7 +144,7 @@ class FinishTask:
 
 
 #: Writes that change a task's state. Each also writes the resulting status.
-CourseWrite = ClaimTask | ReleaseTask | FinishTask
+TaskWrite = ClaimTask | ReleaseTask | FinishTask
 Write = (
     Create
     | Move
@@ -154,5 +154,5 @@ Write = (
     | RemoveFromSet
     | Increment
     | Append
-    | CourseWrite
+    | TaskWrite
 )

@@ -26,7 +26,7 @@ from mesh.core.records import PutSnapshot
 from mesh.node.clock import wall_ms
 from mesh.replica.replica import RULES_VERSION
 from mesh.replica.state.compare import difference, waits_alike
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
 from mesh.replica.state.load import load_held, read_proof
 from mesh.replica.write.genesis import META_MESH
@@ -91,7 +91,7 @@ def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
         return f"it cannot be read: {error}"
 
 
-def _vouching(held: Held) -> Iterator[Entry | SignedHeader]:
+def _vouching(held: EntryStore) -> Iterator[Entry | SignedHeader]:
     """Yield what no later entry authenticates: log heads, forked branches and fork proofs."""
     for key in held.ledger.lanes():
         if lane := held.ledger.lane(*key):

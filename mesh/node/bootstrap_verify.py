@@ -124,11 +124,11 @@ def load_lent(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
         except Exception:
             if not store.meta(META_LENT):
                 raise
-    give_back(store, author)
+    release_dead_claims(store, author)
     return load()
 
 
-def give_back(store: SqliteStore, author: NodeKey) -> None:
+def release_dead_claims(store: SqliteStore, author: NodeKey) -> None:
     """
     Discard the bootstrap data, keeping what this node, *author*, has written since.
 

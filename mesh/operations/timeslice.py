@@ -19,7 +19,7 @@ QUIET_S: Final = 0.02
 
 
 @define
-class Turns:
+class TimeSlices:
     """
     The time slices of one long computation on *node*.
 
@@ -41,7 +41,7 @@ class Turns:
         self._began_s = perf_counter()
 
 
-async def caught_up(node: Node, turns: Turns) -> None:
+async def caught_up(node: Node, turns: TimeSlices) -> None:
     """
     Bring the backlog up to date, in slices.
 

@@ -33,7 +33,7 @@ from mesh.core.limits import (
     WAITING_ENTRIES_MAX,
 )
 from mesh.core.records import PutEntry, Record
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.waiting_rooms import LaneKey, Room
 
 _REFUSED: Final = {
@@ -96,7 +96,7 @@ class Outcome:
 class Admission:
     """Verifies received entries, then stores, buffers or rejects them."""
 
-    held: Held
+    held: EntryStore
     mesh_id: bytes
     #: This node's key. A second branch of its own log is never accepted from a peer.
     own: NodeKey

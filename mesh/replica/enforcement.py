@@ -34,13 +34,13 @@ from mesh.worknode.delivery import (
 )
 from mesh.worknode.gates import Gate, checked_task, gates_over
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.parsing import Door
+from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.record import Worknode
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import Course
-from mesh.worknode.view import Glance, Views
+from mesh.worknode.task_state import TaskState
+from mesh.worknode.view import LazyView, Views
 
 #: Names in a condition whose value can change without a write to the task's own field.
 _UNSTABLE = frozenset({"path", "short", "children", "updated", "updated_by", "status", "stage"})
@@ -112,13 +112,13 @@ class Enforcement:
             return True
         registry = KindRegistry.from_store(replica.store)
         try:
-            parsing = Door(registry, milliseconds(hlc), find=partial(resolve, replica))
+            parsing = ParseContext(registry, milliseconds(hlc), find=partial(resolve, replica))
             predicate = Predicate(str(where), parsing)
         except LocalError:
             return False
         return (
             _UNSTABLE.isdisjoint(predicate.names)
-            and predicate(Glance(Views(replica, registry), task_id))
+            and predicate(LazyView(Views(replica, registry), task_id))
             and predicate.names.isdisjoint(self._written_after(task_id, hlc))
         )
 
@@ -140,7 +140,7 @@ def needs_of(gate: Gate) -> list[Verdict]:
     return [name for name, is_needed in needs.items() if is_needed]
 
 
-def _completion(record: Worknode, course: Course) -> tuple[int, Dot] | None:
+def _completion(record: Worknode, course: TaskState) -> tuple[int, Dot] | None:
     """Return the write that completed the task; None if it was created completed, as by imports."""
     if course.result is not None:
         return course.result.hlc, course.result.at
@@ -151,6 +151,6 @@ def _completion(record: Worknode, course: Course) -> tuple[int, Dot] | None:
     return None if is_history else (cell.hlc, cell.dot)
 
 
-def _is_overridden(record: Worknode, course: Course) -> bool:
+def _is_overridden(record: Worknode, course: TaskState) -> bool:
     cell = record.cells.get((NS_APPROVAL, OVERRIDE, REGISTER))
     return isinstance(cell, RegisterCell) and bool(cell.value) and cell.hlc > reopened_hlc(course)

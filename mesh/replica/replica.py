@@ -36,11 +36,11 @@ from mesh.replica.repair.startup_rows import FoundRows, load_rows
 from mesh.replica.serving import Serving
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.entry_store import Held, LaneKey
+from mesh.replica.state.entry_store import EntryStore, LaneKey
 from mesh.replica.state.load import load_held
 from mesh.replica.write.grants import label_of
 from mesh.replica.write.pending import PendingRows
-from mesh.replica.write.task_ops import CoursePlanner
+from mesh.replica.write.task_ops import TaskOpPlanner
 from mesh.replica.write.writer import Writer
 from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.store import Store
@@ -70,7 +70,7 @@ class Replica:
 
     mesh_id: bytes
     signer: Signer
-    held: Held
+    held: EntryStore
     admission: Admission
     writer: Writer
     port: Serving
@@ -392,7 +392,7 @@ class Replica:
         if self.found.waits and not self.writer.blocked and any(equal()):
             self.found.release()
         if not self.reissue.is_active or not self.reissue.is_due(equal(), now):
-            return give_back(self.writer, now)
+            return release_dead_claims(self.writer, now)
         return self.seal() + self.reissue.run(now) + self.finish()
 
     def check_heads(
@@ -428,7 +428,7 @@ class Replica:
         return RESTORED if self.writer.blocked == RESTORED else ""
 
 
-def give_back(writer: Writer, now: Now) -> list[Effect]:
+def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
     """
     Release each of this node's lost claims, in the session that made it.
 
@@ -463,7 +463,7 @@ def _release(writer: Writer, node: WorknodeId, claim: Step, now: Now) -> list[Ef
     assert group is not None
     writer.put(group, Op(OP_RELEASE, 0, node, (), Release(group.cite([claim.at]))))
     if authority.perms & WRITE:
-        planner = CoursePlanner(store, writer.author, session)
+        planner = TaskOpPlanner(store, writer.author, session)
         writer.put(group, planner.echo(node, len(group.ops) - 1))
     group.size += _RELEASE_BYTES
     return effects

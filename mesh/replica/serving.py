@@ -16,7 +16,7 @@ from capability.ids import NodeKey
 from capability.notary import ED25519, Notary
 from crdt.classes import define, field
 from mesh.core.errors import NotHereYet
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 
 #: Entries looked up per read, whatever a peer requests. The byte budget usually ends a read first.
 _ENTRIES_AT_ONCE_MAX: Final = 4_096
@@ -26,7 +26,7 @@ _ENTRIES_AT_ONCE_MAX: Final = 4_096
 class Serving:
     """Frontier rows kept current with the ledger, and reads by (author, lane, seq)."""
 
-    held: Held
+    held: EntryStore
     mesh_id: bytes
     notary: Notary = ED25519
     frontier: Frontier = field(factory=Frontier)

@@ -36,8 +36,8 @@ from mesh.worknode.folders import folder_named
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import short_id, title_of
-from mesh.worknode.parsing import Door
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.parsing import ParseContext
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, node_value
 
@@ -117,7 +117,7 @@ def filled(replica: Readable, text: str, trigger: Trigger, cause: Cause) -> str:
 
 
 def _create(replica: Readable, trigger: Trigger, cause: Cause, made: dict[str, Json]) -> Effect:
-    door = Door(
+    door = ParseContext(
         registry=KindRegistry.from_store(replica.store),
         now_ms=cause.at_ms,
         zone=zone_of(trigger.zone),
@@ -195,7 +195,7 @@ def _to(replica: Readable, told: dict[str, Json], cause: Cause) -> list[str]:
         if one != ASSIGNEES:
             found.append(str(one))
         elif cause.about is not None:
-            assigned = look(replica, cause.about).members(NS_PLAIN, "assignees", SET)
+            assigned = read_fields(replica, cause.about).members(NS_PLAIN, "assignees", SET)
             found += [PERSON + searchable(one) for one in assigned if isinstance(one, str)]
             # Notify its holder too.
             found.append(id_text(cause.about))
@@ -221,10 +221,10 @@ def _as_old_as(trigger: Trigger, writes: list[Write]) -> tuple[Write, ...]:
 
 def is_made_by(replica: Readable, node: WorknodeId, trigger: WorknodeId) -> bool:
     """Whether *trigger* created *node*. A trigger never fires on its own output."""
-    return look(replica, node).register(NS_PLAIN, MADE_BY) == node_value(trigger)
+    return read_fields(replica, node).register(NS_PLAIN, MADE_BY) == node_value(trigger)
 
 
 def generation_of(replica: Readable, node: WorknodeId) -> int:
     """Return the length of the chain of firings that created *node*."""
-    found = look(replica, node).register(NS_PLAIN, _GENERATION)
+    found = read_fields(replica, node).register(NS_PLAIN, _GENERATION)
     return found if type(found) is int else 0

@@ -26,7 +26,7 @@ from mesh.triggers.effects import ESCALATES, MADE_BY, PERSON
 from mesh.triggers.seen import Seen, is_open_task
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.names import above, is_archived, short_id, title_of
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
 from mesh.worknode.text import node_of, to_json
 from mesh.worknode.view import kind_of, walk
@@ -51,7 +51,7 @@ class Station:
 def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[Station]]:
     """Return the nearest of *node* and its ancestors that has a path, and that path."""
     for place in (node, *above(replica.store, node)):
-        said = to_json(look(replica, place).register(NS_PLAIN, PATH))
+        said = to_json(read_fields(replica, place).register(NS_PLAIN, PATH))
         if isinstance(said, list):
             return place, [station for one in said if (station := _station(one)) is not None]
     return None, []
@@ -109,7 +109,7 @@ class Escalations:
     def _look(self, seen: Seen, alert: WorknodeId) -> Iterator[Act]:
         replica = seen.view.replica
         about = _about(replica, alert)
-        if look(replica, alert).register(NS_WORK, "status") == "over" or is_archived(
+        if read_fields(replica, alert).register(NS_WORK, "status") == "over" or is_archived(
             self.store, alert
         ):
             self._about.get(about or NO_WORKNODE, set()).discard(alert)
@@ -153,7 +153,7 @@ class Escalations:
     ) -> bool:
         """Whether the escalation needs no further notifications."""
         replica = seen.view.replica
-        made_by = node_of(look(replica, alert).register(NS_PLAIN, MADE_BY))
+        made_by = node_of(read_fields(replica, alert).register(NS_PLAIN, MADE_BY))
         trigger = None if made_by is None else read_trigger(replica, made_by, is_any=True)
         if about is None:
             # An idle alert ends when activity resumes.
@@ -177,11 +177,11 @@ class Escalations:
 
 
 def _escalates(replica: Readable, alert: WorknodeId) -> bool:
-    return look(replica, alert).register(NS_PLAIN, ESCALATES) is True
+    return read_fields(replica, alert).register(NS_PLAIN, ESCALATES) is True
 
 
 def _about(replica: Readable, alert: WorknodeId) -> WorknodeId | None:
-    related = look(replica, alert).members(NS_PLAIN, "related", SET)
+    related = read_fields(replica, alert).members(NS_PLAIN, "related", SET)
     return next(filter(None, map(node_of, related)), None)
 
 

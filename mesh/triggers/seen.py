@@ -10,7 +10,7 @@ from mesh.triggers.control import View
 from mesh.triggers.moments import zone_of
 from mesh.triggers.trigger import Trigger
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.parsing import Door
+from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -42,7 +42,7 @@ class Seen:
         test = self._tests.get(trigger.node)
         if test is None:
             find = partial(resolve, self.view.replica)
-            door = Door(self._registry, self.wall_ms, zone_of(trigger.zone), find)
+            door = ParseContext(self._registry, self.wall_ms, zone_of(trigger.zone), find)
             test = self._tests[trigger.node] = Predicate(trigger.condition, door)
         return test(with_failures(self._views, node))
 

@@ -18,7 +18,7 @@ from crdt.cells import REGISTER, RegisterCell, dot_entry
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
 from mesh.worknode.names import is_archived
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
 from mesh.worknode.text import Json, to_json
 
@@ -76,7 +76,7 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     creation, birth = store.creation(node), store.births.get(node)
     if creation is None or birth is None or creation[1].kind != KIND:
         return None
-    sight, values = look(replica, node), settings_of(replica, node)
+    sight, values = read_fields(replica, node), settings_of(replica, node)
     is_paused = values["status"] == "disabled"
     if not is_any and (is_paused or is_archived(store, node)):
         return None
@@ -103,7 +103,7 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
 
 def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
     """Return the values of `SETTINGS` that are in force."""
-    sight = look(replica, node)
+    sight = read_fields(replica, node)
     approved = _approved(replica, node)
     if approved is not None:
         return {name: approved.get(name) for name in SETTINGS}
@@ -128,7 +128,7 @@ def defining_entries(replica: Readable, node: WorknodeId) -> list[int]:
 
 
 def _approved(replica: Readable, node: WorknodeId) -> dict[Value, Value] | None:
-    value = look(replica, node).register(NS_SELF, APPROVED)
+    value = read_fields(replica, node).register(NS_SELF, APPROVED)
     if not isinstance(value, tuple) or value[:1] != (TAG_PAIRS,):
         return None
     return {pair[0]: pair[1] for pair in value[1:] if isinstance(pair, tuple)}

@@ -24,7 +24,7 @@ from mesh.triggers.moments import following, missed
 from mesh.triggers.seen import Seen, is_open, is_open_task
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.names import above, is_archived
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import FREE, is_word
@@ -254,7 +254,7 @@ class Triggers:
         """Return an open Worknode's due date as (firing name, warning time, due time)."""
         if trigger.schedule:
             return self._overrun(trigger, node)
-        match look(self._step.view.replica, node).register(NS_PLAIN, "due"):
+        match read_fields(self._step.view.replica, node).register(NS_PLAIN, "due"):
             case (_, int(due_ms)) if is_open(self.store, node):
                 return str(due_ms), due_ms - 1_000 * trigger.span_s, due_ms
         return None
@@ -262,7 +262,7 @@ class Triggers:
     def _overrun(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
         """Return when work exceeds its estimate by the set percentage, once per attempt."""
         claim = self.store.course(node).holder
-        estimate_s = look(self._step.view.replica, node).register(NS_PLAIN, "estimate")
+        estimate_s = read_fields(self._step.view.replica, node).register(NS_PLAIN, "estimate")
         if claim is None or type(estimate_s) is not int:
             return None
         percent = 100 + int(trigger.schedule.removesuffix("%"))

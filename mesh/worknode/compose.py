@@ -29,8 +29,8 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.worknode.fuzzy_match import alternatives, nearest
-from mesh.worknode.parsing import Door, integer, parse, text_of
-from mesh.worknode.reading import Sight
+from mesh.worknode.parsing import ParseContext, integer, parse, text_of
+from mesh.worknode.reading import FieldReader
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.schema import Field, FieldType, Kind
 from mesh.worknode.text import Json, node_value, to_json
@@ -53,7 +53,7 @@ _NOT_FIELDS: Final = {
     "kind": "the kind is fixed at creation, by --kind",
     "archived": "use `mesh archive` and `mesh unarchive`",
 }
-_NOTHING: Final = Sight({}, ())
+_NOTHING: Final = FieldReader({}, ())
 
 
 @frozen
@@ -141,7 +141,7 @@ def field_of(
 
 
 def create_writes(
-    door: Door,
+    door: ParseContext,
     *,
     author: NodeKey,
     parent: WorknodeId,
@@ -215,14 +215,14 @@ def checked_title(title: Json) -> str:
 
 
 def update_writes(
-    door: Door,
+    door: ParseContext,
     kind: str,
     node: WorknodeId,
     *,
     set: Mapping[str, Json] | None = None,  # noqa: A002
     add: Iterable[tuple[str, Json]] = (),
     remove: Iterable[tuple[str, Json]] = (),
-    sight: Sight = _NOTHING,
+    sight: FieldReader = _NOTHING,
 ) -> tuple[Write, ...]:
     """
     Return the writes that update a Worknode of *kind*.
@@ -267,7 +267,7 @@ def update_writes(
     return tuple(writes)
 
 
-def _set(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
+def _set(field: Field, node: WorknodeId, given: Json, door: ParseContext) -> Write:
     unset = given is None or (given == "" and field.value not in {"text", "any"})
     value = None if unset else parse(field, given, door)
     if field.type == "multi":
@@ -275,7 +275,7 @@ def _set(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
     return SetRegister(node, field.ns, field.name, value)
 
 
-def refuse_other(kind: Kind, name: str, expected: Json, stands: Json, door: Door) -> None:
+def refuse_other(kind: Kind, name: str, expected: Json, stands: Json, door: ParseContext) -> None:
     """
     Check the condition of `--if`: the field must have the value *expected*.
 
@@ -293,7 +293,9 @@ def in_words(value: Json) -> str:
     return "empty" if value in (None, "") else f"{value!r:.80}"
 
 
-def _set_all(field: Field, node: WorknodeId, given: Json, door: Door, sight: Sight) -> list[Write]:
+def _set_all(
+    field: Field, node: WorknodeId, given: Json, door: ParseContext, sight: FieldReader
+) -> list[Write]:
     """Return the writes that make these the only members of a set."""
     adds = [_put_in(field, node, item, door) for item in _items(field, given or [], door)]
     wanted = {encode(add.value) for add in adds if isinstance(add, AddToSet)}
@@ -305,7 +307,7 @@ def _set_all(field: Field, node: WorknodeId, given: Json, door: Door, sight: Sig
     ]
 
 
-def _items(field: Field, given: Json, door: Door) -> list[Json]:
+def _items(field: Field, given: Json, door: ParseContext) -> list[Json]:
     """Split a field's initial value into items, also for a set of arbitrary values."""
     if isinstance(given, list | tuple):
         return list(given)
@@ -313,7 +315,7 @@ def _items(field: Field, given: Json, door: Door) -> list[Json]:
     return _split(given) if is_any else _members(field, given, door)
 
 
-def _members(field: Field, given: Json, door: Door) -> list[Json]:
+def _members(field: Field, given: Json, door: ParseContext) -> list[Json]:
     """Split a text into set members at its commas. A URL is one member."""
     if field.type != "set" or not isinstance(given, str) or "," not in given or "://" in given:
         return [given]
@@ -331,7 +333,7 @@ def _split(given: Json) -> list[Json]:
     return [part.strip() for part in given.split(",") if part.strip()]
 
 
-def _put_in(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
+def _put_in(field: Field, node: WorknodeId, given: Json, door: ParseContext) -> Write:
     match field.type:
         case "set":
             value = parse(field, given, door)
@@ -352,7 +354,7 @@ def _put_in(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
     assert_never(field.type)
 
 
-def _take_out(field: Field, node: WorknodeId, given: Json, door: Door) -> Write:
+def _take_out(field: Field, node: WorknodeId, given: Json, door: ParseContext) -> Write:
     match field.type:
         case "set":
             return RemoveFromSet(node, field.ns, field.name, parse(field, given, door))

@@ -16,7 +16,7 @@ from crdt.cells import REGISTER, Dot, RegisterCell
 from crdt.classes import frozen
 from mesh.worknode.record import Worknode
 from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import FREE, Course, is_word
+from mesh.worknode.task_state import FREE, TaskState, is_word
 from mesh.worknode.text import Json, to_json
 
 #: Plain registers: the delivery, its result, the landing target, and the merge that landed it.
@@ -62,7 +62,7 @@ class Delivery:
         return Stage.LANDING if self.target and not self.missing else Stage.REVIEW
 
 
-def delivery_of(record: Worknode, course: Course) -> Delivery | None:
+def delivery_of(record: Worknode, course: TaskState) -> Delivery | None:
     """Return the task's latest delivery, or None if there has been none."""
     cell = record.cells.get((NS_PLAIN, DELIVERED, REGISTER))
     if not isinstance(cell, RegisterCell):
@@ -102,12 +102,12 @@ def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:
     return not verdict.get("findings")
 
 
-def reopened_hlc(course: Course) -> int:
+def reopened_hlc(course: TaskState) -> int:
     """Return when a result of the task was last taken back; 0 if never."""
     return course.reopened[0] if course.reopened and isinstance(course.reopened[0], int) else 0
 
 
-def _requeued_hlc(record: Worknode, course: Course) -> int:
+def _requeued_hlc(record: Worknode, course: TaskState) -> int:
     requeues = (step.hlc for step in record.steps if is_word(step) and (step.value or "") in FREE)
     return max((reopened_hlc(course), *requeues))
 

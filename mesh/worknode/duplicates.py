@@ -12,7 +12,7 @@ from typing import Final
 from capability.ops import OP_RELEASE
 from crdt.hlc import milliseconds
 from mesh.worknode.record import Worknode
-from mesh.worknode.task_state import ALTERNATE, COMPLETED, LOST, TAKEN_OVER, Course, Step
+from mesh.worknode.task_state import ALTERNATE, COMPLETED, LOST, TAKEN_OVER, Step, TaskState
 
 #: A claim that lost a race and was released this soon never started its work. A guess: workers wait
 #: for their competitors to see a claim, for well under a second, before they start.
@@ -27,7 +27,7 @@ class Duplication(StrEnum):
     TAKEN_OVER = "taken over"
 
 
-def duplication(record: Worknode, course: Course) -> Duplication | None:
+def duplication(record: Worknode, course: TaskState) -> Duplication | None:
     """Return why the task is thought to have run more than once; None for plain retries."""
     fates = course.fates
     if ALTERNATE in fates.values():

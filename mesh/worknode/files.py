@@ -19,7 +19,7 @@ from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
 from crdt.cells import SET, Cell, DotCell, dot_entry
 from crdt.classes import define, field, frozen
 from crdt.hlc import milliseconds
-from mesh.worknode.reading import Sight
+from mesh.worknode.reading import FieldReader
 from mesh.worknode.store import Store
 
 KIND: Final = "artefact"
@@ -75,7 +75,7 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
     if creation is None or creation[1].kind != KIND:
         return None
     cells = store.worknodes[node].cells
-    sight = Sight(cells, ())
+    sight = FieldReader(cells, ())
     match sight.register(NS_PLAIN, CONTENT):
         case (int(tag), bytes(digest), int(size), str(media_type)) if tag == TAG_ATTACHMENT:
             pass

@@ -18,7 +18,7 @@ from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field, frozen
 from mesh.core.limits import TREE_DEPTH_MAX
-from mesh.worknode.reading import Readable, Sight, look
+from mesh.worknode.reading import FieldReader, Readable, read_fields
 from mesh.worknode.store import Store
 from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, TRASH_NAME, id_text
 
@@ -104,9 +104,9 @@ def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
     )
 
 
-def title_of(replica: Readable, node: WorknodeId, sight: Sight | None = None) -> str:
+def title_of(replica: Readable, node: WorknodeId, sight: FieldReader | None = None) -> str:
     """Return a Worknode's title, or empty. An untitled root has the mesh's name."""
-    title = (sight or look(replica, node)).register(NS_PLAIN, "title")
+    title = (sight or read_fields(replica, node)).register(NS_PLAIN, "title")
     if isinstance(title, str) and title:
         return title
     return replica.name if node == replica.store.root else ""
@@ -122,7 +122,7 @@ def safe_name(title: str) -> str:
     return "" if name in {".", ".."} else name
 
 
-def name_of(replica: Readable, node: WorknodeId, sight: Sight | None = None) -> str:
+def name_of(replica: Readable, node: WorknodeId, sight: FieldReader | None = None) -> str:
     """Return a Worknode's path component: its sanitized title, else its short id."""
     return safe_name(title_of(replica, node, sight)) or short_id(replica, node)
 

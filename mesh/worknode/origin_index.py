@@ -62,7 +62,7 @@ class BirthPage:
             raise DamagedRecord.of("births", error) from error
 
 
-class Born(MutableMapping[WorknodeId, Birth]):
+class OriginIndex(MutableMapping[WorknodeId, Birth]):
     """Origins by Worknode. A known origin never changes, but it can be forgotten."""
 
     __slots__ = ("_full", "_known")

@@ -38,7 +38,7 @@ def _find_nothing(text: str) -> WorknodeId:
 
 
 @frozen
-class Door:
+class ParseContext:
     """The context for parsing one request: kinds, time, time zone and name resolution."""
 
     registry: KindRegistry = attribute(factory=KindRegistry)
@@ -49,7 +49,7 @@ class Door:
     warn: Callable[[str], None] = lambda _: None
 
 
-def parse(field: Field, given: Json, door: Door) -> Value:
+def parse(field: Field, given: Json, door: ParseContext) -> Value:
     """
     Parse one value of *field* from text or JSON.
 
@@ -120,7 +120,7 @@ def _comment(given: Json) -> Value:
     return found
 
 
-def _instant(field: Field, given: Json, door: Door) -> Value:
+def _instant(field: Field, given: Json, door: ParseContext) -> Value:
     is_start = field.name == "not_before"
     return instant_value(parse_instant(text_of(given), door.now_ms, door.zone, is_start=is_start))
 
@@ -129,7 +129,7 @@ def _duration(given: Json) -> Value:
     return given if type(given) is int and given >= 0 else parse_duration(text_of(given))
 
 
-_PARSERS: Final[Mapping[ValueType, Callable[[Field, Json, Door], Value]]] = {
+_PARSERS: Final[Mapping[ValueType, Callable[[Field, Json, ParseContext], Value]]] = {
     "text": lambda _, given, __: text_of(given),
     "int": lambda field, given, _: integer(field, given),
     "bool": lambda _, given, __: _boolean(given),

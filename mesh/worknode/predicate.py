@@ -27,7 +27,7 @@ from mesh.worknode.fuzzy_match import (
     nearest,
     searchable,
 )
-from mesh.worknode.parsing import Door, parse
+from mesh.worknode.parsing import ParseContext, parse
 from mesh.worknode.schema import Field, ValueType
 from mesh.worknode.text import Json, iso, parse_duration, to_json
 
@@ -78,7 +78,7 @@ class Named:
     schema: Field | None
 
 
-def named(name: str, door: Door) -> Named:
+def named(name: str, door: ParseContext) -> Named:
     """
     Resolve a field name, across all kinds.
 
@@ -115,7 +115,7 @@ class Predicate:
     """A parsed condition; call it with a Worknode's view."""
 
     text: str
-    door: Door
+    door: ParseContext
     #: Names that no kind declares. A Worknode may still have such fields.
     unknown: list[str] = field(factory=list, init=False)
     #: Every field that the condition reads.

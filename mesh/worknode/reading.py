@@ -97,7 +97,7 @@ class Readable(Protocol):
 
 
 @frozen
-class Sight:
+class FieldReader:
     """A reader of one Worknode at one instant: its cells, overlaid with pending LOCAL writes."""
 
     cells: Mapping[CellKey, Cell]
@@ -183,12 +183,12 @@ class Gossiped:
         return self.write.node, (*PROGRESS, REGISTER)
 
 
-def look(replica: Readable, node: WorknodeId) -> Sight:
+def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
     """Return a reader of *node*. It may or may not reflect later changes."""
     record = replica.store.worknodes.get(node)
     rows = replica.pending.of_node(node)
     if record is None:
-        return Sight(_NOTHING, rows)
+        return FieldReader(_NOTHING, rows)
     course = record.course(replica.store.order)
     status = status_of(record, course) if course.top else None
     if course.holder is not None and replica.store.reported:
@@ -197,17 +197,17 @@ def look(replica: Readable, node: WorknodeId) -> Sight:
             hlc, percent = reported[node]
             rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]
     signed = decided(replica.store, node) if DECISIONS in record.cells else None
-    return Sight(record.cells, rows, status, signed, (replica, node))
+    return FieldReader(record.cells, rows, status, signed, (replica, node))
 
 
 def register(replica: Readable, node: WorknodeId, ns: int, name: str) -> Value:
     """Return a register's value; None if it is unset."""
-    return look(replica, node).register(ns, name)
+    return read_fields(replica, node).register(ns, name)
 
 
 def members(replica: Readable, node: WorknodeId, ns: int, name: str, type_code: int) -> list[Value]:
     """Return the distinct values of a set or multi-value register, sorted by encoding."""
-    return look(replica, node).members(ns, name, type_code)
+    return read_fields(replica, node).members(ns, name, type_code)
 
 
 def distinct(cell: DotCell) -> list[Value]:

@@ -23,7 +23,7 @@ from crdt.cells import (
 from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX, Value, encode, first, own, unpack
 from crdt.tree import Move
-from mesh.worknode.task_state import COMPLETED, Course, EntryOrder, Step
+from mesh.worknode.task_state import COMPLETED, EntryOrder, Step, TaskState
 
 #: A field's value nests up to 13 deep, and is itself 4 deep in a record.
 _DEPTH_MAX: Final = 24
@@ -74,7 +74,7 @@ class Worknode:
     updated: tuple[int, int] = (0, 0)
     #: Its task operations. Most Worknodes have one manual status change, or none.
     steps: list[Step] = field(factory=list)
-    _course: Course | None = field(default=None, eq=False, repr=False)
+    _course: TaskState | None = field(default=None, eq=False, repr=False)
     #: What the cached state of an exclusive task was computed from: steps, certificates and voters.
     _made_of: tuple[object, ...] = field(default=(), eq=False, repr=False)
 
@@ -86,21 +86,21 @@ class Worknode:
         else:
             self._course = None
 
-    def course(self, order: EntryOrder) -> Course:
+    def course(self, order: EntryOrder) -> TaskState:
         """Return the task state. Cost: O(1), unless a step has arrived out of order."""
         if self.is_exclusive:
             # A certificate can appear or disappear without a new step.
             made_of = len(self.steps), tuple(self._permits), self.seats
             if self._course is None or self._made_of != made_of:
                 steps = [step for step in self.steps if self._is_allowed(step, order)]
-                self._course = Course.replay(steps, order, skipped_max=INT_MAX)
+                self._course = TaskState.replay(steps, order, skipped_max=INT_MAX)
                 self._made_of = made_of
             return self._course
         if not self.steps:
             # Do not cache it: most Worknodes have no steps, and it would add half to their size.
-            return Course(order)
+            return TaskState(order)
         if self._course is None or self._made_of:
-            self._course, self._made_of = Course.replay(self.steps, order), ()
+            self._course, self._made_of = TaskState.replay(self.steps, order), ()
         return self._course
 
     @property

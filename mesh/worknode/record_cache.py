@@ -35,7 +35,7 @@ _RECENT_MAX: Final = 256
 _SHORT_PAGES_MAX: Final = 8
 
 
-class Shelf(Generic[Record]):
+class RecordCache(Generic[Record]):
     """A mapping from Worknode to record, which *pack* and *unpack* convert to and from bytes."""
 
     __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack")

@@ -18,7 +18,7 @@ from crdt.classes import define, field, frozen
 from mesh.worknode.fuzzy_match import unaccented
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import safe_name, short_id, title_of
-from mesh.worknode.reading import Readable, Sight, look
+from mesh.worknode.reading import FieldReader, Readable, read_fields
 from mesh.worknode.redaction import redacted
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import ENDED
@@ -44,7 +44,7 @@ class Line:
 
 
 @define(eq=False)
-class Catalogue:
+class SearchIndex:
     """The index of one store."""
 
     store: Store
@@ -65,7 +65,7 @@ class Catalogue:
         known = self._lines.get(node)
         has_waiting = replica.pending.touches(node)
         if known is None or has_waiting or node in self._changed:
-            sight = look(replica, node)
+            sight = read_fields(replica, node)
             known = _line(replica, node, sight, kinds)
             text = "\n".join((known.title, *texts(sight)))
             self._texts[node] = unaccented(redacted(replica, text))
@@ -142,7 +142,7 @@ def _place(wanted: str, name: str) -> int:
     return 2 if f" {wanted}" in name else 3
 
 
-def _line(replica: Readable, node: WorknodeId, sight: Sight, kinds: KindRegistry) -> Line:
+def _line(replica: Readable, node: WorknodeId, sight: FieldReader, kinds: KindRegistry) -> Line:
     name = kind_of(replica.store, node)
     kind = kinds.get(name)
     record = replica.store.worknodes.get(node)
@@ -156,7 +156,7 @@ def _line(replica: Readable, node: WorknodeId, sight: Sight, kinds: KindRegistry
     )
 
 
-def texts(sight: Sight) -> Iterator[str]:
+def texts(sight: FieldReader) -> Iterator[str]:
     """Yield all text that users wrote in a Worknode, except its title."""
     for ns, name, type_code in sight.cell_keys():
         if ns not in {NS_PLAIN, NS_COMMENT} or name in _ELSEWHERE or name.startswith("_"):

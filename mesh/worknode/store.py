@@ -36,7 +36,7 @@ from crdt.cells import (
 from crdt.classes import define, field
 from crdt.codec import Value
 from crdt.tree import MovableTree, Move
-from mesh.worknode.origin_index import Born
+from mesh.worknode.origin_index import OriginIndex
 from mesh.worknode.origins import Birth, Births
 from mesh.worknode.record import (
     Creation,
@@ -48,9 +48,9 @@ from mesh.worknode.record import (
     unpack_creates,
     unpack_record,
 )
-from mesh.worknode.record_cache import Shelf
+from mesh.worknode.record_cache import RecordCache
 from mesh.worknode.siblings import Siblings
-from mesh.worknode.task_state import Course, EntryOrder, Step
+from mesh.worknode.task_state import EntryOrder, Step, TaskState
 
 __all__ = ["Birth", "Births", "Creation", "Store", "Worknode"]
 
@@ -74,8 +74,8 @@ class Store:
     root: WorknodeId
     order: EntryOrder
     dot_id: Callable[[Dot], bytes]
-    births: Born = field(factory=Born)
-    worknodes: Shelf[Worknode] = field(init=False)
+    births: OriginIndex = field(factory=OriginIndex)
+    worknodes: RecordCache[Worknode] = field(init=False)
     _tree: MovableTree[WorknodeId] = field(factory=MovableTree)
     dirty: set[WorknodeId] = field(factory=set)
     #: What other nodes have gossiped. It is neither stored nor hashed.
@@ -93,7 +93,7 @@ class Store:
     _joined: list[Move[WorknodeId]] = field(factory=list, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
-        self.worknodes = Shelf(partial(pack_record, order=self.order), unpack_record)
+        self.worknodes = RecordCache(partial(pack_record, order=self.order), unpack_record)
 
     @property
     def tree(self) -> MovableTree[WorknodeId]:
@@ -243,10 +243,10 @@ class Store:
         """Apply a task operation."""
         self._stamp(node, step.hlc, step.at).step(step)
 
-    def course(self, node: WorknodeId) -> Course:
+    def course(self, node: WorknodeId) -> TaskState:
         """Return a task's state for reading. While `top` is 0, the status register alone counts."""
         record = self.worknodes.get(node)
-        return Course(self.order) if record is None else record.course(self.order)
+        return TaskState(self.order) if record is None else record.course(self.order)
 
     def key(self, key: CellKey) -> CellKey:
         """Intern a cell key: a million fields share about a hundred keys."""

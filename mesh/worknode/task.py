@@ -29,7 +29,7 @@ from mesh.worknode.gates import gate_cells
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
-from mesh.worknode.task_state import ENDED, FREE, Course, Step
+from mesh.worknode.task_state import ENDED, FREE, Step, TaskState
 from mesh.worknode.text import node_of, parse_duration, to_json
 from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
 
@@ -76,7 +76,7 @@ def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
 
 
 #: The state of every Worknode without task operations. Never modified.
-_INITIAL_STATE: Final = Course(_no_order)
+_INITIAL_STATE: Final = TaskState(_no_order)
 
 
 @frozen
@@ -185,7 +185,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
     )
 
 
-def _state(record: Worknode, course: Course) -> tuple[str, Stage | None]:
+def _state(record: Worknode, course: TaskState) -> tuple[str, Stage | None]:
     """Return the status, and the stage if a delivery or a question decides it."""
     status = status_of(record, course)
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
@@ -214,14 +214,14 @@ def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:
     return status == "paused" or not pause.get("by_status"), held_max
 
 
-def retry_ms(course: Course) -> int:
+def retry_ms(course: TaskState) -> int:
     """Return when the backoff after the last failure ends; 0 if there was none."""
     if not course.failures:
         return 0
     return milliseconds(course.failed_hlc) + min(1000 * course.failures**4, RETRY_MS_MAX)
 
 
-def _under_way_ms(status: Cell | None, course: Course) -> int:
+def _under_way_ms(status: Cell | None, course: TaskState) -> int:
     """Return until when to wait for the entry that explains *status*; 0 if none is missing."""
     is_free = course.top > 0 and course.holder is None and course.status in FREE
     if not is_free or not isinstance(status, RegisterCell) or not isinstance(status.value, str):
@@ -229,7 +229,7 @@ def _under_way_ms(status: Cell | None, course: Course) -> int:
     return 0 if status.value in FREE else milliseconds(status.hlc) + UNDER_WAY_MS
 
 
-def status_of(record: Worknode, course: Course) -> str:
+def status_of(record: Worknode, course: TaskState) -> str:
     """Return a task's status, which is `failed` once it is out of retries; empty if unset."""
     if not course.top:
         status = record.cells.get((*STATUS, REGISTER))

@@ -1,10 +1,10 @@
 """
 Task state: who holds a task and what its result is, derived by replaying its operations.
 
-Claims, releases, results and manual status changes are *steps*. `Course.take` applies them in the
-total order (hlc, author, seq, entry id, index), so every replica reaches the same state whatever
-the order of arrival. This is where concurrent claims are decided. No clock or other field has any
-effect.
+Claims, releases, results and manual status changes are *steps*. `TaskState.take` applies them in
+the total order (hlc, author, seq, entry id, index), so every replica reaches the same state
+whatever the order of arrival. This is where concurrent claims are decided. No clock or other field
+has any effect.
 
 Source: docs/internals/formats/log.md §Task state.
 """
@@ -68,7 +68,7 @@ class Step(NamedTuple):
 
 
 @define
-class Course:
+class TaskState:
     """The state of a task; `take` is its transition function."""
 
     order: EntryOrder
@@ -96,7 +96,7 @@ class Course:
     @classmethod
     def replay(
         cls, steps: Iterable[Step], order: EntryOrder, *, skipped_max: int = ATTEMPTS_SKIPPED_MAX
-    ) -> Course:
+    ) -> TaskState:
         """Return the state that *steps* lead to, whatever their order."""
         course, steps = cls(order, skipped_max), list(steps)
         if len(steps) > 1:

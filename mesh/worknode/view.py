@@ -22,7 +22,7 @@ from crdt.codec import encode
 from crdt.hlc import milliseconds
 from mesh.worknode.kinds import ROOT_KIND, KindRegistry
 from mesh.worknode.names import Place, name_of, place_of, short_id, title_of
-from mesh.worknode.reading import Gossiped, Readable, Sight, log, look
+from mesh.worknode.reading import FieldReader, Gossiped, Readable, log, read_fields
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import NAMESPACE_NAMES, TYPE_NAMES, Kind
 from mesh.worknode.stage import Stage
@@ -75,7 +75,7 @@ def kind_of(store: Store, node: WorknodeId) -> str:
     return ROOT_KIND if node == store.root else ""
 
 
-def status_of(sight: Sight, kind: Kind) -> Json:
+def status_of(sight: FieldReader, kind: Kind) -> Json:
     """Return a Worknode's status, or its kind's default if none is set."""
     known = kind.field("status")
     if known is None:
@@ -136,11 +136,11 @@ class Views:
 
     def view(self, node: WorknodeId) -> WorknodeView:
         """Return the whole document of one Worknode."""
-        return Glance(self, node).whole()
+        return LazyView(self, node).whole()
 
     def brief(self, node: WorknodeId) -> WorknodeSummary:
         """Return the keys that identify a Worknode, for a fifth of the cost of a view."""
-        sight = look(self.replica, node)
+        sight = read_fields(self.replica, node)
         name = kind_of(self.replica.store, node)
         return {
             "id": id_text(node),
@@ -164,7 +164,7 @@ class Views:
 
     # -- fields ---------------------------------------------------------------------------------
 
-    def fields(self, node: WorknodeId, sight: Sight, kind: Kind) -> dict[str, Json]:
+    def fields(self, node: WorknodeId, sight: FieldReader, kind: Kind) -> dict[str, Json]:
         """Return all non-empty fields, by name."""
         found: dict[str, Json] = {}
         renamed = self._renamed.get(kind.name)
@@ -184,7 +184,7 @@ class Views:
             found[name] = replace_secrets(shown, self._secrets) if self._secrets else shown
         return dict(sorted(found.items()))
 
-    def _in_order(self, sight: Sight, kind: Kind) -> list[CellKey]:
+    def _in_order(self, sight: FieldReader, kind: Kind) -> list[CellKey]:
         named = self._named.get(kind.name)
         if named is None:
             named = self._named[kind.name] = frozenset(
@@ -195,7 +195,7 @@ class Views:
         others = [key for key in keys if key not in named and not _is_hidden(key)]
         return [key for key in keys if key in named] + others
 
-    def _cell(self, node: WorknodeId, sight: Sight, key: CellKey) -> Json:
+    def _cell(self, node: WorknodeId, sight: FieldReader, key: CellKey) -> Json:
         """Return one cell's value: a register, a counter's total, or all items of the others."""
         ns, name, type_code = key
         if type_code == REGISTER:
@@ -251,7 +251,7 @@ class Views:
         n = table.number.get(self.replica.mesh_id, 0) if node == self.replica.store.root else 0
         return self._stamp(table.hlcs[n], table.authors[n])
 
-    def updated(self, node: WorknodeId, sight: Sight) -> Authorship:
+    def updated(self, node: WorknodeId, sight: FieldReader) -> Authorship:
         record = self.replica.store.worknodes.get(node)
         hlc, n = record.updated if record is not None else (0, 0)
         author = self.replica.table.authors[n]
@@ -262,7 +262,7 @@ class Views:
         return self._stamp(hlc, author) if author else self.created(node)
 
 
-class Glance(Mapping[str, Json]):
+class LazyView(Mapping[str, Json]):
     """
     A lazy view of one Worknode: each key is computed on first use.
 
@@ -273,7 +273,7 @@ class Glance(Mapping[str, Json]):
 
     def __init__(self, views: Views, node: WorknodeId) -> None:
         self.views, self.node = views, node
-        self.sight = look(views.replica, node)
+        self.sight = read_fields(views.replica, node)
         self.kind = views.kinds.get(kind_of(views.replica.store, node))
         self._made: dict[str, Json] = {}
         self._place: Place | None = None
@@ -302,17 +302,17 @@ class Glance(Mapping[str, Json]):
         return self._place
 
 
-def _parent(glance: Glance) -> Json:
+def _parent(glance: LazyView) -> Json:
     parent = glance.views.replica.store.parent(glance.node)
     return None if parent in {None, TRASH} else id_text(parent)
 
 
-def _children(glance: Glance) -> Json:
+def _children(glance: LazyView) -> Json:
     store = glance.views.replica.store
     return sum(map(store.exists, store.tree.family(glance.node)))
 
 
-_PARTS: Final[dict[str, Callable[[Glance], Json]]] = {
+_PARTS: Final[dict[str, Callable[[LazyView], Json]]] = {
     "id": lambda one: id_text(one.node),
     "short": lambda one: short_id(one.views.replica, one.node),
     "kind": lambda one: kind_of(one.views.replica.store, one.node),

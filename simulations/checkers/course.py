@@ -18,7 +18,7 @@ from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT
 from crdt.cells import REGISTER, RegisterCell, dot, dot_entry
 from mesh.worknode import task_state as rules
 from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import Course, Step
+from mesh.worknode.task_state import Step, TaskState
 from simulations.checkers.checker import Checker
 from simulations.checkers.promises import Promises
 from simulations.watch import Watcher
@@ -229,7 +229,7 @@ class Claimable(_OfTasks):
             return
         # Attribute it to the first entry; the author does not matter.
         claim = Step(_LAST_HLC, dot(1, 0), OP_CLAIM, b"", course.top + 1, 0, ())
-        trial: Course = evolve(
+        trial: TaskState = evolve(
             course, claims=dict(course.claims), fates=dict(course.fates), alternates=[]
         )
         trial.take(claim)

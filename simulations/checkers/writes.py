@@ -225,7 +225,7 @@ class Exact(Checker):
             if self._is_gone(host, cell[0]):
                 continue
             low, high = spare.get(cell, (0, 0))
-            shown = reading.look(host.running.replica, cell[0]).total(*cell[1:])
+            shown = reading.read_fields(host.running.replica, cell[0]).total(*cell[1:])
             if not sums[cell] + low <= shown <= sums[cell] + high:
                 what = f"{cell[2]} of {cell[0].hex()[:8]} shows {shown}"
                 self.object(host, f"{what}, not {sums[cell]} (+{high}, {low})")

@@ -23,8 +23,8 @@ from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
-from mesh.worknode.search_index import Catalogue, brief
-from mesh.worknode.view import Glance, Views, walk, worknode_view
+from mesh.worknode.search_index import SearchIndex, brief
+from mesh.worknode.view import LazyView, Views, walk, worknode_view
 from tests.bench.corpus import Disk, Writer, filled, tasks
 from tests.bench.measure import Answer, Curve, Row, best, rss_bytes, took
 from tests.mesh.replica.world import TODAY_MS, seed
@@ -89,10 +89,10 @@ def start(folder: Path) -> dict[str, float]:
         # The second time: the order of siblings is kept.
         order = best(lambda: took(lambda: list(walk(replica.store, replica.store.root)))).wall_s
         nodes = [node for _, node in walk(replica.store, replica.store.root)]
-        known, kinds = Catalogue(replica.store), views.kinds
+        known, kinds = SearchIndex(replica.store), views.kinds
         lines = took(lambda: [brief(views, n, known.line(replica, n, kinds)) for n in nodes]).wall_s
         again = took(lambda: [brief(views, n, known.line(replica, n, kinds)) for n in nodes]).wall_s
-        where = took(lambda: [Glance(views, n)["status"] == "claimed" for n in nodes]).wall_s
+        where = took(lambda: [LazyView(views, n)["status"] == "claimed" for n in nodes]).wall_s
         search = best(lambda: took(lambda: known.search("no such words"))).wall_s
         sync = best(lambda: took(replica.port.roots)).wall_s
     return {

@@ -62,4 +62,4 @@ def test_a_session_write_stays_valid_although_its_grant_is_lost(which: int) -> N
     host.start()
     recover(world)
     for one in world.hosts:
-        assert reading.look(one.running.replica, node).total(0, "spent") == 7
+        assert reading.read_fields(one.running.replica, node).total(0, "spent") == 7

@@ -81,7 +81,7 @@ def test_signed_row_is_not_signed_again(alone_s: float, more: int) -> None:
     world.run(until_s=world.now_s + alone_s + 30)
     recover(world)
     for one in world.hosts:
-        seen = reading.look(one.running.replica, node)
+        seen = reading.read_fields(one.running.replica, node)
         assert seen.total(0, "spent") == 3 + 5 * more
     store = world.hosts[0].running.replica.store
     notes = [value for _, value in store.cell(node, (0, "notes", LOG)).dots.values()]
@@ -107,7 +107,7 @@ def test_unsigned_rows_are_signed_after_a_peer_reports() -> None:
     recover(world)
     assert not host.disk.store.pending()
     for one in world.hosts:
-        assert reading.look(one.running.replica, node).total(0, "spent") == 7
+        assert reading.read_fields(one.running.replica, node).total(0, "spent") == 7
 
 
 def test_peer_new_to_this_log_reports_when_it_has_caught_up() -> None:
@@ -129,7 +129,7 @@ def test_peer_new_to_this_log_reports_when_it_has_caught_up() -> None:
     world.run(until_s=60)
     assert not host.disk.store.pending()
     recover(world)
-    assert reading.look(one.running.replica, answers.created[0]).total(0, "spent") == 3
+    assert reading.read_fields(one.running.replica, answers.created[0]).total(0, "spent") == 3
 
 
 def put_back_alone(world: World, host: Host, backup: Disk) -> None:
@@ -171,7 +171,7 @@ def test_a_row_that_an_operation_signed_offline_appears_once(more: int, is_resta
         host.start()
     recover(world)
     for one in world.hosts:
-        assert reading.look(one.running.replica, node).total(0, "spent") == 103 + 5 * more
+        assert reading.read_fields(one.running.replica, node).total(0, "spent") == 103 + 5 * more
         assert notes_of(one, node) == ["once", "own", "later"]
 
 
@@ -192,7 +192,7 @@ def test_a_row_that_was_only_signed_offline_is_not_lost() -> None:
     assert not host.disk.store.pending()
     recover(world)
     for one in world.hosts:
-        assert reading.look(one.running.replica, node).total(0, "spent") == 3
+        assert reading.read_fields(one.running.replica, node).total(0, "spent") == 3
         assert notes_of(one, node) == ["once", "own"]
 
 
@@ -215,8 +215,8 @@ def test_copy_of_a_waiting_home_signs_nothing_twice(is_overlaid: bool, more: int
     world.run(until_s=world.now_s + 25)
     recover(world)
     for one in world.hosts:
-        assert reading.look(one.running.replica, node).total(0, "spent") == 3
-        assert reading.look(one.running.replica, node).total(0, "lines") == 1 + 5 * more
+        assert reading.read_fields(one.running.replica, node).total(0, "spent") == 3
+        assert reading.read_fields(one.running.replica, node).total(0, "lines") == 1 + 5 * more
         assert notes_of(one, node) == ["once", "own"][: 1 + is_overlaid]
 
 
@@ -233,7 +233,7 @@ def test_a_startup_row_is_never_signed_after_a_later_write_to_its_cell() -> None
     host.start()
     recover(world)
     for one in world.hosts:
-        assert reading.look(one.running.replica, node).total(0, "spent") == 7
+        assert reading.read_fields(one.running.replica, node).total(0, "spent") == 7
         assert notes_of(one, node) == ["elsewhere"]
 
 
@@ -260,4 +260,4 @@ def test_unreadable_marker_holds_back_all_rows(mark: bytes) -> None:
     host.start()
     assert host.running.replica.pending.found_until == max(host.running.replica.pending.rows)
     recover(world)
-    assert reading.look(host.running.replica, node).total(0, "spent") == 3
+    assert reading.read_fields(host.running.replica, node).total(0, "spent") == 3

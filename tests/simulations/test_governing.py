@@ -16,7 +16,7 @@ from mesh.core.limits import BEAT_MS
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.triggers.effects import ESCALATES
 from mesh.worknode.names import title_of
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.text import from_json
 from mesh.worknode.view import kind_of
 from simulations.clock import WALL_MS_START
@@ -65,7 +65,9 @@ def called(host: Host) -> list[Value]:
     replica = host.running.replica
     messages = (one for one in replica.store.worknodes if kind_of(replica.store, one) == "message")
     return [
-        whom for one in messages for whom in look(replica, one).members(NS_PLAIN, "recipients", SET)
+        whom
+        for one in messages
+        for whom in read_fields(replica, one).members(NS_PLAIN, "recipients", SET)
     ]
 
 

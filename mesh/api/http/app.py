@@ -26,7 +26,7 @@ from mesh.api.calls import GRACE_S, Calls, operation_of, with_status
 from mesh.api.http import openapi
 from mesh.api.http.events import Events
 from mesh.api.http.files import FileRoutes
-from mesh.api.http.mcp_http import McpDoor
+from mesh.api.http.mcp_http import McpEndpoint
 from mesh.api.http.request import (
     HEADERS,
     admitted,
@@ -72,7 +72,7 @@ async def serve_http(
         *Page(calls).routes(),
         *openapi.routes(),
         *Paths(calls).routes(),
-        *McpDoor(calls).routes(),
+        *McpEndpoint(calls).routes(),
     ]
     app = Starlette(routes=routes, exception_handlers={404: _no_such_path, 405: _no_such_path})
     # Starlette's and the server's application types differ only in name.

@@ -48,7 +48,7 @@ async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.So
 
 
 @define(eq=False)
-class Entrance:
+class TcpForwarder:
     """
     Forwards TCP connections to the authenticating server at *behind*.
 

@@ -29,7 +29,7 @@ _BAD_REQUEST: Final = frozenset(
 
 
 @frozen(eq=False)
-class McpDoor:
+class McpEndpoint:
     """The MCP endpoint of one node."""
 
     calls: Calls

@@ -27,7 +27,7 @@ from mesh.api.http.events import cursor_of
 from mesh.api.http.request import HEADERS, admitted, answering, ask, object_of, token_of
 from mesh.api.sdk.documents import assigned
 from mesh.core.errors import UsageError
-from mesh.features.events.watch import Following
+from mesh.features.events.watch import EventStream
 from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.operations.version import JSON_TYPE
@@ -149,7 +149,7 @@ class Paths:
             outside=False,
             marks=False,
         )
-        following = Following.begin(context, args)
+        following = EventStream.begin(context, args)
         found: list[dict[str, Any]] = []
         try:
             while len(found) < EVENTS_MAX:

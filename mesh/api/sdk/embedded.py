@@ -13,8 +13,8 @@ from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import Helpers
 from mesh.api.sdk.session import Caller, Desk, Session
 from mesh.core.errors import NotFound, Precondition, UsageError
-from mesh.features.events.watch import Following
-from mesh.features.tasks.claim_reaper import give_back
+from mesh.features.events.watch import EventStream
+from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.node import node as plain
 from mesh.operations.args import WatchArgs
 from mesh.operations.arguments import check
@@ -50,7 +50,7 @@ class Node(plain.Node, Session):
         if row.acts and not self._has_looked:
             self._has_looked = True
             await self.settled()
-            await give_back(self)
+            await release_dead_claims(self)
         context = self._context()
         try:
             result = await perform(context, row, arguments)
@@ -70,7 +70,7 @@ class Node(plain.Node, Session):
             outside=given["outside"],
             marks=given["marks"],
         )
-        return Followed(Following.begin(self._context(), args))
+        return Followed(EventStream.begin(self._context(), args))
 
     def _context(self) -> Context:
         return Context(self, is_running=True, stop=_refuse_to_stop)
@@ -80,7 +80,7 @@ class Node(plain.Node, Session):
 class Followed:
     """The event stream of an embedded node."""
 
-    following: Following
+    following: EventStream
 
     async def next(self) -> dict[str, Any]:
         return dict(await self.following.next())

@@ -23,7 +23,7 @@ import trio
 from crdt.classes import define, field
 from mesh.api.background import lasting
 from mesh.api.calls import GRACE_S, Calls
-from mesh.api.http.listener import Entrance
+from mesh.api.http.listener import TcpForwarder
 from mesh.api.http.proxy import READ_BYTES, relay
 from mesh.api.socket.jsonl import Lines
 from mesh.core.effects import Log
@@ -89,7 +89,7 @@ async def serve(
         own = trio.SocketListener(trio.socket.from_stdlib_socket(listener.dup()))
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
-                entrance = Entrance(calls, beyond, accepting, connections)
+                entrance = TcpForwarder(calls, beyond, accepting, connections)
                 calls.web = entrance.open_page
                 # An import that fails because an upgrade removed the module does not stop the node.
                 later: dict[str, Callable[[], Awaitable[None]]] = {

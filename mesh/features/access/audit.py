@@ -27,7 +27,7 @@ from mesh.operations.args import AuditArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.authorize import judge
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso
@@ -119,7 +119,7 @@ def _by_id(replica: Replica, words: str) -> list[int]:
     ]
 
 
-async def _of_author(held: Held, target: Target, limit: int) -> list[int]:
+async def _of_author(held: EntryStore, target: Target, limit: int) -> list[int]:
     """Return the latest entries of a node or of one of its agents."""
     assert target.node is not None
     if target.what == "node":
@@ -140,7 +140,7 @@ async def _of_author(held: Held, target: Target, limit: int) -> list[int]:
     return found
 
 
-def _newest_first(held: Held, author: NodeKey, lane: int) -> Iterator[int]:
+def _newest_first(held: EntryStore, author: NodeKey, lane: int) -> Iterator[int]:
     """Yield the entries of one log, newest first, including those on forked branches."""
     log = held.ledger.lane(author, lane)
     if log is None:

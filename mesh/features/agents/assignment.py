@@ -15,7 +15,7 @@ from mesh.features.agents.registry import agent_name, agent_of
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 
 
 def mine(context: Context) -> Callable[[WorknodeId], bool]:
@@ -34,7 +34,7 @@ def mine(context: Context) -> Callable[[WorknodeId], bool]:
 
 def assignees(replica: Replica, worknode_id: WorknodeId) -> list[str]:
     """Return a Worknode's assignees, as they were written."""
-    found = look(replica, worknode_id).members(NS_PLAIN, "assignees", SET)
+    found = read_fields(replica, worknode_id).members(NS_PLAIN, "assignees", SET)
     return sorted(one for one in found if isinstance(one, str))
 
 

@@ -12,7 +12,7 @@ from mesh.features.agents.questions import Question
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
 from mesh.worknode import task_state
-from mesh.worknode.task_state import Course, is_ok
+from mesh.worknode.task_state import TaskState, is_ok
 from mesh.worknode.text import iso
 
 #: A task that was claimed more often lists only its latest attempts.
@@ -98,7 +98,7 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
     return attempts
 
 
-def _outcome(course: Course, run: Run) -> AttemptOutcome:
+def _outcome(course: TaskState, run: Run) -> AttemptOutcome:
     if run.result is not None:
         if not is_ok(run.result):
             return "rejected"

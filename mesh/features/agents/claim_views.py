@@ -16,9 +16,9 @@ from mesh.swarm import offers
 from mesh.worknode.delivery import Delivery, delivery_of
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Waits
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import HOLDS, Course, Step, is_ok, token_of
+from mesh.worknode.task_state import HOLDS, Step, TaskState, is_ok, token_of
 from mesh.worknode.text import id_text, iso, node_of
 from mesh.worknode.view import Views, WorknodeSummary
 
@@ -91,7 +91,7 @@ class Caller:
         author = replica.author_of(claim.at)
         return author == self.author and claim.session == self.session
 
-    def last_claim(self, replica: Replica, course: Course) -> Step | None:
+    def last_claim(self, replica: Replica, course: TaskState) -> Step | None:
         """Return the caller's latest claim on a task, valid or not."""
         own = [claim for claim in course.claims.values() if self.has_made(replica, claim)]
         return max(own, key=lambda claim: claim.attempt, default=None)
@@ -161,7 +161,7 @@ def is_away(context: Context, author: NodeKey) -> bool:
     return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
 
 
-def told(course: Course, claim: Step) -> str | None:
+def told(course: TaskState, claim: Step) -> str | None:
     """Return how a claim has ended; None while it is valid."""
     fate = course.fates.get(claim.at, HOLDS)
     return None if fate == HOLDS else fate
@@ -218,7 +218,7 @@ def last_failure(replica: Replica, task: WorknodeId) -> str | None:
     return next((one for one in reversed(accounts) if isinstance(one, str)), None)
 
 
-def way_on(status: str, short: str) -> str:
+def next_step_hint(status: str, short: str) -> str:
     """Return a hint on how to make a task with this *status* claimable."""
     match status:
         case "failed" | "expired":
@@ -244,5 +244,5 @@ def _named(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:
 
 def _marked_id(replica: Replica, task_id: WorknodeId) -> str:
     """Return a short id, marked if the task has failed, since waiting for it is futile."""
-    has_failed = look(replica, task_id).register(*STATUS) == "failed"
+    has_failed = read_fields(replica, task_id).register(*STATUS) == "failed"
     return short_id(replica, task_id) + (" (failed)" if has_failed else "")

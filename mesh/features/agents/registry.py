@@ -19,7 +19,7 @@ from mesh.replica.replica import Replica
 from mesh.replica.write.grants import session_of
 from mesh.worknode.folders import folder_writes
 from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import id_text
 
@@ -51,7 +51,7 @@ def agent_writes(
     """
     held = session_id(session)
     agent, place = agent_of(replica, replica.author, held), folder(replica)
-    known = look(replica, agent) if replica.store.exists(agent) else None
+    known = read_fields(replica, agent) if replica.store.exists(agent) else None
     about: list[Write] = []
     if sessions.has_program_id(session) and not _is_alive(process):
         # A sandbox numbers its processes by itself, so the caller's may mean nothing here. The
@@ -92,7 +92,7 @@ def helped(replica: Readable) -> dict[str, Counter[str]]:
     """Count, per region, the tasks completed for each other region. Cost: O(agents)."""
     found: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for agent in replica.store.tree.family(folder(replica)):
-        sight = look(replica, agent)
+        sight = read_fields(replica, agent)
         where = sight.register(NS_SELF, _REGION)
         for ns, name, _ in sight.cell_keys():
             if ns == NS_SELF and name.startswith(_HELPED) and isinstance(where, str):
@@ -102,7 +102,7 @@ def helped(replica: Readable) -> dict[str, Counter[str]]:
 
 def session_name(replica: Readable, agent: WorknodeId) -> str:
     """Return an agent's session name; empty if it is unknown here."""
-    found = look(replica, agent).register(NS_SELF, _SESSION)
+    found = read_fields(replica, agent).register(NS_SELF, _SESSION)
     return found if isinstance(found, str) else ""
 
 
@@ -121,13 +121,13 @@ def called(replica: Replica, author: NodeKey, session: bytes) -> str | None:
 
 def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
     """Return the process whose exit ends an agent's session; None if there is none."""
-    found = look(replica, agent).register(NS_SELF, _PROCESS)
+    found = read_fields(replica, agent).register(NS_SELF, _PROCESS)
     return sessions.read_process(found) if isinstance(found, str) else None
 
 
 def agent_name(replica: Readable, agent: WorknodeId) -> str:
     """Return an agent's display name; empty if it is unknown here."""
-    found = look(replica, agent).register(NS_PLAIN, "title")
+    found = read_fields(replica, agent).register(NS_PLAIN, "title")
     return found if isinstance(found, str) else ""
 
 

@@ -20,8 +20,8 @@ from mesh.core.writes import Append
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import checked_task
-from mesh.worknode.reading import log, look
-from mesh.worknode.task_state import FREE, LOST, Course, Step, is_ok, is_word, place
+from mesh.worknode.reading import log, read_fields
+from mesh.worknode.task_state import FREE, LOST, Step, TaskState, is_ok, is_word, place
 from mesh.worknode.text import from_json, to_json
 
 #: Money is stored and added in millionths of a US dollar, so that sums are exact.
@@ -117,8 +117,10 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
     record = replica.store.worknodes.get(task_id)
     if record is None or not record.steps:
         return []
-    delivered = look(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
-    replay = _Replay(replica, Course(replica.store.order), reports_of(replica, task_id), delivered)
+    delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
+    replay = _Replay(
+        replica, TaskState(replica.store.order), reports_of(replica, task_id), delivered
+    )
     for step in sorted(record.steps, key=lambda step: place(step, replica.store.order)):
         replay.take(step)
     return list(replay.runs.values())
@@ -142,7 +144,7 @@ class _Replay:
     """Replays a task's steps. Its stored state says what became of each claim, but not when."""
 
     replica: Replica
-    course: Course
+    course: TaskState
     reports: Mapping[tuple[NodeKey, int], Reported]
     delivered: Container[object]
     runs: dict[tuple[NodeKey, int], Run] = field(factory=dict)

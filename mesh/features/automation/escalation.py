@@ -23,7 +23,7 @@ from mesh.triggers.effects import ESCALATES, PERSON
 from mesh.triggers.escalations import KIND, PATH, path_of
 from mesh.worknode.compose import checked_title
 from mesh.worknode.names import short_id, title_of
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, node_value, parse_duration
 from mesh.worknode.view import WorknodeSummary, kind_of, walk
@@ -83,11 +83,11 @@ def _shown(context: Context, node: WorknodeId) -> Escalations:
     for _, alert in walk(replica.store, node):
         if kind_of(replica.store, alert) != KIND:
             continue
-        sight = look(replica, alert)
+        sight = read_fields(replica, alert)
         if sight.register(NS_PLAIN, ESCALATES) and sight.register(NS_WORK, "status") != "over":
             shown = context.view(alert)
             called = [
-                look(replica, message).register(NS_PLAIN, "_called")
+                read_fields(replica, message).register(NS_PLAIN, "_called")
                 for message in replica.store.siblings(alert)
                 if kind_of(replica.store, message) == "message"
             ]

@@ -25,7 +25,7 @@ from mesh.features.automation.ownership import was_set_with
 from mesh.features.automation.triggers import all_triggers
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
 from mesh.worknode.store import STATUS
@@ -41,7 +41,7 @@ async def watch_expiry(node: Node) -> None:
     while True:
         await trio.sleep(_INTERVAL_S)
         try:
-            await caught_up(node, Turns(node, is_patient=True))
+            await caught_up(node, TimeSlices(node, is_patient=True))
             await clean_up(node)
         except DamagedRecord as error:
             node.distrust(error)

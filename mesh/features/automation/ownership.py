@@ -35,7 +35,7 @@ from mesh.triggers.trigger import (
     settings_of,
 )
 from mesh.worknode.names import above
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.view import kind_of
 
 #: The token with which a trigger was last changed, and when that token expires.
@@ -75,7 +75,7 @@ def _check_change(
     if token is not None and not token.is_browser:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, token.digest[:_TAG_CHARACTERS])
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN_EXPIRY, token.expires_ms)
-    elif look(replica, trigger_id).register(NS_PLAIN, _TOKEN) is not None:
+    elif read_fields(replica, trigger_id).register(NS_PLAIN, _TOKEN) is not None:
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN, None)
         yield SetRegister(trigger_id, NS_PLAIN, _TOKEN_EXPIRY, None)
 
@@ -117,13 +117,16 @@ def _refuse_unless_owner(context: Context, trigger: Trigger | None) -> None:
 
 def was_set_with(replica: Readable, trigger_id: WorknodeId, token: Token) -> bool:
     """Whether *token* was the last to change a trigger."""
-    return look(replica, trigger_id).register(NS_PLAIN, _TOKEN) == token.digest[:_TAG_CHARACTERS]
+    return (
+        read_fields(replica, trigger_id).register(NS_PLAIN, _TOKEN)
+        == token.digest[:_TAG_CHARACTERS]
+    )
 
 
 def why_suspended(node: Node, trigger: Trigger) -> str | None:
     """Return why a trigger must not fire until somebody resumes it, or None if it may."""
     replica = node.replica
-    expires_ms = look(replica, trigger.node).register(NS_PLAIN, _TOKEN_EXPIRY)
+    expires_ms = read_fields(replica, trigger.node).register(NS_PLAIN, _TOKEN_EXPIRY)
     is_mine = bool(trigger.program) and trigger.owner == node.node_key
     # Every member can write the token's expiry, so a spawn trigger ends only by being paused.
     if not trigger.program and type(expires_ms) is int and expires_ms <= node.now().wall_ms:

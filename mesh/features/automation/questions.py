@@ -25,11 +25,11 @@ from mesh.features.monitoring.monitor import call_people
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode.names import above, short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -70,7 +70,7 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
         is_retry = own is not None and earlier["attempt"] == own.attempt
         if earlier["text"] == text and (is_retry or _is_parked(context, task_id)):
             return _view(context, task_id)
-    if (status := look(replica, task_id).register(*STATUS)) in ENDED:
+    if (status := read_fields(replica, task_id).register(*STATUS)) in ENDED:
         raise Precondition(
             f"{short} is {status}, so it cannot wait for an answer",
             hint=f"comment on it instead: mesh comment {short} TEXT",
@@ -156,7 +156,7 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
     ended = [
         SetRegister(alert, NS_WORK, "status", "over")
         for alert in alerts
-        if look(replica, alert).register(*_QUESTION)
+        if read_fields(replica, alert).register(*_QUESTION)
     ]
     if ended:
         with suppress(Denied):  # The escalation then ends with the task.
@@ -166,7 +166,7 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
 
 async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
     """Return the questions on which tasks are parked, oldest first."""
-    await caught_up(context.node, Turns(context.node))
+    await caught_up(context.node, TimeSlices(context.node))
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
     parked = (
@@ -201,7 +201,7 @@ def _checked(text: str, name: str) -> str:
 
 
 def _is_parked(context: Context, task_id: WorknodeId) -> bool:
-    sight = look(context.node.replica, task_id)
+    sight = read_fields(context.node.replica, task_id)
     return sight.register(*STATUS) == _BLOCKED and sight.register(*_QUESTION) is not None
 
 

@@ -14,7 +14,7 @@ from mesh.core.writes import Create
 from mesh.features.automation.ownership import why_suspended
 from mesh.features.monitoring.monitor import call_people
 from mesh.features.policy.quotas import refuse_full
-from mesh.features.processes.service import keeper_of
+from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import Plan, State
 from mesh.node.node import Node
 from mesh.operations.context import Context
@@ -113,7 +113,7 @@ class Runner:
 
 def _start(node: Node, program: Program) -> None:
     """Start *program* under supervision unless it runs. Raises Precondition if not allowed."""
-    keeper = keeper_of(node)
+    keeper = supervisor_of(node)
     if program.name not in keeper.kept:
         time_s = float(program.time_s) if program.time_s else None
         plan = Plan(program.name, "agent", program.command, restart="never", time_s=time_s)

@@ -16,8 +16,8 @@ from mesh.core.writes import SetRegister
 from mesh.features.automation.ownership import why_suspended
 from mesh.features.automation.presets import of_template
 from mesh.features.memory.messages import address_of
-from mesh.features.processes.service import keeper_of
-from mesh.features.query.listing import WorknodeRef, door_of, reference
+from mesh.features.processes.service import supervisor_of
+from mesh.features.query.listing import WorknodeRef, parse_context, reference
 from mesh.features.tree.handlers import archive
 from mesh.operations.args import (
     TriggerAddArgs,
@@ -38,7 +38,7 @@ from mesh.triggers.triggers import TRIGGERS_MAX
 from mesh.worknode.compose import create_writes
 from mesh.worknode.names import is_archived, short_id
 from mesh.worknode.predicate import Predicate
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, iso, parse_duration
 from mesh.worknode.view import Views, kind_of, walk
@@ -109,7 +109,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
             hint="remove some: mesh trigger remove",
         )
     composed = create_writes(
-        door_of(context),
+        parse_context(context),
         author=replica.author,
         parent=parent,
         kind=KIND,
@@ -161,7 +161,7 @@ def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     if found["condition"]:
         if kind in {"cron", "idle"}:
             raise UsageError(f"a trigger of type {kind} takes no condition", hint="omit --where")
-        test = Predicate(str(found["condition"]), door_of(context))
+        test = Predicate(str(found["condition"]), parse_context(context))
         for name in set(test.unknown) - _DERIVED:
             raise UsageError(
                 f"no kind has a field {name!r:.60}",
@@ -201,7 +201,7 @@ def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
     except ValueError as error:
         raise UsageError(f"cannot parse the command {args['spawn']!r:.80}: {error}") from None
     if context.is_running:
-        keeper_of(context.node).refuse(words[0] if words else "")
+        supervisor_of(context.node).refuse(words[0] if words else "")
     return {"command": words, "time_s": parse_duration(args["time"]) if args["time"] else 0}
 
 
@@ -310,10 +310,13 @@ def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
         yield Cause("", now_ms)
         return
     views = Views(replica)
-    keeps = Predicate(trigger.condition, door_of(context)) if trigger.condition else None
+    keeps = Predicate(trigger.condition, parse_context(context)) if trigger.condition else None
     for _, node in walk(replica.store, trigger.place):
         needed = "estimate" if trigger.schedule else "due"
-        if trigger.type == "deadline" and look(replica, node).register(NS_PLAIN, needed) is None:
+        if (
+            trigger.type == "deadline"
+            and read_fields(replica, node).register(NS_PLAIN, needed) is None
+        ):
             continue
         if keeps is None or keeps(with_failures(views, node)):
             yield Cause("", now_ms, node)

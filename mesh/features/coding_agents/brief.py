@@ -15,7 +15,7 @@ from mesh.operations.args import BriefArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.names import above
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import node_of
@@ -91,7 +91,7 @@ def _result(replica: Replica, other: WorknodeId) -> str | None:
 
 
 def _text(replica: Replica, worknode_id: WorknodeId, name: str) -> str | None:
-    text = look(replica, worknode_id).register(NS_PLAIN, name)
+    text = read_fields(replica, worknode_id).register(NS_PLAIN, name)
     if not isinstance(text, str):
         return None
     return text if len(text) <= TEXT_CHARACTERS_MAX else text[:TEXT_CHARACTERS_MAX] + "…"

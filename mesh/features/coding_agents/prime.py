@@ -23,7 +23,7 @@ from mesh.features.agents.claim_views import (
     who_holds,
 )
 from mesh.features.memory.handlers import RememberedView, held_by, remembered_view, who_says
-from mesh.features.memory.index import Recollection, recollection
+from mesh.features.memory.index import MemoryIndex, recollection
 from mesh.features.memory.messages import MessageView, message_view, unread
 from mesh.features.policy.plans import broken, may_plan
 from mesh.features.query.listing import WorknodeRef, reference
@@ -32,7 +32,7 @@ from mesh.features.tasks.ready import offered
 from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import above
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, iso
 from mesh.worknode.view import Authorship
 
@@ -180,13 +180,13 @@ def _ended(context: Context, task: WorknodeId) -> FinishedTask:
 
 
 def _latest(
-    context: Context, memory: Recollection, kind: str, near: frozenset[WorknodeId]
+    context: Context, memory: MemoryIndex, kind: str, near: frozenset[WorknodeId]
 ) -> list[WorknodeId]:
     """Return the newest records of *kind*, those related to the current work first."""
     replica = context.node.replica
 
     def is_far(one: WorknodeId) -> bool:
-        related = look(replica, one).members(NS_PLAIN, "related", SET)
+        related = read_fields(replica, one).members(NS_PLAIN, "related", SET)
         about = {
             WorknodeId(value[1])
             for value in related

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from capability.ops import NS_SELF
 from mesh.core.events import Event
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import STATUS
 from mesh.worknode.view import kind_of
@@ -18,7 +18,7 @@ from mesh.worknode.view import kind_of
 
 def derived_type(replica: Readable, event: Event) -> str | None:
     """Return the derived type of *event*, or None if it has none."""
-    kind, fields = kind_of(replica.store, event.node), look(replica, event.node)
+    kind, fields = kind_of(replica.store, event.node), read_fields(replica, event.node)
     if event.type == "node.created":
         about = fields.register(NS_SELF, "about") if kind == "alert" else None
         if isinstance(about, str) and about.startswith("plan "):

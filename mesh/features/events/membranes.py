@@ -22,13 +22,13 @@ from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.events import Event
 from mesh.core.writes import SetRegister
 from mesh.features.events.documents import EventView
-from mesh.features.query.listing import door_of
+from mesh.features.query.listing import parse_context
 from mesh.operations.args import MembraneRemoveArgs, MembraneSetArgs, MembraneShowArgs
 from mesh.operations.context import Context
 from mesh.worknode.folders import folder_named
 from mesh.worknode.names import above, short_id, title_of
 from mesh.worknode.predicate import Predicate
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, id_text, node_of, to_json
 from mesh.worknode.view import kind_of
@@ -93,7 +93,7 @@ class Membrane:
 
 def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
     """Return a Worknode's own membrane, or the swarm default. Malformed rules are ignored."""
-    match to_json(look(replica, place).register(NS_PLAN, FIELD)):
+    match to_json(read_fields(replica, place).register(NS_PLAN, FIELD)):
         case {
             "version": int(version),
             "pass": [*passes],
@@ -146,7 +146,7 @@ def seen_outside(
         if not any(fnmatchcase(found["type"], one) for one in membrane.passes):
             return None
         if membrane.where:
-            test = Predicate(membrane.where, door_of(context))
+            test = Predicate(membrane.where, parse_context(context))
             if not test(context.view(subject)):
                 return None
         found["type"] = membrane.renames.get(found["type"], found["type"])
@@ -166,7 +166,7 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
     """Return the subject, type and data of a record that `mesh emit` created."""
     if replica.store.parent(worknode_id) != folder_named(replica.store, "events"):
         return None
-    sight = look(replica, worknode_id)
+    sight = read_fields(replica, worknode_id)
     about = filter(None, map(node_of, sight.members(NS_PLAIN, "related", SET)))
     body = sight.register(NS_PLAIN, "body")
     try:
@@ -219,7 +219,7 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
                 f"too many --{name} rules: {len(args[name])}", hint=f"use at most {RULES_MAX}"
             )
     if args["where"]:
-        Predicate(args["where"], door_of(context))
+        Predicate(args["where"], parse_context(context))
     known = membrane_at(replica, place)
     accepts = {}
     for text in args["accept"]:
@@ -254,7 +254,7 @@ async def remove(context: Context, args: MembraneRemoveArgs) -> MembraneView:
     replica = context.node.replica
     place = resolve(replica, args["node"])
     known = membrane_at(replica, place)
-    if known is None or look(replica, place).register(NS_PLAN, FIELD) is None:
+    if known is None or read_fields(replica, place).register(NS_PLAN, FIELD) is None:
         raise NotFound("the item has no membrane of its own", hint="mesh membrane show ITEM")
     write = SetRegister(place, NS_PLAN, FIELD, None)
     await context.submit([write])

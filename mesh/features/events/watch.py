@@ -44,7 +44,7 @@ class WatchResult(TypedDict):
 
 
 @define(eq=False)
-class Following:
+class EventStream:
     """A pull-based stream of event documents; see `Subscription`."""
 
     _context: Context
@@ -56,7 +56,7 @@ class Following:
     _is_begun: bool = False
 
     @classmethod
-    def begin(cls, context: Context, args: WatchArgs) -> Following:
+    def begin(cls, context: Context, args: WatchArgs) -> EventStream:
         """Subscribe with the arguments of `watch`. Close the result to free its subscriber slot."""
         if not context.is_running:
             raise Precondition(
@@ -117,7 +117,7 @@ class Following:
 
 async def watch(context: Context, args: WatchArgs) -> WatchResult:
     """Stream events until the caller disconnects or `limit` events have been sent."""
-    with closing(Following.begin(context, args)) as following:
+    with closing(EventStream.begin(context, args)) as following:
         told = 0
         while args["limit"] is None or told < args["limit"]:
             event = await following.next()

@@ -24,7 +24,7 @@ from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import is_present
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.replica.rights import would_count
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
@@ -84,7 +84,7 @@ class Replicator:
         if any(self._counts(key) != counted for key, counted in self._counted.items()):
             self._counted.clear()
             index.changed.update(record.digest for record in index.records.values())
-        turns = Turns(self.node, is_patient=True)
+        turns = TimeSlices(self.node, is_patient=True)
         while index.changed:
             await caught_up(self.node, turns)  # Expiry depends on the state of tasks.
             try:

@@ -12,7 +12,7 @@ from crdt.classes import define, field
 from mesh.core.errors import Precondition
 from mesh.features.files.retention import is_live
 from mesh.node.node import Node
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.storage.blobs import BlobStore
 from mesh.storage.schema import storage_error
 from mesh.worknode.files import FileIndex
@@ -58,7 +58,7 @@ class FileStorage:
 
     async def index(self, *, is_patient: bool = False) -> FileIndex:
         """Return the complete index. The first call reads every open Worknode, in time slices."""
-        turns = Turns(self.node, is_patient)
+        turns = TimeSlices(self.node, is_patient)
         while True:
             await self.node.settled()
             store = self.node.replica.store

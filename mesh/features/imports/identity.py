@@ -24,7 +24,7 @@ from mesh.features.imports.items import TitleKeys, title_key
 from mesh.features.imports.records import Issue
 from mesh.features.imports.source_digests import SourceDigests, stored_digests
 from mesh.worknode.compose import shared_key
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.view import kind_of
 
 _NUMBERED: Final = re.compile(r" \(\d+\)$")
@@ -84,7 +84,7 @@ def imported_into(replica: Readable, folder: WorknodeId) -> list[WorknodeId]:
 def stored_fingerprints(replica: Readable, folder: WorknodeId) -> Iterator[Fingerprint]:
     """The fingerprints of the items that earlier imports created in *folder*."""
     for item in imported_into(replica, folder):
-        reader, digests = look(replica, item), stored_digests(replica, item)
+        reader, digests = read_fields(replica, item), stored_digests(replica, item)
         key = _text(reader.register(NS_PLAIN, "source_id"))
         if digests and key and item == worknode_id(folder, CLASS_SHARED, shared_key(key)):
             yield Fingerprint(

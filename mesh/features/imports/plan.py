@@ -50,7 +50,7 @@ from mesh.features.imports.source_digests import (
 from mesh.worknode.compose import shared_key
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import is_archived
-from mesh.worknode.reading import Readable, log, look, members, register
+from mesh.worknode.reading import Readable, log, members, read_fields, register
 from mesh.worknode.schema import Field
 from mesh.worknode.text import instant_value, node_value, parse_decimal, parse_nanoseconds
 from mesh.worknode.view import comment_key
@@ -235,14 +235,14 @@ class ImportPlan:
         item_id = self.node(issue.id)
         if issue.updated_ns is None:
             return SetRegister(item_id, ns, name, value)
-        replaced_ms = milliseconds(look(self.replica, item_id).stamp(ns, name))
+        replaced_ms = milliseconds(read_fields(self.replica, item_id).stamp(ns, name))
         at_ms = max(issue.updated_ns // 1_000_000, replaced_ms + 1)
         return SetRegister(item_id, ns, name, value, at_ms)
 
     def _registers(
         self, issue: Issue, current: SourceDigests, last: SourceDigests | None
     ) -> list[Write]:
-        reader = look(self.replica, self.node(issue.id))
+        reader = read_fields(self.replica, self.node(issue.id))
         before = last.registers if last is not None else {}
         writes: list[Write] = []
         state = _STATE if self.source.is_tracker else frozenset()

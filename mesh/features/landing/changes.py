@@ -30,7 +30,7 @@ from mesh.operations.context import Context
 from mesh.worknode.delivery import LAND, reopened_hlc
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json
 
@@ -76,7 +76,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> Beginning:
     await context.submit(writes)
     change = change_of(replica, task_id)
     return {
-        "branch": text_in(look(replica, task_id).register(NS_PLAIN, "branch")),
+        "branch": text_in(read_fields(replica, task_id).register(NS_PLAIN, "branch")),
         "change": change
         if change and is_same_repository(change["repository"], repository)
         else None,

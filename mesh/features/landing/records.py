@@ -10,7 +10,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import UsageError
 from mesh.worknode.delivery import LAND, LANDED
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import Json, to_json
 
 CHANGE: Final = "_change"
@@ -73,7 +73,7 @@ def text_in(value: Json) -> str | None:
 
 def mapping_at(replica: Readable, node: WorknodeId, name: str) -> Mapping[str, Json]:
     """Return a plain register that holds a mapping; an empty one if it holds anything else."""
-    value = to_json(look(replica, node).register(NS_PLAIN, name))
+    value = to_json(read_fields(replica, node).register(NS_PLAIN, name))
     return value if isinstance(value, dict) else {}
 
 

@@ -39,11 +39,11 @@ from mesh.operations.args import (
     LandingReopenArgs,
 )
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LANDED
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.names import short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import Json, from_json, id_text
@@ -141,7 +141,7 @@ class _Role:
 
     def view(self) -> RoleView:
         prefix, own = f"{self.name}:", self.chain(self.term)
-        names = (key[1] for key in look(self.context.node.replica, self.folder).cell_keys())
+        names = (key[1] for key in read_fields(self.context.node.replica, self.folder).cell_keys())
         terms = {name.removeprefix(prefix) for name in names if name.startswith(prefix)}
         others = [self.chain(term) for term in sorted(terms - {self.term})]
         is_mine = self.stored.get("node") == self.context.node.node_key.hex()
@@ -220,7 +220,7 @@ async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]
     replica, role = context.node.replica, _Role(context, args["repository"], args["branch"])
     if not role.view()["superseded"]:
         return []
-    term, turns, found = role.term, Turns(context.node), []
+    term, turns, found = role.term, TimeSlices(context.node), []
     for _, task_id in walk(replica.store, replica.store.root):
         await turns.next()
         landing, target = landing_of(replica, task_id), target_of(replica, task_id)
@@ -236,7 +236,7 @@ async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     landing, target = landing_of(replica, task_id), target_of(replica, task_id)
-    delivery = look(replica, task_id).register(NS_PLAIN, DELIVERED)
+    delivery = read_fields(replica, task_id).register(NS_PLAIN, DELIVERED)
     attempt = mapping_at(replica, task_id, DELIVERED).get("attempt")
     if landing is None or target is None or not attempt or landing["commit"] != args["commit"]:
         short = short_id(replica, task_id)

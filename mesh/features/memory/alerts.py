@@ -12,7 +12,7 @@ from mesh.operations.context import Context
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND
 from mesh.worknode.names import is_archived
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import node_value
 from mesh.worknode.view import kind_of
 
@@ -30,14 +30,14 @@ async def open_escalations(context: Context, task_id: WorknodeId) -> list[Workno
     return sorted(
         alert
         for alert in candidates
-        if about in look(replica, alert).members(NS_PLAIN, "related", SET)
+        if about in read_fields(replica, alert).members(NS_PLAIN, "related", SET)
         and is_open_escalation(replica, alert)
     )
 
 
 def is_open_escalation(replica: Readable, alert: WorknodeId) -> bool:
     """Whether *alert* is an escalation that is neither resolved nor archived."""
-    sight = look(replica, alert)
+    sight = read_fields(replica, alert)
     return (
         sight.register(NS_PLAIN, ESCALATES) is True
         and sight.register(NS_WORK, "status") != "over"

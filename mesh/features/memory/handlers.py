@@ -27,8 +27,8 @@ from mesh.worknode.compose import Composed, create_writes, update_writes
 from mesh.worknode.error_fingerprint import SAME, headline, is_telling, words_of
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.parsing import Door
-from mesh.worknode.reading import look
+from mesh.worknode.parsing import ParseContext
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text
 from mesh.worknode.view import Authorship, WorknodeSummary
@@ -104,7 +104,7 @@ async def _keep(
     """
     replica = context.node.replica
     held = held_by(context, Caller.of(context))
-    door = Door(
+    door = ParseContext(
         registry=KindRegistry.from_store(replica.store),
         now_ms=context.node.now().wall_ms,
         zone=LocalZone(),
@@ -291,7 +291,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
     await context.node.settled()
     found: list[SimilarError] = []
     for number, node in enumerate(memory.latest(["issue"], sys.maxsize, context.can_see), 1):
-        message = look(context.node.replica, node).register(NS_PLAIN, "error")
+        message = read_fields(context.node.replica, node).register(NS_PLAIN, "error")
         if isinstance(message, str) and fitting.search(message):
             found.append({**remembered_view(context, node), "likeness": None})
             if len(found) == limit:

@@ -18,13 +18,13 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from mesh.node.node import Node
-from mesh.operations.timeslice import READ_AT_ONCE, Turns
+from mesh.operations.timeslice import READ_AT_ONCE, TimeSlices
 from mesh.replica.replica import Replica
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.error_fingerprint import ALIKE, likeness, words_of
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import is_archived
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.search_index import texts
 from mesh.worknode.store import Store
@@ -57,7 +57,7 @@ def _spaced(text: str) -> str:
 
 
 @define(eq=False)
-class Recollection:
+class MemoryIndex:
     """The memory index of one store."""
 
     store: Store
@@ -78,7 +78,7 @@ class Recollection:
         weakref.finalize(self, self._words.close)
         self._words.execute(_TABLE)
 
-    async def refresh(self, replica: Replica, tasks: Backlog, turns: Turns) -> None:
+    async def refresh(self, replica: Replica, tasks: Backlog, turns: TimeSlices) -> None:
         """Index the Worknodes that have changed. Cost: O(changed)."""
         while not tasks.look_back(READ_AT_ONCE):
             await turns.next()
@@ -100,7 +100,7 @@ class Recollection:
             row = self._rows[node] = len(self._rows) + 1
             self._nodes[row] = node
         self._words.execute("DELETE FROM words WHERE rowid = ?", (row,))
-        sight = look(replica, node)
+        sight = read_fields(replica, node)
         title, error = (sight.register(NS_PLAIN, name) for name in ("title", "error"))
         marks = " ".join(words_of(error)) if isinstance(error, str) else ""
         self._words.execute(
@@ -160,7 +160,7 @@ class Recollection:
         marks = words_of(text)
         found = []
         for node in filter(visible, self._matching("error", marks)):
-            error = look(replica, node).register(NS_PLAIN, "error")
+            error = read_fields(replica, node).register(NS_PLAIN, "error")
             found.append((likeness(marks, words_of(error)) if isinstance(error, str) else 0, node))
         return nlargest(limit, (one for one in found if one[0] >= ALIKE), key=lambda one: one[0])
 
@@ -184,11 +184,11 @@ class Recollection:
                 yield self._nodes[row]
 
 
-async def recollection(node: Node, turns: Turns | None = None) -> Recollection:
+async def recollection(node: Node, turns: TimeSlices | None = None) -> MemoryIndex:
     """Return the up-to-date memory index of *node*."""
     replica = node.replica
-    found = node.services.find(Recollection)
+    found = node.services.find(MemoryIndex)
     if found is None or found.store is not replica.store:
-        found = node.services.add(Recollection(replica.store))
-    await found.refresh(replica, node.tasks, turns or Turns(node))
+        found = node.services.add(MemoryIndex(replica.store))
+    await found.refresh(replica, node.tasks, turns or TimeSlices(node))
     return found

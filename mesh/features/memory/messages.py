@@ -28,7 +28,7 @@ from mesh.triggers.effects import PERSON
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import title_of
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
@@ -124,7 +124,7 @@ async def _senders(context: Context) -> dict[str, str]:
     memory = await recollection(context.node)
     found: dict[str, str] = {}
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
-        sight = look(context.node.replica, message)
+        sight = read_fields(context.node.replica, message)
         address, name = (sight.register(NS_PLAIN, field) for field in (_ANSWERS, _FROM))
         if isinstance(address, str) and isinstance(name, str):
             found.setdefault(address, name)
@@ -166,7 +166,7 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     with_questions = with_questions or context.is_person or sessions.is_person(context.session)
     me, found = who_says(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
-        sight = look(replica, message)
+        sight = read_fields(replica, message)
         recipients = set(map(str, sight.members(NS_PLAIN, _TO, SET)))
         is_mine = not mine.isdisjoint(recipients)
         if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
@@ -203,7 +203,7 @@ def _name(context: Context, message: WorknodeId, address: str) -> str:
     try:
         node = resolve(replica, address)
     except NotFound:
-        called = look(replica, message).register(NS_PLAIN, _CALLED)
+        called = read_fields(replica, message).register(NS_PLAIN, _CALLED)
         return called if isinstance(called, str) else address[:8]
     name = title_of(replica, node)
     return name if kind_of(replica.store, node) == "agent" else f"the holder of {name}"

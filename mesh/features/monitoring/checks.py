@@ -16,7 +16,7 @@ from mesh.features.monitoring.peer_down import down
 from mesh.features.monitoring.problem import Problem
 from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.spending import tracked_spending
-from mesh.features.processes.service import keeper_of
+from mesh.features.processes.service import supervisor_of
 from mesh.node.node import Node
 from mesh.observe.processes import lives, own_memory
 from mesh.storage.worker_registry import registrations
@@ -120,7 +120,7 @@ async def _backups(node: Node, folder: str) -> list[Problem]:
 
 async def _processes(node: Node, _: str) -> list[Problem]:
     try:
-        kept = keeper_of(node).kept
+        kept = supervisor_of(node).kept
     except Precondition:
         return []
     found = []

@@ -22,7 +22,7 @@ from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.replica.transient import is_ephemeral
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 
 #: A node that is unresponsive for this long is considered down.
 DOWN_S: Final = 60.0
@@ -86,14 +86,16 @@ def said_by(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | None:
 
 def _alerts(replica: Replica, about: str) -> Iterator[WorknodeId]:
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
-        if look(replica, alert).register(NS_SELF, "about") == about:
+        if read_fields(replica, alert).register(NS_SELF, "about") == about:
             yield alert
 
 
 def over(replica: Replica, about: str) -> list[Write]:
     """Return the writes that resolve the alerts about a node that is back or permanently gone."""
     found = _alerts(replica, about)
-    open_ = (one for one in found if look(replica, one).register(NS_WORK, "status") != "over")
+    open_ = (
+        one for one in found if read_fields(replica, one).register(NS_WORK, "status") != "over"
+    )
     return [SetRegister(alert, NS_WORK, "status", "over") for alert in open_]
 
 
@@ -107,7 +109,7 @@ def outlived(node: Node) -> list[Write]:
     members = {key.hex(): key for key in replica.held.ledger.members()}
     found: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
-        birth, sight = replica.store.births.get(alert), look(replica, alert)
+        birth, sight = replica.store.births.get(alert), read_fields(replica, alert)
         is_own = birth is not None and birth.key[:32] == node.node_key
         about = sight.register(NS_SELF, "about")
         member = members.get(about) if is_own and isinstance(about, str) else None

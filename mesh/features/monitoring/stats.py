@@ -19,7 +19,7 @@ from mesh.features.tasks.ready import BacklogCounts, count
 from mesh.observe.processes import own_memory
 from mesh.operations.args import StatsArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import READ_AT_ONCE, Turns
+from mesh.operations.timeslice import READ_AT_ONCE, TimeSlices
 from mesh.worknode.task_state import Step
 
 #: The window for agent metrics.
@@ -163,7 +163,7 @@ class _Work:
 async def _agents(context: Context) -> list[AgentStats]:
     """Return metrics for the agents on any node that held a task in the last hour."""
     tasks, store = context.node.tasks, context.node.replica.store
-    turns = Turns(context.node)
+    turns = TimeSlices(context.node)
     while not tasks.look_back(READ_AT_ONCE):
         await turns.next()
     now_ms = context.node.now().wall_ms

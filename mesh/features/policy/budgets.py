@@ -30,7 +30,7 @@ from mesh.features.policy.spending import (
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import BudgetRemoveArgs, BudgetSetArgs, BudgetShowArgs, UsageRecordArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
 from mesh.worknode.names import is_archived, short_id, title_of
 from mesh.worknode.resolve import resolve
@@ -110,7 +110,7 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
     """Return the budgets that apply to a Worknode, or all budgets. Cost of all: O(Worknodes)."""
     if args["node"]:
         return budgets_on(context, resolve(context.node.replica, args["node"]))
-    store, turns = context.node.replica.store, Turns(context.node)
+    store, turns = context.node.replica.store, TimeSlices(context.node)
     budgets = []
     for place in sorted(set(store.unfinished())):
         if budget_of(store, place) is not None and not is_archived(store, place):

@@ -18,14 +18,14 @@ from capability.ops import NS_APPROVAL, NS_PLAN
 from mesh.core.errors import NotFound, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.agents.claim_views import Caller, current_delivery
-from mesh.features.query.listing import WorknodeRef, door_of, reference
+from mesh.features.query.listing import WorknodeRef, parse_context, reference
 from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
 from mesh.replica.enforcement import needs_of
 from mesh.worknode.delivery import OVERRIDE, Delivery, Verdict, verdict_on
 from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at, gates_over
 from mesh.worknode.predicate import Predicate
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
@@ -70,7 +70,7 @@ def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
 
 def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) -> list[Gate]:
     """Return those of *gates* whose condition, if any, holds for a task's view."""
-    parsing = door_of(context)
+    parsing = parse_context(context)
     return [
         gate
         for gate in gates
@@ -126,7 +126,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
             "--coverage and --report go together", hint="--coverage 95 --report coverage.lcov"
         )
     if args["where"]:
-        Predicate(args["where"], door_of(context))
+        Predicate(args["where"], parse_context(context))
     names = {one.name for one in gates_at(context.node.replica.store, subtree)}
     if len(names | {name}) > GATES_MAX:
         raise UsageError(f"there are {GATES_MAX} gates already", hint="mesh gate remove NAME")
@@ -172,7 +172,7 @@ async def list_(context: Context, args: GateListArgs) -> GateList:
 
 def _is_unattested(context: Context, task_id: WorknodeId) -> bool:
     replica = context.node.replica
-    fields = look(replica, task_id)
+    fields = read_fields(replica, task_id)
     if fields.register(*STATUS) != COMPLETED or fields.register(NS_APPROVAL, OVERRIDE):
         return False
     row, delivery = context.node.tasks.row(task_id), current_delivery(replica, task_id)

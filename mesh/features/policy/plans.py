@@ -40,7 +40,7 @@ from mesh.worknode.compose import checked_title
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import above, short_id, title_of
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE, CLOSED
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, id_text, to_json
@@ -138,7 +138,7 @@ def plan_at(replica: Readable, place: WorknodeId, *, is_any: bool = False) -> Pl
     plan_id = worknode_id(place, CLASS_SHARED, KEY)
     if not replica.store.exists(plan_id):
         return None
-    sight = look(replica, plan_id)
+    sight = read_fields(replica, plan_id)
     phase, rules = sight.register(NS_PLAN, "phase"), to_json(sight.register(NS_PLAN, "rules"))
     if not isinstance(rules, dict) or not (is_any or phase):
         return None
@@ -160,7 +160,7 @@ def _reached(replica: Readable, place: WorknodeId, phases: Sequence[Scope], star
     names = list(dropwhile(start.__ne__, (one.name for one in phases)))
     is_finished: dict[object, bool] = {}
     for _, item in walk(replica.store, place):
-        fields = look(replica, item)
+        fields = read_fields(replica, item)
         for label in fields.members(NS_PLAIN, "labels", SET):
             if label in names and kind_of(replica.store, item) in CLAIMABLE:
                 is_closed = fields.register(NS_WORK, "status") in CLOSED
@@ -271,7 +271,7 @@ async def refuse_committed(context: Context, task: WorknodeId, folder: str | Non
     creation = replica.store.creation(task)
     assert creation is not None, "it was looked up"
     since_ms = milliseconds(creation[1].hlc if claim is None else claim.hlc)
-    branch = look(replica, task).register(NS_PLAIN, "branch")
+    branch = read_fields(replica, task).register(NS_PLAIN, "branch")
     known = branch if isinstance(branch, str) else None
     files = await committed(folder, known, since_ms // 1_000)
     await refuse(context, files, task)
@@ -291,7 +291,7 @@ def broken(context: Context, count: int) -> list[str]:
     replica = context.node.replica
     place, found = folder_named(replica.store, ALERTS), []
     for alert in reversed(replica.store.siblings(place)):
-        sight = look(replica, alert)
+        sight = read_fields(replica, alert)
         about = sight.register(NS_SELF, "about")
         if isinstance(about, str) and about.startswith(ABOUT):
             if sight.register(NS_WORK, "status") != "over":

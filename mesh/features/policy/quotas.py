@@ -12,7 +12,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import BackPressure, Precondition
 from mesh.operations.context import Context
 from mesh.worknode.names import above, short_id, title_of
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.view import kind_of
 
@@ -47,7 +47,7 @@ def refuse_full(context: Context, parent: WorknodeId, kind: str) -> None:
 
 
 def _limit(context: Context, swarm: WorknodeId, name: str) -> int | None:
-    found = look(context.node.replica, swarm).register(NS_PLAIN, name)
+    found = read_fields(context.node.replica, swarm).register(NS_PLAIN, name)
     return found if type(found) is int else None
 
 

@@ -41,7 +41,7 @@ from mesh.worknode.delivery import (
 )
 from mesh.worknode.gates import checked_task, gates_at, gates_over, lineage
 from mesh.worknode.names import short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED, ENDED, FREE
@@ -109,7 +109,7 @@ def _refuse_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Wri
 
 
 def _is_reviewed(context: Context, task_id: WorknodeId) -> bool:
-    target = look(context.node.replica, task_id).register(NS_PLAIN, LAND)
+    target = read_fields(context.node.replica, task_id).register(NS_PLAIN, LAND)
     return bool(target or gates_of(context, task_id))
 
 

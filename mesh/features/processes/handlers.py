@@ -13,9 +13,9 @@ from mesh.core.limits import BEAT_MS
 from mesh.core.sessions import Process, read_process
 from mesh.features.processes import launch
 from mesh.features.processes.record import milliseconds_of, told, values, worknode_of
-from mesh.features.processes.service import keeper_of
+from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import THERE, Health, Plan, State
-from mesh.features.processes.supervisor import Keeper, Kept
+from mesh.features.processes.supervisor import Kept, ProcessSupervisor
 from mesh.observe.processes import Usage, lives, look
 from mesh.operations.args import PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
 from mesh.operations.context import Context
@@ -52,7 +52,7 @@ class ProcessView(TypedDict):
 
 async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
     """Start a process and supervise it."""
-    keeper = keeper_of(context.node)
+    keeper = supervisor_of(context.node)
     command = tuple(args["command"])
     if not command or not Path(command[0]).is_absolute():
         raise UsageError("the program path must be absolute", hint="start it with /")
@@ -74,7 +74,7 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
 
 async def register(context: Context, args: RegisterArgs) -> ProcessView:
     """Register a process that was started externally, so that it is listed and can be stopped."""
-    keeper, found = keeper_of(context.node), look(args["pid"])
+    keeper, found = supervisor_of(context.node), look(args["pid"])
     if found is None or found.is_over:
         raise NotFound(f"no process {args['pid']} on this machine", hint="ps -e")
     name = _name(args["name"], found.program or "process", keeper.kept)
@@ -86,7 +86,7 @@ async def register(context: Context, args: RegisterArgs) -> ProcessView:
 
 async def _begun(context: Context, kept: Kept) -> ProcessView:
     await kept.begun.wait()
-    await keeper_of(context.node).tell()
+    await supervisor_of(context.node).tell()
     if kept.state.status == "failed" and not kept.state.ended_ms:
         raise Precondition(
             f"{kept.plan.name} {kept.state.reason}", hint="check the command and its arguments"
@@ -142,7 +142,7 @@ def _health(text: str | None, every: str) -> Health | None:
 async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
     """List active processes; with `all`, also ended ones and those of unresponsive nodes."""
     node = context.node
-    own = await keeper_of(node).launched() if context.is_running else {}
+    own = await supervisor_of(node).launched() if context.is_running else {}
     found = [_own(context, kept) for kept in own.values()]
     for one in told(node):
         if one.node != node.node_key:
@@ -217,7 +217,7 @@ def _process(fields: dict[str, Value]) -> Process | None:
 
 def _find(context: Context, name: str) -> Kept:
     """Return the local process of this name; the error for a remote one names its node."""
-    kept = keeper_of(context.node).kept.get(name)
+    kept = supervisor_of(context.node).kept.get(name)
     if kept is None:
         others = (one for one in told(context.node) if one.name == name and one.is_there)
         where = next((context.labels()(one.node) or one.node.hex()[:8] for one in others), "")
@@ -225,18 +225,18 @@ def _find(context: Context, name: str) -> Kept:
             raise Precondition(
                 f"{name} is a process of {where}", hint="run the command on that machine"
             )
-    return keeper_of(context.node).find(name)
+    return supervisor_of(context.node).find(name)
 
 
 async def stop(context: Context, args: StopArgs) -> ProcessView:
     kept = _find(context, args["name"])
-    await keeper_of(context.node).stop(kept)
-    await keeper_of(context.node).tell()
+    await supervisor_of(context.node).stop(kept)
+    await supervisor_of(context.node).tell()
     return _own(context, kept)
 
 
 async def restart(context: Context, args: RestartArgs) -> ProcessView:
-    keeper, kept = keeper_of(context.node), _find(context, args["name"])
+    keeper, kept = supervisor_of(context.node), _find(context, args["name"])
     if not kept.plan.is_ours:
         raise Precondition(
             f"{kept.plan.name} was started externally", hint="restart it the way it was started"
@@ -247,7 +247,7 @@ async def restart(context: Context, args: RestartArgs) -> ProcessView:
 
 def is_process(context: Context, name: str) -> bool:
     """Whether any node has a process of this name."""
-    keeper = context.services.find(Keeper)
+    keeper = context.services.find(ProcessSupervisor)
     is_local = keeper is not None and name in keeper.kept
     return is_local or any(one.name == name for one in told(context.node))
 

@@ -23,7 +23,7 @@ from mesh.replica.replica import Replica
 from mesh.triggers.effects import PROCESSES
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.names import is_archived
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import instant_value
 
 KIND: Final = "process"
@@ -91,7 +91,7 @@ def writes(replica: Replica, plan: Plan, state: State) -> list[Write]:
             Create(place, KIND, nonce=session_id(plan.name)),
             SetRegister(node, NS_PLAIN, "title", plan.name),
         ]
-    sight = look(replica, node)
+    sight = read_fields(replica, node)
     return found + [
         SetRegister(node, NS_SELF, name, value)
         for name, value in values(plan, state).items()
@@ -106,7 +106,7 @@ def told(node: Node) -> Iterator[Told]:
         birth = replica.store.births.get(found)
         if birth is None or is_archived(replica.store, found):
             continue
-        sight = look(replica, found)
+        sight = read_fields(replica, found)
         title = sight.register(NS_PLAIN, "title")
         fields = {name: sight.register(NS_SELF, name) for name in _FIELDS}
         if birth.key_class == CLASS_OWN:

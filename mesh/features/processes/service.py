@@ -10,14 +10,14 @@ from mesh.core.effects import Log
 from mesh.core.errors import MeshError, Precondition
 from mesh.features.processes import launch
 from mesh.features.processes.spec import FOLDER, THERE, Plan, State, read_all
-from mesh.features.processes.supervisor import LOOK_S, Keeper
+from mesh.features.processes.supervisor import LOOK_S, ProcessSupervisor
 from mesh.node.node import Node
 from mesh.observe.processes import lives
 
 
-def keeper_of(node: Node) -> Keeper:
+def supervisor_of(node: Node) -> ProcessSupervisor:
     """Return the node's process supervisor. Raises Precondition if it has none."""
-    found = node.services.find(Keeper)
+    found = node.services.find(ProcessSupervisor)
     if found is None:
         raise Precondition(
             "the node is not running, so it cannot supervise processes", hint="start it: mesh up"
@@ -33,7 +33,7 @@ async def supervise(
     keeper = None
     try:
         async with trio.open_nursery() as nursery:
-            keeper = Keeper(node, nursery, allowed, user)
+            keeper = ProcessSupervisor(node, nursery, allowed, user)
             for plan, state in read_all(node):
                 _resume(keeper, plan, state)
             node.services.add(keeper)
@@ -41,13 +41,13 @@ async def supervise(
                 await keeper.tell()
                 await trio.sleep(LOOK_S)
     finally:
-        node.services.remove(Keeper)
+        node.services.remove(ProcessSupervisor)
         if keeper is not None:
             with trio.CancelScope(shield=True):
                 await keeper.tell()
 
 
-def _resume(keeper: Keeper, plan: Plan, state: State) -> None:
+def _resume(keeper: ProcessSupervisor, plan: Plan, state: State) -> None:
     """Resume supervising a process from the state that the node's previous run saved."""
     node, known = keeper.node, state.process
     if known is None or not lives(known):

@@ -68,7 +68,7 @@ class Kept:
 
 
 @define(eq=False)
-class Keeper:
+class ProcessSupervisor:
     """The process supervisor of a running node."""
 
     node: Node

@@ -16,7 +16,7 @@ from mesh.features.query.reports import begin_of
 from mesh.operations.args import LogArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.delivery import DELIVERED, LANDED
 from mesh.worknode.names import above
 from mesh.worknode.resolve import resolve
@@ -41,7 +41,7 @@ class Activity(WorknodeRef):
 async def log(context: Context, args: LogArgs) -> list[Activity]:
     """List the latest changes, newest first."""
     node, limit = context.node, args["limit"]
-    replica, turns = node.replica, Turns(node)
+    replica, turns = node.replica, TimeSlices(node)
     root = resolve(replica, args["node"]) if args["node"] else None
     since_ms = begin_of(args["since"], node.now().wall_ms, LocalZone()) if args["since"] else 0
     last = len(replica.table.hlcs) - 1

@@ -24,12 +24,12 @@ from mesh.features.agents.claim_views import (
 from mesh.features.query.subtree_tasks import subtree_root, tasks_under
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Waits, column_of
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.task import QUESTION, Row
 from mesh.worknode.task_state import FREE
@@ -99,7 +99,7 @@ class Board(TypedDict):
 
 async def board(context: Context, args: BoardArgs) -> Board:
     """Count every column, and return the first cards of all of them or of the requested one."""
-    under, turns = subtree_root(context, args["under"]), Turns(context.node)
+    under, turns = subtree_root(context, args["under"]), TimeSlices(context.node)
     rows = await tasks_under(context, under)
     for matches in _filters(context, args):
         for task_id, row in list(rows.items()):
@@ -132,7 +132,7 @@ def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId
     node, now_ms = context.node, context.node.now().wall_ms
 
     def has_member(name: str, wanted: str, task_id: WorknodeId, _: Row) -> bool:
-        members = look(node.replica, task_id).members(NS_PLAIN, name, SET)
+        members = read_fields(node.replica, task_id).members(NS_PLAIN, name, SET)
         return any(searchable(str(member)) == wanted for member in members)
 
     if args["priority"] is not None:
@@ -180,7 +180,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     claim = holder
     if result is not None:
         claim = claim_behind(replica, task_id, result)
-    sight = look(replica, task_id)
+    sight = read_fields(replica, task_id)
     waits = (
         None if holder or not row.is_open else backlog.waits(task_id, context.node.now().wall_ms)
     )

@@ -12,7 +12,7 @@ from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.subtree_tasks import subtree_root, tasks_under
 from mesh.operations.args import DependencyGraphArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.names import is_archived
 from mesh.worknode.stage import Stage
 from mesh.worknode.task import Row
@@ -44,7 +44,7 @@ class Graph(TypedDict):
 
 async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph:
     """Return the tasks that have dependencies, and their prerequisites wherever those are."""
-    root, turns = subtree_root(context, args["under"]), Turns(context.node)
+    root, turns = subtree_root(context, args["under"]), TimeSlices(context.node)
     needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     waits: dict[WorknodeId, frozenset[WorknodeId]] = {}
     for task, row in (await tasks_under(context, root)).items():

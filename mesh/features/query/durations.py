@@ -10,7 +10,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
 from mesh.replica.replica import Replica
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 
 #: The most sibling tasks used for a prediction, and the fewest that allow one. Estimates.
 _BESIDE_MAX: Final = 256
@@ -49,5 +49,5 @@ def expected_s(replica: Replica, task: WorknodeId) -> int | None:
 
 
 def _estimate(replica: Replica, task: WorknodeId) -> int | None:
-    found = look(replica, task).register(NS_PLAIN, "estimate")
+    found = read_fields(replica, task).register(NS_PLAIN, "estimate")
     return found if type(found) is int else None

@@ -25,14 +25,14 @@ from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import safe_name, short_id, title_of
-from mesh.worknode.parsing import Door
+from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import Named, Predicate, named, quoted
 from mesh.worknode.reading import Readable
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_bytes, id_text
-from mesh.worknode.view import Glance, Views, WorknodeSummary, WorknodeView, walk
+from mesh.worknode.view import LazyView, Views, WorknodeSummary, WorknodeView, walk
 
 #: Views, or lines, to build between checkpoints.
 _TURN_VIEWS: Final = 50
@@ -137,7 +137,7 @@ async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] |
 def brief(context: Context, found: Sequence[WorknodeId | None], limit: int) -> Brief:
     """Return the first of *found* as brief rows. The default limit means `BRIEF_ROWS` here."""
     shown = found[: BRIEF_ROWS if limit == WORKNODES_MAX else limit]
-    views = [Glance(context.views(), one) for one in shown if one is not None]
+    views = [LazyView(context.views(), one) for one in shown if one is not None]
     items: list[BriefRow] = [
         {
             "short": view["short"],
@@ -152,7 +152,7 @@ def brief(context: Context, found: Sequence[WorknodeId | None], limit: int) -> B
 
 async def run_query(context: Context, query: Query) -> list[Listed]:
     """Return the Worknodes that *query* selects, in its order."""
-    door, limit = door_of(context), query.limit
+    door, limit = parse_context(context), query.limit
     keeps, conditions = _filter(context, query, door), _conditions(query, door)
     columns = columns_of(query.fields, door)
     order = None if query.sort is None else Order.of(query.sort, door)
@@ -160,13 +160,13 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
     if order is None and not conditions and keeps is None:
         every = islice(every, limit)
     is_brief = context.is_short and not (conditions or columns or order)
-    make: Make[WorknodeLine | Glance] = briefly(context) if is_brief else Glance
+    make: Make[WorknodeLine | LazyView] = briefly(context) if is_brief else LazyView
     found: list[Listed] = []
     async with aclosing(each_view(context, every, keeps, make=make)) as views:
         async for _, view in views:
             if order is None and len(found) >= limit:
                 break
-            if not isinstance(view, Glance):
+            if not isinstance(view, LazyView):
                 found.append(view)
             elif all(condition(view) for condition in conditions):
                 cut = columns if order is None else []
@@ -224,15 +224,15 @@ def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
     }
 
 
-def columns_of(names: str | None, door: Door) -> list[Named]:
+def columns_of(names: str | None, door: ParseContext) -> list[Named]:
     """Parse the field names of `--fields`."""
     return [named(name.strip(), door) for name in (names or "").split(",") if name.strip()]
 
 
-def door_of(context: Context) -> Door:
+def parse_context(context: Context) -> ParseContext:
     """Return the parsing context of this request: kinds, the time and Worknode name lookup."""
     replica = context.node.replica
-    return Door(
+    return ParseContext(
         registry=KindRegistry.from_store(replica.store),
         now_ms=context.node.now().wall_ms,
         zone=LocalZone(),
@@ -244,7 +244,7 @@ def door_of(context: Context) -> Door:
 Keeps = Callable[[WorknodeId], bool]
 
 
-def _filter(context: Context, query: Query, door: Door) -> Keeps | None:
+def _filter(context: Context, query: Query, door: ParseContext) -> Keeps | None:
     """Return the filter to apply before building a Worknode's view, or None if all match."""
     kinds, status = door.registry, query.status
     kind = query.kind and kinds.meant(query.kind)
@@ -270,7 +270,7 @@ def _filter(context: Context, query: Query, door: Door) -> Keeps | None:
     return keeps
 
 
-def _conditions(query: Query, door: Door) -> list[Predicate]:
+def _conditions(query: Query, door: ParseContext) -> list[Predicate]:
     """Return the predicates for `where` and for the options that abbreviate a condition."""
     texts = [] if query.where is None else [query.where]
     shorthands = {"priority": query.priority, "assignees": query.assignee, "labels": query.label}
@@ -303,7 +303,7 @@ class Order:
     is_reverse: bool
 
     @classmethod
-    def of(cls, text: str, door: Door) -> Order:
+    def of(cls, text: str, door: ParseContext) -> Order:
         """Parse the value of `--sort`."""
         return cls(named(text.removeprefix("-"), door), text.startswith("-"))
 
@@ -378,7 +378,7 @@ async def each_view(
     Worknode. The views cost ten times as much and reflect the state when each is built.
     """
     views = context.views()
-    turn = _TURN_VIEWS if make in {Views.view, Glance} else _TURN_LINES
+    turn = _TURN_VIEWS if make in {Views.view, LazyView} else _TURN_LINES
     for number, (depth, worknode_id) in enumerate(list(worknodes), 1):
         if context.can_see(worknode_id) and (keeps is None or keeps(worknode_id)):
             yield depth, make(views, worknode_id)

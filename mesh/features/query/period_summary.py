@@ -20,7 +20,7 @@ from mesh.features.query.subtree_tasks import subtree_root, tasks_under
 from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.task import Row
 from mesh.worknode.task_state import is_ok
@@ -111,7 +111,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     duplicated: list[_Event] = []
     changes: list[tuple[int, int]] = []
     runs: list[Run] = []
-    turns = Turns(context.node)
+    turns = TimeSlices(context.node)
     for task, row in (await tasks_under(context, root)).items():
         stage = _end_stage(row)
         if stage is not None and row.ended_ms < period.since_ms:

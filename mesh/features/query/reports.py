@@ -25,7 +25,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import iso, parse_duration
-from mesh.worknode.view import Glance, walk
+from mesh.worknode.view import LazyView, walk
 
 #: A report counts all finished tasks but lists only the latest, to stay readable.
 NAMED_MAX: Final = 1_000
@@ -112,7 +112,7 @@ async def report(context: Context, args: ReportArgs) -> Report:
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
     found = _Totals(since, until)
     every = [(0, root), *walk(replica.store, root)]
-    async for _, view in each_view(context, every, make=Glance):
+    async for _, view in each_view(context, every, make=LazyView):
         if view["kind"] in CLAIMABLE:
             _add_task(context, found, view)
         for name, value in view["fields"].items():
@@ -154,7 +154,7 @@ async def report(context: Context, args: ReportArgs) -> Report:
 _ADDED: Final = frozenset({"amount"})
 
 
-def _add_task(context: Context, found: _Totals, view: Glance) -> None:
+def _add_task(context: Context, found: _Totals, view: LazyView) -> None:
     replica = context.node.replica
     task_id = view.node
     found.count += 1

@@ -8,7 +8,7 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.errors import NotFound
 from mesh.core.writes import Write
-from mesh.features.query.listing import Listed, Order, Query, columns_of, door_of, run_query
+from mesh.features.query.listing import Listed, Order, Query, columns_of, parse_context, run_query
 from mesh.operations.args import ViewListArgs, ViewSaveArgs, ViewShowArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import create_writes, shared_key, update_writes
@@ -16,7 +16,7 @@ from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.fuzzy_match import alternatives, searchable
 from mesh.worknode.names import is_archived
 from mesh.worknode.predicate import Predicate
-from mesh.worknode.reading import Readable, look
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, to_json
 
@@ -37,7 +37,7 @@ class SavedView(TypedDict):
 
 async def save(context: Context, args: ViewSaveArgs) -> SavedView:
     """Save a query under a name, replacing any query of that name."""
-    replica, door = context.node.replica, door_of(context)
+    replica, door = context.node.replica, parse_context(context)
     # Validate the query before saving it.
     if args["where"] is not None:
         Predicate(args["where"], door)
@@ -100,7 +100,7 @@ async def show(context: Context, args: ViewShowArgs) -> list[Listed]:
 
 
 def _read(replica: Readable, view_id: WorknodeId) -> SavedView:
-    sight = look(replica, view_id)
+    sight = read_fields(replica, view_id)
 
     def value(name: str) -> Json:
         return to_json(sight.register(NS_PLAIN, name))

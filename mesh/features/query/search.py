@@ -7,23 +7,23 @@ from collections.abc import Iterator
 from capability.ids import TRASH, WorknodeId
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.names import above
 from mesh.worknode.resolve import resolve
-from mesh.worknode.search_index import Catalogue
+from mesh.worknode.search_index import SearchIndex
 
 
-def catalogue(node: Node) -> Catalogue:
+def catalogue(node: Node) -> SearchIndex:
     """Return the node's search index without refreshing it, for looking up single rows."""
-    found = node.services.find(Catalogue)
+    found = node.services.find(SearchIndex)
     if found is None or found.store is not node.replica.store:
-        found = node.services.add(Catalogue(node.replica.store))
+        found = node.services.add(SearchIndex(node.replica.store))
     return found
 
 
-async def refreshed(node: Node, turns: Turns | None = None) -> Catalogue:
+async def refreshed(node: Node, turns: TimeSlices | None = None) -> SearchIndex:
     """Return the search index after bringing it up to date with the store."""
-    found, turns = catalogue(node), turns or Turns(node)
+    found, turns = catalogue(node), turns or TimeSlices(node)
     for _ in found.refresh(node.replica):
         await turns.next()
     # A commit that failed in the meantime has replaced the store.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from capability.ids import WorknodeId
 from mesh.operations.context import Context
-from mesh.operations.timeslice import READ_AT_ONCE, Turns
+from mesh.operations.timeslice import READ_AT_ONCE, TimeSlices
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task import Row
 
@@ -17,7 +17,7 @@ def subtree_root(context: Context, name: str | None) -> WorknodeId:
 
 async def tasks_under(context: Context, root: WorknodeId) -> dict[WorknodeId, Row]:
     """Return the tasks below *root*. Cost: under a microsecond for each Worknode of the mesh."""
-    node, turns = context.node, Turns(context.node)
+    node, turns = context.node, TimeSlices(context.node)
     while not node.tasks.look_back(READ_AT_ONCE):
         await turns.next()
         await node.settled()

@@ -17,7 +17,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode import task_state
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.names import is_archived, short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import id_text
@@ -53,7 +53,7 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
     timely = {
         step.code for step in own_steps if limit_ms is None or milliseconds(step.hlc) < limit_ms
     }
-    delivered = look(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
+    delivered = read_fields(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     match course.fates[claim.at]:
         case task_state.RELEASED if claim.attempt in delivered:
             return ClaimState.DELIVERED
@@ -69,7 +69,7 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
 
 def deadline_ms(replica: Replica, task: WorknodeId, claim: Step) -> int | None:
     """Return when *claim* exceeds the task's `max_duration`, if it has one."""
-    duration_s = look(replica, task).register(NS_PLAIN, "max_duration")
+    duration_s = read_fields(replica, task).register(NS_PLAIN, "max_duration")
     return milliseconds(claim.hlc) + 1_000 * duration_s if type(duration_s) is int else None
 
 

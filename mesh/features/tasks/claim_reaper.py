@@ -33,7 +33,7 @@ from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import lives
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.storage import attempt_logs, spool, worker_registry
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
@@ -65,7 +65,7 @@ async def _repeat(node: Node, step: Callable[[Node], Awaitable[None]], period_s:
         pause_s = LOOK_S
         try:
             await node.settled()
-            await caught_up(node, Turns(node, is_patient=True))
+            await caught_up(node, TimeSlices(node, is_patient=True))
             await step(node)
             pause_s = period_s
         except DamagedRecord as error:
@@ -77,7 +77,7 @@ async def _repeat(node: Node, step: Callable[[Node], Awaitable[None]], period_s:
 
 
 async def _reap(node: Node) -> None:
-    await give_back(node)
+    await release_dead_claims(node)
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
 
@@ -85,7 +85,7 @@ async def _reap(node: Node) -> None:
 async def _warm_indexes(node: Node) -> None:
     """Prepare for the first query, unless the log is still being backfilled."""
     if not node.replica.held.is_behind:
-        turns = Turns(node, is_patient=True)
+        turns = TimeSlices(node, is_patient=True)
         await recollection(node, turns)
         await refreshed(node, turns)
 
@@ -136,7 +136,7 @@ def _tidy_files(home: Path, now_s: float) -> None:
             registration.remove()
 
 
-async def give_back(node: Node) -> None:
+async def release_dead_claims(node: Node) -> None:
     """End this node's claims that are overdue or whose process has died. Cost: O(its claims)."""
     held = [
         (task, claim)

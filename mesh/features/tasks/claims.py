@@ -29,8 +29,8 @@ from mesh.features.agents.claim_views import (
     in_words,
     is_away,
     is_silent,
+    next_step_hint,
     told,
-    way_on,
     who_holds,
     work_view,
 )
@@ -49,11 +49,11 @@ from mesh.operations.args import (
     StealArgs,
 )
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.swarm.offers import Choice
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import WaitReason, Waits
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
@@ -84,7 +84,7 @@ class ClaimOptions:
 async def ready(
     context: Context, args: ReadyArgs
 ) -> WorkView | Sequence[WorknodeSummary] | Brief | None:
-    await caught_up(context.node, Turns(context.node))
+    await caught_up(context.node, TimeSlices(context.node))
     task_filter = TaskFilter.of(args)
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
@@ -263,7 +263,7 @@ def _next_step(context: Context, task_id: WorknodeId, waits: Waits) -> str:
         case WaitReason.NEEDS_ANSWER:
             return f"answer its question: mesh answer {short} TEXT"
         case _:
-            return way_on("" if waits.on or row is None else row.status, short)
+            return next_step_hint("" if waits.on or row is None else row.status, short)
 
 
 def _refuse_over_budget(context: Context, task_id: WorknodeId) -> None:
@@ -356,7 +356,7 @@ def note_writes(context: Context, task_id: WorknodeId, note: str | None) -> list
 
 def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> list[Write]:
     """Return the write that records the branch, so that another agent can continue it."""
-    known = look(context.node.replica, task_id).register(NS_PLAIN, "branch")
+    known = read_fields(context.node.replica, task_id).register(NS_PLAIN, "branch")
     return [SetRegister(task_id, NS_PLAIN, "branch", branch)] if branch not in (None, known) else []
 
 

@@ -41,7 +41,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.names import short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED, FAILED, Step
@@ -116,7 +116,7 @@ async def _override(context: Context, task_id: WorknodeId, reason: str, text: st
     """Complete a task regardless of its gates, plan and landing, with a record of who did."""
     replica = context.node.replica
     record = override_write(context, task_id, reason)
-    if look(replica, task_id).register(*STATUS) == COMPLETED:
+    if read_fields(replica, task_id).register(*STATUS) == COMPLETED:
         await context.submit([record])
     elif current_delivery(replica, task_id) is not None:
         await accept_delivery(context, task_id, record)
@@ -129,7 +129,7 @@ async def _deliver(context: Context, task_id: WorknodeId, args: DoneArgs) -> Wor
     replica, folder = context.node.replica, args["folder"]
     commit, files = args["commit"], list(args["files"])
     if folder and commit is None:
-        branch = look(replica, task_id).register(NS_PLAIN, "branch")
+        branch = read_fields(replica, task_id).register(NS_PLAIN, "branch")
         known = branch if isinstance(branch, str) else None
         files = await committed(folder, known, milliseconds(claim.hlc) // 1_000)
         commit = await revision(folder, known)
@@ -150,7 +150,7 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
         return claim
     if course.holder is not None:
         raise held_error(context, task_id)
-    delivered = look(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
+    delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     if claim is None or claim.attempt in delivered or told(course, claim) == FAILED:
         raise Precondition(
             f"{short} must be reviewed or landed: claim it before you finish it",

@@ -16,7 +16,7 @@ from mesh.core.writes import SetRegister
 from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.swarm.delegation import (
     OPT_IN,
     TURN_MS,
@@ -28,7 +28,7 @@ from mesh.swarm.delegation import (
     is_helper_grant,
 )
 from mesh.worknode.names import above, short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
@@ -91,7 +91,7 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
         return lambda _: True
 
     def test(task: WorknodeId) -> bool:
-        limit_s = look(node.replica, task).register(NS_PLAIN, "max_duration")
+        limit_s = read_fields(node.replica, task).register(NS_PLAIN, "max_duration")
         end_ms = rights.wall_ms + _MARGIN_MS + (1000 * limit_s if isinstance(limit_s, int) else 0)
         return any(
             not is_helper_grant(one) or (one.exp_ms > end_ms and rights.opt_in(one.scopes[0]))
@@ -137,7 +137,7 @@ async def serve(node: Node) -> None:
         await node.settled()
         if node.replica.held.is_behind or node.replica.writer.blocked or not node.beats.heard:
             continue
-        await caught_up(node, Turns(node, is_patient=True))
+        await caught_up(node, TimeSlices(node, is_patient=True))
         for act in _controller(node).decide(node.replica.held.ledger, node.beats, node.now()):
             await _carry_out(node, act)
 

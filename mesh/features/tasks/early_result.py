@@ -15,7 +15,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.operations.context import Context
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import from_json, to_json
 
@@ -67,7 +67,7 @@ def notes_writes(
 
 def _stored(context: Context, task_id: WorknodeId, claim: Step) -> str | None:
     """Return the stored result, empty if there is none yet; None if no commit is expected."""
-    stored = to_json(look(context.node.replica, task_id).register(NS_PLAIN, _PENDING))
+    stored = to_json(read_fields(context.node.replica, task_id).register(NS_PLAIN, _PENDING))
     if not isinstance(stored, dict) or stored.get("claim") != claim.hlc:
         return None
     return str(stored.get("result") or "")

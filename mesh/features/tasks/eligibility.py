@@ -27,7 +27,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.names import above
 from mesh.worknode.obstacles import WaitReason, Waits
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 
 
@@ -149,7 +149,7 @@ class Eligibility:
 
     def _phase(self, task_id: WorknodeId) -> Waits | None:
         replica = self.context.node.replica
-        labels = look(replica, task_id).members(NS_PLAIN, "labels", SET)
+        labels = read_fields(replica, task_id).members(NS_PLAIN, "labels", SET)
         for place in above(replica.store, task_id) if labels else ():
             if place not in self._plans:
                 self._plans[place] = plan_at(replica, place)
@@ -174,7 +174,7 @@ class Eligibility:
         if own is None:
             return None
         places = (task_id, *above(replica.store, task_id))
-        links = (look(replica, place).register(NS_PLAIN, REPOSITORY) for place in places)
+        links = (read_fields(replica, place).register(NS_PLAIN, REPOSITORY) for place in places)
         if next(filter(None, links), own) == own:
             return None
         return Waits(WaitReason.REPOSITORY, "belongs to another repository")

@@ -10,7 +10,7 @@ from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import above, short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import PAUSE
@@ -35,7 +35,7 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
         short = short_id(replica, target)
         raise Precondition(f"{short} is a trigger", hint=f"mesh trigger pause {short}")
     if not _is_paused(context, target):
-        fields = look(replica, target)
+        fields = read_fields(replica, target)
         by_status = "paused" in KindRegistry.from_store(store).statuses(kind)
         record = {
             "by_status": by_status,
@@ -59,7 +59,7 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     """Undo `pause`, or the status `paused`."""
     replica = context.node.replica
     target = resolve(replica, args["node"])
-    fields = look(replica, target)
+    fields = read_fields(replica, target)
     record = to_json(fields.register(NS_PLAIN, PAUSE))
     writes: list[Write] = []
     if isinstance(record, dict):

@@ -63,7 +63,7 @@ from mesh.worknode.delivery import (
 )
 from mesh.worknode.gates import CHECK_KEY, VALIDATE, checked_task, lineage
 from mesh.worknode.names import short_id, title_of
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
@@ -117,7 +117,9 @@ def needs_delivery(context: Context, task_id: WorknodeId) -> bool:
     replica = context.node.replica
     if replica.store.course(task_id).is_ended:
         return False
-    return bool(look(replica, task_id).register(NS_PLAIN, LAND) or gates_of(context, task_id))
+    return bool(
+        read_fields(replica, task_id).register(NS_PLAIN, LAND) or gates_of(context, task_id)
+    )
 
 
 async def deliver(
@@ -145,7 +147,7 @@ async def deliver(
     ]
     if claim is replica.store.course(task_id).holder:
         writes.append(ReleaseTask(task_id))
-    if REVIEWED in required or look(replica, task_id).register(NS_PLAIN, LAND):
+    if REVIEWED in required or read_fields(replica, task_id).register(NS_PLAIN, LAND):
         # Older nodes offer a pending task as soon as it has no open check.
         writes.append(SetRegister(task_id, *STATUS, "in_progress"))
     check = None
@@ -188,7 +190,7 @@ async def accept_delivery(
     """Complete the task with its delivered result. *landed* records the merge, if it had one."""
     if landed is not None:
         more = (*more, SetRegister(task_id, NS_PLAIN, LANDED, from_json(landed)))
-    result = look(context.node.replica, task_id).register(NS_PLAIN, RESULT)
+    result = read_fields(context.node.replica, task_id).register(NS_PLAIN, RESULT)
     await _finish(context, FinishTask(task_id, ok=True, account=result), more)
 
 
@@ -253,7 +255,7 @@ async def _record(
 def _verdict(
     context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str], **more: str
 ) -> Write:
-    delivered = to_json(look(context.node.replica, task_id).register(NS_PLAIN, DELIVERED))
+    delivered = to_json(read_fields(context.node.replica, task_id).register(NS_PLAIN, DELIVERED))
     verdict = {"by": who_says(context), "findings": list(findings), "delivered": delivered, **more}
     return SetRegister(task_id, NS_APPROVAL, name, from_json(verdict))
 
@@ -412,7 +414,7 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
     replica = context.node.replica
     delivery, course = current_delivery(replica, task_id), replica.store.course(task_id)
     document = delivery.document if delivery else {}
-    result = look(replica, task_id).register(NS_PLAIN, RESULT) if delivery else None
+    result = read_fields(replica, task_id).register(NS_PLAIN, RESULT) if delivery else None
     if course.result is not None and isinstance(course.result.value, tuple):
         result = course.result.value[1]
     is_pending = delivery is not None and not course.is_ended

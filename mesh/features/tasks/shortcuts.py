@@ -34,7 +34,7 @@ from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import above, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -128,7 +128,7 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
 async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
     replica = context.node.replica
     item = resolve(replica, args["node"])
-    fields, short = look(replica, item), short_id(replica, item)
+    fields, short = read_fields(replica, item), short_id(replica, item)
     if is_archived(replica.store, item):
         raise Precondition(f"{short} is archived", hint=f"mesh unarchive {short}")
     if fields.register(*STATUS) not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:

@@ -30,7 +30,7 @@ from mesh.features.tasks.ready import count
 from mesh.node.subscriptions import Subscription
 from mesh.operations.args import WorkerClaimArgs, WorkerRecallArgs, WorkerStatusArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes
 
@@ -120,7 +120,7 @@ class _Waiter:
 
     async def _claim(self, task_filter: TaskFilter) -> WorknodeId | None:
         node = self.context.node
-        await caught_up(node, Turns(node))
+        await caught_up(node, TimeSlices(node))
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
         while True:
             self._selected.clear()
@@ -202,7 +202,7 @@ def _held_by(context: Context) -> WorknodeId | None:
 
 
 async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
-    await caught_up(context.node, Turns(context.node))
+    await caught_up(context.node, TimeSlices(context.node))
     await context.node.settled()
     if (task := _held_by(context)) is not None:
         return _claimed(context, task)

@@ -15,7 +15,7 @@ from crdt.classes import frozen
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Write
 from mesh.features.policy.quotas import refuse_full
-from mesh.features.query.listing import WorknodeRef, door_of, reference
+from mesh.features.query.listing import WorknodeRef, parse_context, reference
 from mesh.features.tree.handlers import refuse_circles
 from mesh.features.voting.voters import exclusive, why_exclusive
 from mesh.operations.args import BatchArgs
@@ -99,7 +99,7 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
     writes: list[Write] = []
     for step in steps:
         composed = create_writes(
-            door_of(context),
+            parse_context(context),
             author=replica.author,
             parent=root if step.parent is None else ids[step.parent],
             kind=step.kind,

@@ -16,7 +16,7 @@ from mesh.features.agents.live_record import with_live_fields
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.quotas import refuse_full
 from mesh.features.query.durations import expected_s, took_s
-from mesh.features.query.listing import door_of
+from mesh.features.query.listing import parse_context
 from mesh.features.tree.task_history import Costs, TaskHistory, costs_of, history_of
 from mesh.features.voting import field_writes
 from mesh.features.voting.levels import Levels, levels_of
@@ -39,7 +39,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.compose import create_writes, shared_key, update_writes
 from mesh.worknode.names import above, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, node_of
@@ -83,7 +83,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
     key = None if args["key"] is None else shared_key(args["key"])
     parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
     composed = create_writes(
-        door_of(context),
+        parse_context(context),
         author=replica.author,
         parent=parent,
         kind=args["kind"],
@@ -168,12 +168,12 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
 async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSummary:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
-    fields, changes = look(replica, worknode_id), changes_of(args, name_of(context))
+    fields, changes = read_fields(replica, worknode_id), changes_of(args, name_of(context))
     if args["append"]:
         before = changes.set.get("description") or fields.register(NS_PLAIN, "description")
         changes.set["description"] = f"{before!s}\n\n{args['append']}" if before else args["append"]
     writes = update_writes(
-        door_of(context),
+        parse_context(context),
         kind_of(replica.store, worknode_id),
         worknode_id,
         set=changes.set,
@@ -197,7 +197,7 @@ async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumma
 
 def _warn_of_conflicts(context: Context, worknode_id: WorknodeId) -> None:
     replica = context.node.replica
-    fields = look(replica, worknode_id)
+    fields = read_fields(replica, worknode_id)
     for name in VERSION_CELLS:
         if has_conflict(fields.register(NS_PLAIN, name)):
             context.warn(

@@ -11,7 +11,7 @@ from mesh.operations.args import RedactArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.names import short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.redaction import (
     POINTER,
     REDACTED,
@@ -80,7 +80,7 @@ def _pointer(replica: Replica, item: WorknodeId, secret: str) -> bytes:
 
 def _overwrites(replica: Replica, item: WorknodeId, secret: str) -> list[SetRegister]:
     """Return writes that remove the secret from the item's fields, which 0.1.0 nodes also apply."""
-    fields = look(replica, item)
+    fields = read_fields(replica, item)
     return [
         SetRegister(item, ns, name, text.replace(secret, REDACTED))
         for ns, name, type_code in fields.cell_keys()

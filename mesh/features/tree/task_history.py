@@ -14,7 +14,7 @@ from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.budgets import BudgetView, budgets_on
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.context import Context
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.task import QUESTION
 
 #: `show` adds up the usage of a subtree of at most this many Worknodes; `report` has no limit.
@@ -63,6 +63,6 @@ async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:
             for alert in alerts
             if context.can_see(alert)
             # The alert of a question only repeats it.
-            and not look(replica, alert).register(NS_PLAIN, QUESTION)
+            and not read_fields(replica, alert).register(NS_PLAIN, QUESTION)
         ],
     }

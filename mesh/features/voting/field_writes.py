@@ -14,14 +14,14 @@ from mesh.core.errors import Conflict, Precondition, Unavailable, Unknown, Usage
 from mesh.core.inputs import EVENTUAL, LOCAL, DecideValue, Stands
 from mesh.core.writes import Append, Increment, SetRegister, Write
 from mesh.features.agents.authority import is_restricted_to_fields
-from mesh.features.query.listing import door_of
+from mesh.features.query.listing import parse_context
 from mesh.features.voting.levels import DECIDED, chosen
 from mesh.operations.context import Context
 from mesh.worknode.compose import field_of, in_words, refuse_other
 from mesh.worknode.contention import counted
 from mesh.worknode.levels import Level, LevelName, level_of, published, seen
 from mesh.worknode.names import short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, to_json
 from mesh.worknode.text_versions import VERSION_CELLS, new_version
 from mesh.worknode.view import kind_of
@@ -102,7 +102,7 @@ def _text_versions(context: Context, every: Sequence[_Levelled]) -> list[Write]:
     versions: list[Write] = []
     for write in (one.write for one in every if one.level is None):
         if isinstance(write, SetRegister) and write.name in VERSION_CELLS and write.ns == NS_PLAIN:
-            fields = look(context.node.replica, write.node)
+            fields = read_fields(context.node.replica, write.node)
             stored = fields.stored(write.ns, write.name)
             versions.append(new_version(write.node, write.name, write.value, fields.cells, stored))
     # Such a grant would deny the hidden field, and with it the whole update.
@@ -169,8 +169,8 @@ async def _ask(context: Context, expect: Expected, write: SetRegister, level: Le
 
 def _refuse_other(context: Context, expect: Expected, write: SetRegister) -> None:
     """Raise an error unless the `--if` conditions name this field and are true."""
-    replica, door = context.node.replica, door_of(context)
-    stands = to_json(look(replica, write.node).register(write.ns, write.name))
+    replica, door = context.node.replica, parse_context(context)
+    stands = to_json(read_fields(replica, write.node).register(write.ns, write.name))
     kind = door.registry.get(kind_of(replica.store, write.node))
     for name, expected in expect:
         if field_of(kind, name).name != write.name:

@@ -11,7 +11,7 @@ from mesh.core.inputs import PassOn
 from mesh.core.writes import AddToSet
 from mesh.features.voting.stuck import open_exclusive_tasks
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns
+from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.record import SUCCESSIONS
 from mesh.worknode.voters import named
 
@@ -35,7 +35,7 @@ async def pass_on(context: Context, place: WorknodeId) -> int:
             majority.
     """
     silent: set[tuple[NodeKey, ...]] = set()
-    turns, stay = Turns(context.node), 0
+    turns, stay = TimeSlices(context.node), 0
     for task in await open_exclusive_tasks(context.node, place):
         await turns.next()
         stay += not await _pass_on(context, task, silent)

@@ -12,7 +12,7 @@ from capability.permit import Voters
 from capability.values import Value
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
-from mesh.features.query.listing import door_of
+from mesh.features.query.listing import parse_context
 from mesh.features.voting.stuck import can_decide
 from mesh.features.voting.voters import is_often
 from mesh.operations.args import LevelsListArgs, LevelsSetArgs
@@ -30,7 +30,7 @@ from mesh.worknode.levels import (
     levels_for,
 )
 from mesh.worknode.names import above, short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import Field
@@ -94,7 +94,7 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
                 "no voters are set for this subtree",
                 hint="add three nodes that are usually online: mesh voters add NODE",
             )
-        register = look(replica, place).register(NS_CONFIG, LEVEL_PREFIX + name)
+        register = read_fields(replica, place).register(NS_CONFIG, LEVEL_PREFIX + name)
         known = level_from(register, place)
         # A value written without the voters remains in effect until their first decision.
         groups = known.groups if known is not None and known.name == args["level"] else ()
@@ -119,7 +119,7 @@ def _is_set_above(replica: Replica, place: WorknodeId, name: str) -> bool:
 
 def _named_field(context: Context, text: str) -> tuple[str, Field]:
     """Parse `KIND.FIELD`, or `FIELD` for all kinds, into its register name and definition."""
-    registry = door_of(context).registry
+    registry = parse_context(context).registry
     kind, dot, name = text.rpartition(".")
     known = registry.known(kind) if dot else registry.get("")
     field = field_of(known, name)

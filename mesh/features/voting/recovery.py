@@ -18,7 +18,7 @@ from crdt.cells import REGISTER, SET
 from mesh.core.errors import Conflict, Precondition
 from mesh.core.writes import AddToSet, ClaimTask, Move, ReleaseTask, SetRegister, Write
 from mesh.features.access.references import WorknodeRef, worknode_ref
-from mesh.features.query.listing import door_of
+from mesh.features.query.listing import parse_context
 from mesh.features.voting.handover import pass_on
 from mesh.features.voting.stuck import able_to_vote, has_majority, holder_of, reachable
 from mesh.features.voting.voters import claim_writes, exclusive, voters_write
@@ -27,7 +27,7 @@ from mesh.operations.context import Context
 from mesh.worknode.compose import create_writes
 from mesh.worknode.delivery import DELIVERED, LAND
 from mesh.worknode.names import short_id, title_of
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
@@ -142,7 +142,7 @@ async def _replace(
             )
         writes.append(voters_write(place, kept))
     composed = create_writes(
-        door_of(context),
+        parse_context(context),
         author=replica.author,
         parent=parent,
         kind=kind_of(store, task),
@@ -167,7 +167,7 @@ async def _replace(
 
 def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
     """Copy a stuck task's fields and required checks to the task that replaces it."""
-    fields = look(context.node.replica, task)
+    fields = read_fields(context.node.replica, task)
     for ns, name, cell_type in fields.cell_keys():
         is_setting = name in _HIDDEN_SETTINGS or not name.startswith(HIDDEN)
         if ns != NS_PLAN and (ns != NS_PLAIN or not is_setting or name in _NOT_INHERITED):

@@ -11,7 +11,7 @@ from mesh.consensus.voting import EXT_ABSTAINS, abstains
 from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import Turns, caught_up
+from mesh.operations.timeslice import TimeSlices, caught_up
 from mesh.worknode.names import above
 
 Cause: TypeAlias = Literal["no_majority", "holder_away"]
@@ -55,7 +55,7 @@ def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
 
 async def open_exclusive_tasks(node: Node, place: WorknodeId) -> list[WorknodeId]:
     """Return the open exclusive tasks below *place*. Cost: O(open tasks), in time slices."""
-    turns, found = Turns(node), []
+    turns, found = TimeSlices(node), []
     await caught_up(node, turns)
     for task in node.tasks.open():
         await turns.next()
@@ -88,7 +88,7 @@ async def stuck_tasks(context: Context, place: WorknodeId) -> list[StuckTask]:
     """Return the exclusive tasks below *place* that wait for absent nodes, most urgent first."""
     node, label = context.node, context.labels()
     tasks = await open_exclusive_tasks(node, place)
-    present, able, turns = reachable(node), able_to_vote(node), Turns(node)
+    present, able, turns = reachable(node), able_to_vote(node), TimeSlices(node)
     found: list[StuckTask] = []
     for task in tasks:
         await turns.next()

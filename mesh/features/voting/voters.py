@@ -25,7 +25,7 @@ from mesh.operations.context import Context
 from mesh.worknode.compose import Composed
 from mesh.worknode.levels import LevelName, levels_at
 from mesh.worknode.names import above, short_id
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, PERMITS, VOTERS
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task_state import LOST
@@ -190,7 +190,7 @@ async def why_exclusive(
         return None
     replica = context.node.replica
     for place in (parent, *above(replica.store, parent)):
-        choice = look(replica, place).register(NS_PLAIN, "exclusive")
+        choice = read_fields(replica, place).register(NS_PLAIN, "exclusive")
         if choice == "always":
             return f"as all tasks below {short_id(replica, place)}"
         if choice == "auto":

@@ -18,11 +18,11 @@ from capability.verdict import Verdict
 from mesh.core.effects import Effect
 from mesh.core.errors import Denied, Precondition
 from mesh.core.inputs import Adopt, Now
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.writer import Writer
 
 
-def left_out(held: Held, author: NodeKey, node: WorknodeId | None) -> list[int]:
+def left_out(held: EntryStore, author: NodeKey, node: WorknodeId | None) -> list[int]:
     """Return the adoptable entries of *author*, ascending; only those touching *node* if given."""
     table, lane = held.table, held.ledger.lane(author, LANE_DATA)
     covered = held.ledger.covered(author, LANE_DATA)

@@ -25,7 +25,7 @@ from crdt.hlc import pack
 from mesh.core.effects import Effect
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import Now, Revoke
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.grants import session_of
 from mesh.replica.write.writer import Writer
 
@@ -49,7 +49,7 @@ class Plan:
     lost: tuple[int, ...]
 
 
-def membership_of(held: Held, author: NodeKey) -> list[bytes]:
+def membership_of(held: EntryStore, author: NodeKey) -> list[bytes]:
     """
     Return the grants to revoke in order to end the membership of *author*.
 
@@ -67,7 +67,7 @@ def membership_of(held: Held, author: NodeKey) -> list[bytes]:
     return list(dict.fromkeys(found))
 
 
-def session_grants_of(held: Held, author: NodeKey, session: bytes) -> list[bytes]:
+def session_grants_of(held: EntryStore, author: NodeKey, session: bytes) -> list[bytes]:
     """Return the grants to revoke so that a named session of *author* can no longer write."""
     return [
         act.id
@@ -80,7 +80,7 @@ def session_grants_of(held: Held, author: NodeKey, session: bytes) -> list[bytes
     ]
 
 
-def plan_of(held: Held, grant: bytes, since_ms: int | None) -> Plan:
+def plan_of(held: EntryStore, grant: bytes, since_ms: int | None) -> Plan:
     """Plan the revocation of a stored grant from the current state. Cost: O(delegated grants)."""
     made = list(below(held, grant))
     authors = {act.grant.audience: act.grant.akind for act in made if act.grant is not None}
@@ -107,7 +107,7 @@ def plan_of(held: Held, grant: bytes, since_ms: int | None) -> Plan:
     return Plan(grant, named, tuple(authors), grants, tuple(sorted(lost)))
 
 
-def below(held: Held, grant: bytes) -> Iterator[Act]:
+def below(held: EntryStore, grant: bytes) -> Iterator[Act]:
     """Yield the grant and the valid grants delegated from it, parents first."""
     queue = [grant]
     for here in queue:
@@ -117,7 +117,7 @@ def below(held: Held, grant: bytes) -> Iterator[Act]:
             queue += [made.id for made in held.ledger.links.made_by(here)]
 
 
-def tip_of(held: Held, author: NodeKey, lane: int, before: int | None) -> Tip | None:
+def tip_of(held: EntryStore, author: NodeKey, lane: int, before: int | None) -> Tip | None:
     """Return a lane's last required entry with a timestamp below *before*."""
     covered, log = held.ledger.covered(author, lane), held.ledger.lane(author, lane)
     if covered is None or log is None:

@@ -30,7 +30,7 @@ from crdt.hlc import pack
 from mesh.core.inputs import Now
 from mesh.replica.authority.revoke import below, plan_of, tip_of
 from mesh.replica.replica import Replica
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 
 
 @frozen
@@ -51,7 +51,7 @@ class Takeover:
     lost: tuple[int, ...]
 
 
-def takeover_of(held: Held, key: bytes, me: NodeKey, since_ms: int | None) -> Takeover:
+def takeover_of(held: EntryStore, key: bytes, me: NodeKey, since_ms: int | None) -> Takeover:
     """Plan a takeover with the recovery key *key* from the current state."""
     ledger = held.ledger
     if ledger.rotation is not None:
@@ -82,7 +82,7 @@ def takeover_of(held: Held, key: bytes, me: NodeKey, since_ms: int | None) -> Ta
     )
 
 
-def _beyond(held: Held, rows: Iterable[PinRow]) -> Iterable[Act]:
+def _beyond(held: EntryStore, rows: Iterable[PinRow]) -> Iterable[Act]:
     """Return the grants that founders issued after these cutoffs, and their descendants."""
     for row in rows:
         log = held.ledger.lane(row.author, LANE_AUTHORITY)

@@ -41,8 +41,8 @@ from mesh.core.errors import Denied, StorageError
 from mesh.core.inputs import Now
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEntry, PutMeta, Record
-from mesh.replica.state.entry_store import Held
-from mesh.replica.write.session_grants import Standing
+from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.write.session_grants import SessionGrants
 from mesh.worknode.store import Birth
 
 #: Whether the home is recovering, and which peers it waits for.
@@ -91,7 +91,7 @@ def called(author: NodeKey, label: str) -> str:
 class Recovery:
     """Tracks what a recovery still waits for. Idle in a healthy home."""
 
-    held: Held
+    held: EntryStore
     author: NodeKey
     mode: bytes = b""
     kept: tuple[Entry, ...] = ()
@@ -106,7 +106,7 @@ class Recovery:
     unsaved: list[Record] = field(factory=list)
 
     @classmethod
-    def load(cls, reader: LogReader, held: Held, author: NodeKey) -> Recovery:
+    def load(cls, reader: LogReader, held: EntryStore, author: NodeKey) -> Recovery:
         """Restore the recovery state from storage."""
         kept = read_aside(reader, META_KEPT)
         former = former_keys(reader.meta(META_FORMER))
@@ -208,7 +208,7 @@ class Recovery:
 class _Resigner:
     """Appends set-aside entries to the head of their lane, lowest seq first."""
 
-    held: Held
+    held: EntryStore
     signer: Signer
     mesh_id: bytes
     body_of: Callable[[Entry], bytes]
@@ -265,7 +265,11 @@ class _Resigner:
         leaf = self._ids.get(old.leaf, old.leaf)
         if old.kind != KIND_DATA or not leaf or self._serves(leaf, old.author, hlc):
             return leaf
-        data, standing, now = self.held.data_of(entry), Standing(self.held, old.author), Now(0, 0)
+        data, standing, now = (
+            self.held.data_of(entry),
+            SessionGrants(self.held, old.author),
+            Now(0, 0),
+        )
         draft = _operations(data)
         fresh = {op.node: _birth(op.payload) for op in draft if isinstance(op.payload, Create)}
         births = self.held.store.judging_births(fresh)

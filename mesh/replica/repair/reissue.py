@@ -45,7 +45,7 @@ from mesh.replica.repair.recovery import (
     unreadable_aside,
 )
 from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed, parsed
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.writer import Writer
 from mesh.worknode.store import Birth
 
@@ -66,7 +66,7 @@ _DIGEST_BYTES: Final = 16
 class Reissue:
     """Tracks the entries still to be reissued. Idle in a home that has its first key."""
 
-    held: Held
+    held: EntryStore
     writer: Writer
     mode: bytes = b""
     #: Entries of one or more old keys, each log in order.
@@ -91,7 +91,7 @@ class Reissue:
         self.handed = Handed(self.held)
 
     @classmethod
-    def load(cls, reader: LogReader, held: Held, writer: Writer) -> Reissue:
+    def load(cls, reader: LogReader, held: EntryStore, writer: Writer) -> Reissue:
         """Restore the state left by a key change. Raises StorageError if it is unreadable."""
         entries = read_aside(reader, META_STRANDED)
         former = former_keys(reader.meta(META_FORMER))
@@ -200,7 +200,7 @@ def progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
 class _Rewriter:
     """Turns entries of the old key into entries of the new one."""
 
-    held: Held
+    held: EntryStore
     writer: Writer
     entries: Sequence[Entry]
     handed: Handed

@@ -25,7 +25,7 @@ from crdt.errors import CodecError
 from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.repair.startup_rows import META_FOUND, Sealed, ids_in, local_writes, stamp_in
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, Row, decode_row
 
 #: Which set-aside entries came from rows, and the timestamp up to which those rows may come from a
@@ -42,7 +42,7 @@ def parsed(data: Data) -> list[tuple[int, Op]]:
 class Handed:
     """Filters already sealed operations out of the entries to be reissued."""
 
-    held: Held
+    held: EntryStore
     ids: frozenset[bytes] = frozenset()
     old_until: int = 0
     #: Log entries before this timestamp cannot contain any of the rows.
@@ -50,7 +50,7 @@ class Handed:
     _sealed: dict[bytes, Sealed] = field(factory=dict)
 
     @classmethod
-    def load(cls, held: Held, mark: bytes | None) -> Self:
+    def load(cls, held: EntryStore, mark: bytes | None) -> Self:
         """Decode a value written by `mark_of`."""
         ids, until, oldest = _read(mark)
         return cls(held, frozenset(ids), until, oldest)

@@ -33,7 +33,7 @@ from mesh.core.inputs import Now
 from mesh.core.ports import LogReader
 from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, PendingRows, Row
 
 #: The latest row timestamp at the last normal start-up. Kept until a peer has reported.
@@ -86,7 +86,7 @@ def load_rows(reader: LogReader) -> PendingRows:
 class FoundRows:
     """Holds back the rows found at start-up until it is known whether they were sealed."""
 
-    held: Held
+    held: EntryStore
     author: NodeKey
     pending: PendingRows
     #: Rows up to this timestamp may come from a copy, and the log may contain them in coalesced
@@ -99,7 +99,7 @@ class FoundRows:
 
     @classmethod
     def load(
-        cls, reader: LogReader, held: Held, author: NodeKey, pending: PendingRows, now: Now
+        cls, reader: LogReader, held: EntryStore, author: NodeKey, pending: PendingRows, now: Now
     ) -> FoundRows:
         """Restore the state from storage. In a mesh with no other member, rows do not wait."""
         found = cls(held, author, pending)

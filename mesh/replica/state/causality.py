@@ -18,14 +18,14 @@ from capability.data_body import Data
 from capability.entry import LANE_DATA
 from capability.ids import NodeKey
 from capability.limits import HEADS_MAX
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 
 #: Recent entries scanned one by one; without a limit, a new member would scan the whole log. An
 #: estimate.
 _NEAR: Final = 256
 
 
-def heads_of(held: Held, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
+def heads_of(held: EntryStore, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
     """
     Return up to `HEADS_MAX` heads for a new entry by *author* with local number *before*.
 
@@ -42,7 +42,7 @@ def heads_of(held: Held, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
     return tuple(found.values())
 
 
-def _backwards(held: Held, author: NodeKey, before: int) -> Iterator[int]:
+def _backwards(held: EntryStore, author: NodeKey, before: int) -> Iterator[int]:
     """Yield numbers below *before*: all recent ones, then those that may end a lane."""
     table, far = held.table, max(before - 1 - _NEAR, 0)
     yield from range(before - 1, far, -1)
@@ -55,12 +55,12 @@ def _backwards(held: Held, author: NodeKey, before: int) -> Iterator[int]:
     yield from sorted((n for n in last if n <= far), reverse=True)
 
 
-def has_seen(held: Held, later: int, earlier: int) -> bool:
+def has_seen(held: EntryStore, later: int, earlier: int) -> bool:
     """Return whether entry *earlier* is known to be in the causal past of entry *later*."""
     return seen_before(held, later, earlier) is True
 
 
-def seen_before(held: Held, later: int, earlier: int) -> bool | None:
+def seen_before(held: EntryStore, later: int, earlier: int) -> bool | None:
     """
     Return whether the author of entry *later* had seen *earlier*; both are local numbers.
 

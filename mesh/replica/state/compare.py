@@ -7,7 +7,7 @@ from typing import Final
 
 from capability.frontier import row_of
 from capability.ids import WorknodeId
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.paged_index import Contents
 from mesh.worknode.record import Worknode, is_marked_rightly, pack_record, unpack_record
 
@@ -18,7 +18,7 @@ _COLUMNS: Final = {
 }
 
 
-def difference(one: Held, other: Held) -> str:
+def difference(one: EntryStore, other: EntryStore) -> str:
     """Describe how *one*, from a snapshot, differs from *other*; empty if equal. Cost: O(both)."""
     for column, what in _COLUMNS.items():
         if getattr(one.table, column) != getattr(other.table, column):
@@ -32,7 +32,7 @@ def difference(one: Held, other: Held) -> str:
     return _other_state(one, other) or _other_register(one, other)
 
 
-def _other_register(one: Held, other: Held) -> str:
+def _other_register(one: EntryStore, other: EntryStore) -> str:
     """Compare page directories: a sender could omit a page to hide it from a revocation."""
     if any(entry != other.read(n) for n, entry in one.kept.items()):
         return "the acts, or the ends of lanes"
@@ -49,7 +49,7 @@ def _other_register(one: Held, other: Held) -> str:
     return ""
 
 
-def _other_state(one: Held, other: Held) -> str:
+def _other_state(one: EntryStore, other: EntryStore) -> str:
     for held in (one, other):
         held.hash.update(held.store)
         held.claims.look()
@@ -66,7 +66,7 @@ def _other_state(one: Held, other: Held) -> str:
     return "" if one.claims.open == other.claims.open else "the open claims"
 
 
-def _rows(held: Held) -> list[object]:
+def _rows(held: EntryStore) -> list[object]:
     return [row_of(held.ledger, author, lane) for author, lane in sorted(held.ledger.lanes())]
 
 
@@ -77,7 +77,7 @@ def _normalized(record: Worknode) -> object:
     return rested
 
 
-def waits_alike(one: Held, other: Held) -> bool:
+def waits_alike(one: EntryStore, other: EntryStore) -> bool:
     """
     Whether the same operations wait for the same origins.
 
@@ -87,6 +87,6 @@ def waits_alike(one: Held, other: Held) -> bool:
     return _waiting(one) == _waiting(other)
 
 
-def _waiting(held: Held) -> set[tuple[WorknodeId, int, int]]:
+def _waiting(held: EntryStore) -> set[tuple[WorknodeId, int, int]]:
     counts, waiting = held.table.counts, held.fold.waiting.items()
     return {(node, n, index) for node, ops in waiting for n, index in ops if counts(n)}

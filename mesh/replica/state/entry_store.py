@@ -62,7 +62,7 @@ META_FALSE: Final = "lent_false"
 
 
 @define
-class Held:
+class EntryStore:
     """All stored entries, their validity and the materialized state."""
 
     ledger: Ledger

@@ -27,7 +27,7 @@ from mesh.core.ports import LogReader
 from mesh.core.progress import counted
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.entry_store import META_LENT, META_PARKED, Held
+from mesh.replica.state.entry_store import META_LENT, META_PARKED, EntryStore
 from mesh.replica.state.fold import facts_of
 from mesh.worknode.store import Store
 
@@ -42,7 +42,7 @@ def load_held(
     wall_ms: int,
     rules: int,
     notary: Notary = ED25519,
-) -> Held:
+) -> EntryStore:
     """
     Load the stored entries, their validity and the materialized state.
 
@@ -61,13 +61,15 @@ def load_held(
         return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
 
 
-def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, notary: Notary) -> Held:
+def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, notary: Notary) -> EntryStore:
     table = EntryTable()
     store = Store(root_worknode(mesh_id), table.order, table.dot_id)
-    return Held(Ledger(mesh_id), table, store, Clock(), reader, author, notary.data)
+    return EntryStore(Ledger(mesh_id), table, store, Clock(), reader, author, notary.data)
 
 
-def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: int) -> Held:
+def _load(
+    held: EntryStore, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: int
+) -> EntryStore:
     table, folded = held.table, kept[0] if kept is not None else 0
     held.parked_from = int.from_bytes(held.reader.meta(META_PARKED) or b"", "big")
     held.lent_n = int.from_bytes(held.reader.meta(META_LENT) or b"", "big")
@@ -99,7 +101,7 @@ def _load(held: Held, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: in
     return held
 
 
-def _fold_tail(held: Held, basis: snapshot.Basis, tail: Iterable[int]) -> None:
+def _fold_tail(held: EntryStore, basis: snapshot.Basis, tail: Iterable[int]) -> None:
     """Apply the entries after the snapshot, and rebuild what depended on changed verdicts."""
     try:
         for n in tail:
@@ -111,7 +113,7 @@ def _fold_tail(held: Held, basis: snapshot.Basis, tail: Iterable[int]) -> None:
         raise snapshot.Unreadable(f"{type(error).__name__}: {error}") from error
 
 
-def _load_ledger(held: Held, *, after: int) -> list[Change]:
+def _load_ledger(held: EntryStore, *, after: int) -> list[Change]:
     """Feed the log after *after* to the ledger and table. Return the verdict changes."""
     changes: list[Change] = []
     total = held.reader.last_n() - after
@@ -140,7 +142,7 @@ def _is_of_forks(change: Change) -> bool:
     return bool(change.lanes or change.ended or change.forked or change.dropped)
 
 
-def _suspects(held: Held, changes: Iterable[Change], *, until: int) -> list[int]:
+def _suspects(held: EntryStore, changes: Iterable[Change], *, until: int) -> list[int]:
     """Return entries up to *until* whose validity later grants or members may have changed."""
     table = held.table
     leaves = {leaf for change in changes for leaf in change.leaves}
@@ -152,7 +154,7 @@ def _suspects(held: Held, changes: Iterable[Change], *, until: int) -> list[int]
     return sorted(found)
 
 
-def _load_proofs(held: Held) -> bool:
+def _load_proofs(held: EntryStore) -> bool:
     """Feed the fork proofs to the ledger. Return whether there are any."""
     found = held.reader.proofs()
     for data in found:
@@ -171,7 +173,7 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
         ) from error
 
 
-def _judge(held: Held, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:
+def _judge(held: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:
     """Set the verdicts of entries after *after* and of those in *again*; park future entries."""
     table = held.table
     if after:
@@ -186,7 +188,7 @@ def _judge(held: Held, wall_ms: int, *, after: int, again: Iterable[int] = ()) -
             held.observe(n, header, wall_ms=wall_ms)
 
 
-def _observe(held: Held, wall_ms: int, *, until: int) -> None:
+def _observe(held: EntryStore, wall_ms: int, *, until: int) -> None:
     """Observe the timestamps up to *until*, individually only if one is in the future."""
     # Timestamps increase along a chain, and no lane has forked.
     lanes = (held.ledger.lane(*key) for key in held.ledger.lanes())
@@ -198,7 +200,7 @@ def _observe(held: Held, wall_ms: int, *, until: int) -> None:
         held.observe(n, table.header(n), wall_ms=wall_ms)
 
 
-def _fold_one(held: Held, n: int) -> None:
+def _fold_one(held: EntryStore, n: int) -> None:
     entry: Entry = held.read(n)
     data = held.data_of(entry)
     if held.table.required[n]:

@@ -20,7 +20,7 @@ from crdt.tree import MovableTree, Move
 from mesh.core.errors import DamagedRecord
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import snapshot_index
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
 from mesh.worknode.origin_index import BirthPage
 from mesh.worknode.pages import Page, apart
@@ -43,7 +43,7 @@ DISORDER: Final = (
 )
 
 
-def dump(held: Held, *, rules: int) -> PutSnapshot:
+def dump(held: EntryStore, *, rules: int) -> PutSnapshot:
     """Encode the whole state. Cost: O(state); records that are still packed are only copied."""
     store = held.store
     held.hash.update(store)
@@ -92,7 +92,7 @@ def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] |
     return (verdicts, required, *parts)
 
 
-def restore_log(held: Held, parts: tuple[Any, ...]) -> bool:
+def restore_log(held: EntryStore, parts: tuple[Any, ...]) -> bool:
     """
     Restore the table and ledger without the log. Return whether the snapshot allows that.
 
@@ -109,7 +109,7 @@ def restore_log(held: Held, parts: tuple[Any, ...]) -> bool:
     return True
 
 
-def restore(held: Held, parts: tuple[Any, ...]) -> Basis:
+def restore(held: EntryStore, parts: tuple[Any, ...]) -> Basis:
     """
     Restore the parts of a snapshot into an empty store.
 
@@ -144,7 +144,7 @@ def _restore_births(store: Store, rows: Any) -> None:
     )
 
 
-def _restore_worknodes(held: Held, rows: Any) -> None:
+def _restore_worknodes(held: EntryStore, rows: Any) -> None:
     pages = [Page(_worknode_ids(nodes), leaves, marks, data) for nodes, leaves, marks, data in rows]
     for page in pages:
         is_even = len(page.nodes) == len(page.marks) == len(page.leaves) / ID_BYTES
@@ -156,7 +156,7 @@ def _restore_worknodes(held: Held, rows: Any) -> None:
         raise ValueError("a Worknode has two records")
 
 
-def settle(held: Held, basis: Basis) -> None:
+def settle(held: EntryStore, basis: Basis) -> None:
     """
     Rebuild whatever depended on verdicts or parking that have since changed.
 
@@ -180,7 +180,7 @@ def settle(held: Held, basis: Basis) -> None:
         held.fold.learn_births(held.data_at(n))
 
 
-def _doubted(held: Held, basis: Basis) -> list[int]:
+def _doubted(held: EntryStore, basis: Basis) -> list[int]:
     """Return the entries whose status may have changed. Cost: O(1) if there are none."""
     table, count = held.table, len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}

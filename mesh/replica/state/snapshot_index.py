@@ -19,14 +19,14 @@ from capability.lane import Lane
 from capability.verdict import Verdict
 from crdt.codec import Value
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.paged_index import Contents, Past, PastOfLane, Summary, numbers_of
 
 #: Pages of the table by number.
 Pages = tuple[tuple[int, bytes], ...]
 
 
-def dump(held: Held) -> tuple[Value, Pages]:
+def dump(held: EntryStore) -> tuple[Value, Pages]:
     """
     Return the input for `restore` (nil if a lane is not a plain chain) and newly full pages.
 
@@ -51,7 +51,9 @@ def dump(held: Held) -> tuple[Value, Pages]:
     return found, filled
 
 
-def restore(held: Held, found: Any, *, verdicts: bytes, required: bytes, adopted: int) -> None:
+def restore(
+    held: EntryStore, found: Any, *, verdicts: bytes, required: bytes, adopted: int
+) -> None:
     """
     Restore *found* into an empty table and ledger.
 
@@ -89,7 +91,7 @@ def _contents(full: Any, starts: Any, cited: Any) -> Contents:
     )
 
 
-def _restore_ledger(held: Held) -> None:
+def _restore_ledger(held: EntryStore) -> None:
     table, tips = held.table, []
     for entry in held.kept.values():
         if entry.header.lane == LANE_AUTHORITY:

@@ -39,7 +39,7 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.group import Group
-from mesh.replica.write.task_ops import Citer, CoursePlanner
+from mesh.replica.write.task_ops import Citer, TaskOpPlanner
 from mesh.worknode.store import STATUS, Birth, Store
 
 #: Encoded size of a dot, [r, index], and of an id among the references.
@@ -91,12 +91,12 @@ class Planner:
     created: list[WorknodeId] = field(factory=list)
     #: The origins of the Worknodes that this request creates.
     fresh: dict[WorknodeId, Birth] = field(factory=dict)
-    course: CoursePlanner = field(init=False)
+    course: TaskOpPlanner = field(init=False)
     #: Whether task operations also write the resulting status.
     echoes: bool = True
 
     def __attrs_post_init__(self) -> None:
-        self.course = CoursePlanner(self.store, self.author, self.session)
+        self.course = TaskOpPlanner(self.store, self.author, self.session)
 
     def allow(self, perms: int) -> None:
         """Set the writer's permissions. Raises Denied if they are insufficient."""

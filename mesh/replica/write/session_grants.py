@@ -25,7 +25,7 @@ from crdt.hlc import COUNTER_BITS, milliseconds
 from mesh.core.errors import BackPressure, Denied
 from mesh.core.inputs import Now
 from mesh.replica.state.authorize import judge
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import may_issue, revoked_by, session_grant, session_of
 from mesh.worknode.store import Births
@@ -61,10 +61,10 @@ def _has_role(act: Act) -> bool:
 
 
 @define
-class Standing:
+class SessionGrants:
     """This node's permissions, evaluated again for every write."""
 
-    held: Held
+    held: EntryStore
     author: NodeKey
     #: How many grants to this node have been indexed; among them, those issued by its ticket's key
     #: and those that it issued to its sessions.

@@ -18,9 +18,9 @@ from crdt.cells import Dot, dot_entry
 from crdt.classes import define, field
 from crdt.codec import INT_MAX
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
-from mesh.core.writes import ClaimTask, CourseWrite, FinishTask, ReleaseTask, SetRegister
+from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, TaskWrite
 from mesh.worknode.store import STATUS, Store
-from mesh.worknode.task_state import COMPLETED, LOST, Course, Step
+from mesh.worknode.task_state import COMPLETED, LOST, Step, TaskState
 
 #: Converts local dots to wire dots, ascending.
 Citer = Callable[[Sequence[Dot]], tuple[WireDot, ...]]
@@ -30,7 +30,7 @@ _LATE: Final = frozenset({LOST, "taken over", "released", "freed", COMPLETED})
 
 
 @define
-class CoursePlanner:
+class TaskOpPlanner:
     """Plans the task operations of one request. *session* is `H16(session, name)` or empty."""
 
     store: Store
@@ -50,7 +50,7 @@ class CoursePlanner:
         """Whether a status write undoes an operation of entry *n*."""
         return any(dot_entry(at) == n for at in self.undone)
 
-    def check(self, write: CourseWrite) -> None:
+    def check(self, write: TaskWrite) -> None:
         """
         Validate a task operation without changing anything.
 
@@ -92,7 +92,7 @@ class CoursePlanner:
         author = self.store.order(dot_entry(claim.at))[0]
         return author == self.author and claim.session == self.session
 
-    def _attempt(self, course: Course, node: WorknodeId, *, ok: bool) -> int | None:
+    def _attempt(self, course: TaskState, node: WorknodeId, *, ok: bool) -> int | None:
         """Return the attempt to deliver under: the session's current claim, else its last."""
         if course.holder is not None and self.is_own(course.holder):
             return course.holder.attempt
@@ -110,7 +110,7 @@ class CoursePlanner:
         }
         return max((attempt for attempt in late if attempt not in done), default=None)
 
-    def operation(self, write: CourseWrite, cite: Citer) -> Op | None:
+    def operation(self, write: TaskWrite, cite: Citer) -> Op | None:
         """Return the operation for a validated write, or None for a no-op."""
         course, node = self.store.course(write.node), write.node
         holder = course.holder

@@ -39,13 +39,13 @@ from mesh.core.records import PutEntry, PutPending, Record
 from mesh.core.sessions import is_found
 from mesh.core.writes import Create
 from mesh.replica.state.causality import heads_of
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.event_drafts import Facts
 from mesh.replica.write.grants import grant_under
 from mesh.replica.write.group import Group
 from mesh.replica.write.pending import LocalWrite, PendingRows, Row
 from mesh.replica.write.plan import Planner, check_text, size_of
-from mesh.replica.write.session_grants import Standing
+from mesh.replica.write.session_grants import SessionGrants
 from mesh.worknode.store import PROGRESS
 
 #: Names and values in one request. With tables and operations, they still fit an entry's body.
@@ -65,7 +65,7 @@ class Submitted:
 class Writer:
     """Creates this node's entries. Other components and the disk see them only as effects."""
 
-    held: Held
+    held: EntryStore
     signer: Signer
     mesh_id: bytes
     pending: PendingRows = field(factory=PendingRows)
@@ -73,10 +73,10 @@ class Writer:
     #: Why this node must not write; empty if it may (a restored home, see `check_heads`).
     blocked: str = ""
     fresh: list[Entry] = field(factory=list)
-    standing: Standing = field(init=False)
+    standing: SessionGrants = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.standing = Standing(self.held, self.author)
+        self.standing = SessionGrants(self.held, self.author)
 
     @property
     def author(self) -> NodeKey:

@@ -18,7 +18,7 @@ from cli.client.session import find_session
 from cli.coding_agents.agent_files import UNSANDBOXED, parts_of, server_of
 from mesh.core import sessions
 from mesh.core.errors import Denied
-from mesh.features.tasks.claim_reaper import give_back
+from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.observe.processes import look
 from mesh.operations.specs import GROUPS, OPERATIONS
 from tests.cli.machine import ROOT, Machine
@@ -45,9 +45,9 @@ async def test_a_claim_from_a_sandbox_is_not_reaped(tmp_path: Path):
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as earlier_run:  # noqa: ASYNC220
             process = look(earlier_run.pid).process.text()
             await mesh.anna.do("claim", session, node=first, process=process)
-        await give_back(mesh.anna.node)
+        await release_dead_claims(mesh.anna.node)
         await mesh.anna.do("claim", session, node=second, process=UNKNOWN_PROCESS)
-        await give_back(mesh.anna.node)
+        await release_dead_claims(mesh.anna.node)
         statuses = [(await mesh.anna.do("show", node=task))["status"] for task in (first, second)]
         assert statuses == ["pending", "claimed"]
 

@@ -13,7 +13,7 @@ from mesh.core.effects import Persist
 from mesh.core.inputs import LOCAL
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.worknode.reading import register
-from mesh.worknode.task_state import HOLDS, TAKEN_OVER, Course, Step
+from mesh.worknode.task_state import HOLDS, TAKEN_OVER, Step, TaskState
 from tests.mesh.swarm import check
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.scenes import pair
@@ -22,7 +22,7 @@ from tests.mesh.swarm.world import World
 LEASE_MS = 45_000
 
 
-def course(host: Host, node: bytes) -> Course:
+def course(host: Host, node: bytes) -> TaskState:
     return host.engine.replica.store.course(node)
 
 

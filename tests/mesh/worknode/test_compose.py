@@ -23,8 +23,8 @@ from mesh.core.writes import (
 from mesh.worknode.compose import create_writes, field_of, shared_key, update_writes
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.parsing import Door, parse
-from mesh.worknode.reading import Sight
+from mesh.worknode.parsing import ParseContext, parse
+from mesh.worknode.reading import FieldReader
 from mesh.worknode.schema import Field, Kind
 from mesh.worknode.text import (
     from_json,
@@ -46,7 +46,7 @@ def find(text: str) -> bytes:
 
 CLOSED = Kind("closed", 3, (Field("size", "register", "int", least=1),), open=False)
 REGISTRY = KindRegistry.from_config({"closed": CLOSED.to_value()})
-DOOR = Door(REGISTRY, now_ms=1_000_000, find=find)
+DOOR = ParseContext(REGISTRY, now_ms=1_000_000, find=find)
 
 
 def updated(kind: str = "task", **acts: object) -> list[object]:
@@ -180,7 +180,7 @@ def test_invalid_choice_suggests_the_nearest_and_lists_all(typed: str, meant: st
 )
 def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, meant: str) -> None:
     warnings: list[str] = []
-    door = Door(REGISTRY, warn=warnings.append)
+    door = ParseContext(REGISTRY, warn=warnings.append)
     writes = update_writes(door, "task", NODE, set={typed: "1"}, add=[(typed, "2")])
     assert writes == (SetRegister(NODE, NS_PLAIN, typed, "1"), AddToSet(NODE, NS_PLAIN, typed, "2"))
     assert len(warnings) == 2
@@ -190,7 +190,7 @@ def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, mean
 def test_new_field_needs_confirming_only_once() -> None:
     wanted = [SetRegister(NODE, NS_PLAIN, "tags", "1")]
     assert updated(set={"new:tags": "1"}) == wanted
-    sight = Sight({(NS_PLAIN, "tags", REGISTER): RegisterCell(1, 1, "0")}, ())
+    sight = FieldReader({(NS_PLAIN, "tags", REGISTER): RegisterCell(1, 1, "0")}, ())
     assert updated(set={"tags": "1"}, sight=sight) == wanted
 
 
@@ -209,7 +209,7 @@ def test_setting_a_set_splits_on_commas() -> None:
     cell = DotCell()
     cell.add(1, 1, "a", lambda _: b"")
     cell.add(1, 2, "b", lambda _: b"")
-    sight = Sight({(NS_PLAIN, "labels", SET): cell}, ())
+    sight = FieldReader({(NS_PLAIN, "labels", SET): cell}, ())
     assert updated(set={"labels": "b, c"}, sight=sight) == [
         AddToSet(NODE, NS_PLAIN, "labels", "c"),
         RemoveFromSet(NODE, NS_PLAIN, "labels", "a"),
@@ -256,7 +256,7 @@ def test_each_action_becomes_the_write_for_its_field() -> None:
 
 def test_a_multi_value_field_is_set() -> None:
     kind = Kind("m", 1, (Field("name", "multi"),))
-    door = Door(KindRegistry.from_config({"m": kind.to_value()}))
+    door = ParseContext(KindRegistry.from_config({"m": kind.to_value()}))
     assert update_writes(door, "m", NODE, set={"name": "a"}) == (
         SetMulti(NODE, NS_PLAIN, "name", "a"),
     )

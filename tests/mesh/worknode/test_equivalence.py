@@ -94,7 +94,7 @@ def lattice_contents(state):
 def replica_contents(replica, tasks):
     """Yield the same pairs as `lattice_contents`, using the replica's own readers."""
     for task in tasks:
-        reader = reading.look(replica, task)
+        reader = reading.read_fields(replica, task)
         for ns, name, kind in reader.cell_keys():
             cell = reader.cells[ns, name, kind]
             if kind == REGISTER:

@@ -7,11 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
-from mesh.worknode.parsing import Door
+from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import CONDITION_CHARACTERS_MAX, Predicate, quoted
 
 NOW_MS = 1_800_000_000_000  # 2027-01-15T08:00:00Z
-DOOR = Door(now_ms=NOW_MS)
+DOOR = ParseContext(now_ms=NOW_MS)
 TASK = {
     "id": "k7f2aaaa",
     "short": "k7f2",

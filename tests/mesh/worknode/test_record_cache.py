@@ -18,7 +18,7 @@ from mesh.worknode.record import (
     unpack_creates,
     unpack_record,
 )
-from mesh.worknode.record_cache import Shelf
+from mesh.worknode.record_cache import RecordCache
 
 numbers = st.integers(0, 2**63 - 1)
 values = (
@@ -70,8 +70,8 @@ def node(i: int) -> bytes:
     return i.to_bytes(16, "big")
 
 
-def filled(count: int) -> Shelf[Worknode]:
-    made = Shelf(pack_record, unpack_record)
+def filled(count: int) -> RecordCache[Worknode]:
+    made = RecordCache(pack_record, unpack_record)
     for i in range(count):
         made[node(i)] = Worknode(updated=(i, i))
     return made
@@ -122,7 +122,7 @@ def test_reads_open_pages_and_writes_rebuild_them(
         (node(4),),
     ]
     assert first[0].leaves == b"leaf" + bytes(32)
-    held = Shelf(pack_record, unpack_record)
+    held = RecordCache(pack_record, unpack_record)
     held.restore(first)
     assert len(held) == 5 and held.mark(node(3)) == 0 and held.mark(node(7)) is None
     assert held[node(3)].updated == (3, 3)
@@ -136,7 +136,7 @@ def test_reads_open_pages_and_writes_rebuild_them(
     second = list(held.pages({}))
     assert second[:2] == [first[0], first[2]]
     assert [tuple(page.nodes) for page in second[2:]] == [(node(3),), (node(2), node(8))]
-    again = Shelf(pack_record, unpack_record)
+    again = RecordCache(pack_record, unpack_record)
     again.restore(second)
     assert dict(again) == dict(held) and len(again) == 6
 
@@ -158,7 +158,7 @@ def test_invalid_page_is_reported_with_the_requested_record() -> None:
     one = filled(2)
     (page,) = one.pages({})
     page.marks = b"\1\0"
-    held = Shelf(pack_record, unpack_record)
+    held = RecordCache(pack_record, unpack_record)
     held.restore([page])
     with pytest.raises(DamagedRecord, match=node(1).hex()):
         held.get(node(1))

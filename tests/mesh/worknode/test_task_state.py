@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from capability.ops import OP_CLAIM, OP_REGISTER, OP_RELEASE, OP_RESULT
 from crdt.cells import dot
 from mesh.worknode.record import Worknode, pack_record, unpack_record
-from mesh.worknode.task_state import ATTEMPTS_SKIPPED_MAX, Course, Step, token_of
+from mesh.worknode.task_state import ATTEMPTS_SKIPPED_MAX, Step, TaskState, token_of
 
 CODES = {
     "claim": OP_CLAIM,
@@ -79,7 +79,7 @@ def steps_of(story: Sequence[Act]) -> list[Step]:
     return steps
 
 
-def course_of(story: Sequence[Act], order: Sequence[int] | None = None) -> Course:
+def course_of(story: Sequence[Act], order: Sequence[int] | None = None) -> TaskState:
     """What a replica makes of it that hears the acts in this *order*."""
 
     def place(n: int) -> tuple[bytes, int, bytes]:

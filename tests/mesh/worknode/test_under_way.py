@@ -7,14 +7,14 @@ import pytest
 from crdt.cells import RegisterCell
 from crdt.hlc import COUNTER_BITS
 from mesh.worknode.task import UNDER_WAY_MS, _under_way_ms
-from mesh.worknode.task_state import Course
+from mesh.worknode.task_state import TaskState
 
 AT_MS = 1_000_000
 
 
 def until_ms(said: str | None, *, status: str = "pending", top: int = 2) -> int:
     """With a course that is free here, and *said* in the register by who gave it back."""
-    course = Course(lambda _: (b"", 0, b""), status=status, top=top)
+    course = TaskState(lambda _: (b"", 0, b""), status=status, top=top)
     cell = RegisterCell(hlc=AT_MS << COUNTER_BITS, dot=1, value=said)
     return _under_way_ms(cell, course)
 

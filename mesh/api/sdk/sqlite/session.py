@@ -123,7 +123,7 @@ class OnFile(Opened):
             late_ms = time.time() * 1000 - self._file.noted("looked")
         if late_ms >= GIVE_BACK_S * 1000:
             with self._file.writing() as database:
-                work.give_back(Desk.of(database, given, self._path.stem))
+                work.release_dead_claims(Desk.of(database, given, self._path.stem))
 
     async def follow(self, arguments: dict[str, Any]) -> Followed:
         given = check(OPERATIONS["watch"].arguments, arguments)

@@ -307,7 +307,7 @@ def agents(desk: Desk, _: dict[str, Any]) -> Any:
     return found
 
 
-def give_back(desk: Desk) -> None:
+def release_dead_claims(desk: Desk) -> None:
     """Release the claims of exited processes. Cost: one check per process that has a claim."""
     refresh_urgency(desk)
     living: dict[str, bool] = {}

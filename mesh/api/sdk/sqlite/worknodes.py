@@ -18,7 +18,7 @@ from mesh.operations.shorthands import changes_of
 from mesh.worknode.compose import create_writes, refuse_other, shared_key, update_writes
 from mesh.worknode.fuzzy_match import choice_of, unaccented
 from mesh.worknode.kinds import SHIPPED, KindRegistry
-from mesh.worknode.parsing import Door
+from mesh.worknode.parsing import ParseContext
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.task import SETTLED
 from mesh.worknode.task_state import ENDED, FREE
@@ -41,13 +41,13 @@ SELECT 1 FROM way WHERE id = ?
 """
 
 
-def _door(desk: Desk) -> Door:
+def _door(desk: Desk) -> ParseContext:
     def find(text: str) -> WorknodeId:
         found = id_bytes(desk.find(text)["id"])
         assert found is not None, "ids are written by this module"
         return found
 
-    return Door(KindRegistry(), desk.now_ms, LocalZone(), find, log_warning)
+    return ParseContext(KindRegistry(), desk.now_ms, LocalZone(), find, log_warning)
 
 
 def create(desk: Desk, given: dict[str, Any]) -> Any:

@@ -12,7 +12,7 @@ from capability.ops import NS_SELF
 from mesh.core.errors import Denied, Precondition
 from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
-from mesh.features.processes.service import keeper_of, supervise
+from mesh.features.processes.service import supervise, supervisor_of
 from mesh.worknode.text import from_json, id_bytes
 from tests.mesh.features.automation.test_triggers import Clock, clock, look
 from tests.mesh.features.members import Member, mesh_of, until
@@ -27,7 +27,7 @@ async def keep(nursery: trio.Nursery, member: Member) -> None:
 
     def is_kept() -> bool:
         try:
-            keeper_of(member.node)
+            supervisor_of(member.node)
         except Precondition:
             return False
         return True
@@ -55,11 +55,11 @@ async def test_program_starts_once_and_only_on_the_creating_machine(
         for member in (bob, anna, bob, anna):
             await look(Runner(member.node))
         await until(said.exists)
-        (kept,) = keeper_of(anna.node).kept.values()
+        (kept,) = supervisor_of(anna.node).kept.values()
         await kept.over.wait()
         await look(Runner(anna.node))
         assert said.read_text() == "a fire; rm -rf x\n", "its title is one word, and no command"
-        assert keeper_of(bob.node).kept == {}
+        assert supervisor_of(bob.node).kept == {}
 
         # Others cannot say what is to be started there.
         trigger = id_bytes(added["id"])

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from mesh.core.errors import PlanViolation
-from mesh.features.events.watch import Following
+from mesh.features.events.watch import EventStream
 from mesh.features.policy import plans
 from mesh.features.tasks import claim_reaper
 from tests.mesh.features.members import WAIT_S_MAX, mesh_of
@@ -18,7 +18,7 @@ async def test_each_derived_type_reaches_its_subscriber(tmp_path):
 
         async def expect(event_type, action):
             args = {"node": None, "cursor": None, "types": (event_type,), "marks": False}
-            with closing(Following.begin(anna.context, args)) as events:
+            with closing(EventStream.begin(anna.context, args)) as events:
                 await action
                 await anna.node.seal()
                 with trio.fail_after(WAIT_S_MAX):
@@ -32,7 +32,9 @@ async def test_each_derived_type_reaches_its_subscriber(tmp_path):
         project = await anna.new("Shop", kind="project")
         task = await expect("task.created", anna.new("Login", under=project))
         agent = await expect("agent.connected", anna.do("claim", "ada", node=task, process="1:1"))
-        assert await expect("agent.disconnected", claim_reaper.give_back(anna.node)) == agent
+        assert (
+            await expect("agent.disconnected", claim_reaper.release_dead_claims(anna.node)) == agent
+        )
         assert await status_of(agent) == "disconnected"
         assert await expect("agent.connected", anna.do("claim", "ada", node=task)) == agent
 

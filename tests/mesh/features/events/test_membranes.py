@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Denied, NotFound, Precondition, UsageError
-from mesh.features.events.watch import Following
+from mesh.features.events.watch import EventStream
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_lifecycle import Desk, desk
 
@@ -18,7 +18,7 @@ async def heard(mesh: Desk, cursor: int, node: str | None = None) -> list[str]:
     await mesh.new("the last", under=node or "/")
     asked = {"node": node, "cursor": cursor, "types": (), "marks": False, "outside": True}
     found: list[str] = []
-    with closing(Following.begin(mesh.context, asked)) as following:
+    with closing(EventStream.begin(mesh.context, asked)) as following:
         while (told := await following.next())["title"] != "the last":
             found.append(told["type"])
     return found
@@ -60,7 +60,7 @@ async def test_events_are_filtered_and_renamed(tmp_path: Path) -> None:
         for about in (low, high):
             await mesh.do("emit", type="build.done", about=about, data=data)
         asked = {"node": None, "cursor": begun, "types": (), "marks": False, "outside": True}
-        with closing(Following.begin(mesh.context, asked)) as following:
+        with closing(EventStream.begin(mesh.context, asked)) as following:
             told = await following.next()
             while told["type"] != "release.ready":
                 told = await following.next()

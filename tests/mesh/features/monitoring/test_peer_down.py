@@ -17,7 +17,7 @@ from mesh.features.monitoring.problem import Problem
 from mesh.gossip.targets import PeerView
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
-from mesh.worknode.reading import look
+from mesh.worknode.reading import read_fields
 from mesh.worknode.store import STATUS
 from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
 
@@ -80,7 +80,7 @@ async def test_alert_clears_after_the_reporting_node_restarts(tmp_path: Path) ->
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(monitor.watch_over, first, dict)
                 with trio.fail_after(60):
-                    while look(first.replica, alert).register(*STATUS) != "over":  # noqa: ASYNC110
+                    while read_fields(first.replica, alert).register(*STATUS) != "over":  # noqa: ASYNC110
                         await trio.sleep(0.05)
                 nursery.cancel_scope.cancel()
 

@@ -13,6 +13,6 @@ async def test_other_calls_get_a_turn_between_the_tasks_of_stats(tmp_path, monke
     async with desk(tmp_path) as mesh:
         for _ in range(5):
             await mesh.do("done", "ada", node=await mesh.new())
-        monkeypatch.setattr("mesh.operations.timeslice.Turns.next", take_turn)
+        monkeypatch.setattr("mesh.operations.timeslice.TimeSlices.next", take_turn)
         [agent] = await _agents(mesh.context)
     assert agent["completed"] == 5 and len(turns) >= 5

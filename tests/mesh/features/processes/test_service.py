@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from mesh.features.processes import launch, supervisor
-from mesh.features.processes.service import keeper_of, supervise
+from mesh.features.processes.service import supervise, supervisor_of
 from mesh.features.processes.spec import FOLDER, Plan, State, write
 from mesh.node.node import Node
 from mesh.observe.processes import identity
@@ -59,7 +59,7 @@ async def test_listing_does_not_wait_for_retry_backoff(
     monkeypatch.setattr(supervisor, "RESTART_S", 3_600)
     plan = Plan("one", "agent", SLEEP, folder=str(tmp_path / "missing"))
     async with started(tmp_path, plan, State(restarts=1)) as anna:
-        await until(keeper_of(anna.node).find("one").begun.is_set)
+        await until(supervisor_of(anna.node).find("one").begun.is_set)
         (one,) = await anna.do("ps")
         assert one["status"] == "starting" and "could not be started" in one["reason"]
 
@@ -82,7 +82,7 @@ async def test_interrupted_stop_is_finished(tmp_path: Path) -> None:
     state = State("stopping", identity(child.pid), is_wanted=False)
     try:
         async with started(tmp_path, Plan("one", "agent", SLEEP), state) as anna:
-            await until(keeper_of(anna.node).find("one").over.is_set)
+            await until(supervisor_of(anna.node).find("one").over.is_set)
             assert child.poll() is not None and await anna.do("ps") == []
     finally:
         child.kill()

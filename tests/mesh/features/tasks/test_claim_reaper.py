@@ -46,7 +46,7 @@ async def test_repeated_crashes_use_up_a_task_s_attempts(tmp_path: Path) -> None
         task = await anna.new("huge", set=[["max_retries", 0]])
         for _ in range(FREE_RELEASES_MAX + 1):
             await anna.do("claim", JOB, node=task, process=DEAD.text())
-            await claim_reaper.give_back(anna.node)
+            await claim_reaper.release_dead_claims(anna.node)
             statuses.append((await anna.do("show", node=task))["status"])
         assert statuses == [*["pending"] * FREE_RELEASES_MAX, "failed"]
 
@@ -59,7 +59,7 @@ async def test_dead_worker_s_command_is_killed_before_its_task_is_released(tmp_p
         await mesh.anna.do("worker_claim", session, process=worker.text())
         environment = {**os.environ, WORKER_MARKER: session}
         with subprocess.Popen(["sleep", "30"], env=environment) as orphan:  # noqa: ASYNC220
-            await claim_reaper.give_back(mesh.anna.node)
+            await claim_reaper.release_dead_claims(mesh.anna.node)
             assert orphan.wait(5) == -9
         assert (await mesh.anna.do("worker_claim", "next"))["task"]["id"] == task
 
@@ -70,7 +70,7 @@ async def test_exclusive_task_with_an_unknown_outcome_waits_for_a_person(tmp_pat
         await anna.do("voters_add", who="anna")
         task = await anna.new("pay", exclusive=True)
         await anna.do("claim", JOB, node=task, process=DEAD.text())
-        await claim_reaper.give_back(anna.node)
+        await claim_reaper.release_dead_claims(anna.node)
         assert await anna.do("ready") == []
         assert [each["task"]["id"] for each in await anna.do("questions")] == [task]
         await anna.do("answer", node=task, text="Nothing was paid.")
@@ -86,7 +86,7 @@ async def test_dead_worker_s_spooled_result_is_delivered_once(tmp_path: Path) ->
         entry = spool.SpoolEntry(JOB, task, 1, [], ("done", {"node": task, "result": "kept"}))
         for _ in range(2):
             spool.save(home, DEAD, entry).with_suffix(".partial").write_text('{"session')
-            await claim_reaper.give_back(anna.node)
+            await claim_reaper.release_dead_claims(anna.node)
             shown = await anna.do("show", node=task)
             assert (shown["result"]["text"], shown["alternates"]) == ("kept", [])
             assert list(spool.files(home)) == []
@@ -100,7 +100,7 @@ async def test_overdue_claim_is_kept_if_its_result_is_spooled(tmp_path: Path) ->
         await trio.sleep(0.002)
         entry = spool.SpoolEntry("a", task, 1, [], ("done", {"node": task}))
         spool.save(anna.node.home.path, identity(os.getpid()), entry)
-        await claim_reaper.give_back(anna.node)
+        await claim_reaper.release_dead_claims(anna.node)
         assert (await anna.do("show", node=task))["status"] == "claimed"
 
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from mesh.core.errors import BackPressure, Conflict, Precondition, UsageError
-from mesh.features.tasks.claim_reaper import give_back
+from mesh.features.tasks.claim_reaper import release_dead_claims
 from tests.mesh.features.tasks.test_lifecycle import desk
 
 
@@ -129,7 +129,7 @@ async def test_hung_agent_loses_its_task(tmp_path: Path) -> None:
         task = await mesh.new("endless", set=[["max_duration", 0]])
         await mesh.do("claim", node=task)
         await trio.sleep(0.002)
-        await give_back(mesh.context.node)
+        await release_dead_claims(mesh.context.node)
         shown = await mesh.do("show", node=task)
         assert (shown["claim"]["lease"], shown["claim"]["told"]) == ("over", "failed")
 

@@ -12,7 +12,7 @@ from attrs import evolve
 
 from mesh.core.errors import Unavailable
 from mesh.features.tasks import claims, worker_queue
-from mesh.features.tasks.claim_reaper import give_back
+from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import open_node
 from mesh.operations.context import Context
@@ -117,7 +117,7 @@ async def test_status_tells_the_command_s_own_reports_from_a_lost_claim(tmp_path
             await anna.do("claim", "a", node=task)
             await anna.do(operation, session, node=task, **arguments)
             await trio.sleep(0.002)
-            await give_back(anna.node)
+            await release_dead_claims(anna.node)
             status = await anna.do("worker_status", "a", node=task, attempt=1, finished=True)
             assert status["state"] == expected, (operation, arguments)
 

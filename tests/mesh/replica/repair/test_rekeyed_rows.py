@@ -14,7 +14,7 @@ from mesh.replica.repair import rekeyed_rows as module
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed, entries_of, mark_of
 from mesh.replica.repair.startup_rows import META_FOUND
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, Row
 from tests.mesh.replica.hand import inc, put
 from tests.mesh.replica.repair.test_reissue import Heir, said
@@ -96,13 +96,13 @@ def test_the_old_log_is_read_once(heir: Heir, monkeypatch: pytest.MonkeyPatch) -
     """It may be long, and each entry that was set aside is compared with it."""
     heir.desk.node.receive([heir.old.data(inc(heir.task, "n", at)) for at in (1, 2)])
     numbers: list[int] = []
-    real = Held.read
+    real = EntryStore.read
 
-    def read(self: Held, n: int) -> Entry:
+    def read(self: EntryStore, n: int) -> Entry:
         numbers.append(n)
         return real(self, n)
 
-    monkeypatch.setattr(Held, "read", read)
+    monkeypatch.setattr(EntryStore, "read", read)
     (entry,) = entries(heir, row(heir, 1, 5))
     handed = of(heir, entry)
     assert left(handed, entry) == left(handed, entry) == [0]

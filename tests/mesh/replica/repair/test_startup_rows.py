@@ -15,7 +15,7 @@ from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.core.writes import Append, Increment, SetRegister, Write
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.repair.startup_rows import META_FOUND, FoundRows, Sealed, load_rows
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, LocalWrite, PendingRows, Row
 from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import put
@@ -98,7 +98,7 @@ def test_rows_do_not_wait_without_other_members() -> None:
     assert FoundRows.load(store, held, root, load_rows(store), now).pending.found_until == 1
 
 
-def _founder(desk: Desk) -> Held:
+def _founder(desk: Desk) -> EntryStore:
     return node_of(desk.mesh, desk.root.signer).replica.held
 
 
@@ -249,13 +249,13 @@ def test_log_is_read_only_as_far_as_a_row_may_be_sealed(
     desk = Desk()
     stamps = [stamp(desk, inc(desk)) for _ in range(5)]
     numbers: list[int] = []
-    real = Held.read
+    real = EntryStore.read
 
-    def read(self: Held, n: int) -> Entry:
+    def read(self: EntryStore, n: int) -> Entry:
         numbers.append(n)
         return real(self, n)
 
-    monkeypatch.setattr(Held, "read", read)
+    monkeypatch.setattr(EntryStore, "read", read)
     found = recovering(desk, row(desk, inc(desk), stamps[3]), found_until=stamps[3])
     hlcs = desk.node.replica.table.hlcs
     assert sorted(hlcs[n] for n in numbers) == stamps[3:]

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import causality, paged_index
 from mesh.replica.state.compare import difference, waits_alike
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.load import load_held
 from mesh.worknode import origin_index
 from tests.mesh.replica.checks import deliver, observer
@@ -23,7 +23,7 @@ from tests.mesh.replica.stage import Stage
 from tests.mesh.replica.world import Node
 
 
-def loaded(node: Node) -> Held:
+def loaded(node: Node) -> EntryStore:
     """What a start finds on the disk of *node*."""
     replica = node.replica
     return load_held(

@@ -17,7 +17,7 @@ from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutEntry, PutMeta, PutSnapshot
 from mesh.replica.replica import Replica
 from mesh.replica.state import load as loading
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.storage.memory import MemoryStore
 from mesh.storage.sqlite import SqliteStore
 from tests.mesh.replica.altered import altered
@@ -127,7 +127,7 @@ def test_only_the_tail_after_a_snapshot_is_applied(
     last, fold_one = stage.node.replica.table.last, loading._fold_one
     folded: list[int] = []
 
-    def folding(held: Held, n: int) -> None:
+    def folding(held: EntryStore, n: int) -> None:
         folded.append(n)
         fold_one(held, n)
 

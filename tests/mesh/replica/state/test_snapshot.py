@@ -16,7 +16,7 @@ from crdt.hlc import Clock, pack
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import snapshot
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.snapshot import FOLD_VERSION, Basis, Unreadable
 from mesh.worknode import origin_index as born_pages
 from mesh.worknode.store import Store
@@ -160,14 +160,14 @@ def eventful() -> Stage:
     return stage
 
 
-def empty(stage: Stage) -> Held:
+def empty(stage: Stage) -> EntryStore:
     """The log of *stage*, of which nothing is folded."""
     held = stage.node.replica.held
     store = Store(stage.top, held.table.order, held.table.dot_id)
-    return Held(held.ledger, held.table, store, Clock(), held.reader, held.author)
+    return EntryStore(held.ledger, held.table, store, Clock(), held.reader, held.author)
 
 
-def restored(held: Held, data: bytes, n: int) -> Basis | None:
+def restored(held: EntryStore, data: bytes, n: int) -> Basis | None:
     """Put a snapshot into an empty fold, if it is one that can be read."""
     parts = snapshot.read(data, n=n, rules=RULES, is_lent=False)
     return None if parts is None else snapshot.restore(held, parts)

@@ -16,7 +16,7 @@ from mesh.core.errors import DamagedRecord
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import paged_index
 from mesh.replica.state.compare import difference
-from mesh.replica.state.entry_store import Held
+from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.index_page import TablePage, TableRow
 from mesh.replica.state.snapshot import dump
 from mesh.storage.memory import MemoryStore
@@ -80,7 +80,7 @@ def write(stage: Stage, turns: int) -> None:
     stage.node.receive([by.data(put(stage.task, "f", i)) for i in range(turns) for by in both])
 
 
-def from_log(stage: Stage) -> Held:
+def from_log(stage: Stage) -> EntryStore:
     stage.node.store.commit([PutSnapshot(0, b"")])
     return loaded(stage.node)
 
@@ -158,15 +158,15 @@ def test_page_cannot_move_an_entry_out_of_its_log(stage: Stage) -> None:
         old.open(3, page.encode())
 
 
-def _hides_a_page(held: Held) -> None:
+def _hides_a_page(held: EntryStore) -> None:
     del held.table.past.contents.cited[held.table.leaves[held.table.last]][3]
 
 
-def _shifts_a_lane(held: Held) -> None:
+def _shifts_a_lane(held: EntryStore) -> None:
     held.table.past.contents.starts[held.table.authors[1]][0][3] += 1
 
 
-def _forges_an_act(held: Held) -> None:
+def _forges_an_act(held: EntryStore) -> None:
     held.kept[2] = evolve(held.kept[2], signature=bytes(64))
 
 
@@ -175,7 +175,7 @@ def _forges_an_act(held: Held) -> None:
     [(_hides_a_page, "which page"), (_shifts_a_lane, "which page"), (_forges_an_act, "the acts")],
 )
 def test_false_index_is_detected_against_the_log(
-    stage: Stage, lie: Callable[[Held], None], found: str
+    stage: Stage, lie: Callable[[EntryStore], None], found: str
 ) -> None:
     held = stage.node.replica.held
     assert difference(loaded(stage.node), from_log(stage)) == ""

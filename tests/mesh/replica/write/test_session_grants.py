@@ -25,7 +25,7 @@ from mesh.core.inputs import Now
 from mesh.core.records import PutMeta
 from mesh.engine.hello import read_chain
 from mesh.replica.write.grants import session_grant
-from mesh.replica.write.session_grants import Standing
+from mesh.replica.write.session_grants import SessionGrants
 from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import hand, put
 from tests.mesh.replica.world import TODAY_MS, node_of, seed
@@ -36,7 +36,7 @@ def desk() -> Desk:
     return Desk()
 
 
-def standing(desk: Desk) -> Standing:
+def standing(desk: Desk) -> SessionGrants:
     return desk.node.replica.writer.standing
 
 
@@ -79,9 +79,9 @@ def test_root_prefers_its_own_authority(desk: Desk) -> None:
     root = node_of(desk.mesh, desk.root.signer, [])
     grant = desk.root.grant(desk.root.author)
     root.receive([desk.node.log()[1], grant])
-    found = Standing(root.replica.held, desk.root.author).candidates(b"", root.now)
+    found = SessionGrants(root.replica.held, desk.root.author).candidates(b"", root.now)
     assert leaves(found) == [b"", grant.id]
-    assert Standing(root.replica.held, b"?" * 32).candidates(b"", root.now) == []
+    assert SessionGrants(root.replica.held, b"?" * 32).candidates(b"", root.now) == []
 
 
 def test_session_prefers_its_own_grant_and_never_uses_another_sessions(desk: Desk) -> None:
@@ -235,7 +235,7 @@ def test_non_membership_grant_is_never_presented(desk: Desk) -> None:
     little = desk.root.grant(carol.author, perms=permissions.COMMENT)
     join = desk.root.grant(carol.author, akind=JOIN)
     desk.node.receive([own, little, join])
-    hers = Standing(desk.node.replica.held, carol.author)
+    hers = SessionGrants(desk.node.replica.held, carol.author)
     assert (hers.membership(), hers.memberships()) == (own.id, [own.id])
 
 
@@ -246,7 +246,7 @@ def test_earliest_grants_are_ordered_by_longest_membership(
     carol = hand(desk.mesh, "carol")
     made = [desk.root.grant(carol.author, exp_ms=TODAY_MS + 10**9 + at) for at in (2, 3, 9)]
     desk.node.receive(made)
-    hers = Standing(desk.node.replica.held, carol.author)
+    hers = SessionGrants(desk.node.replica.held, carol.author)
     assert hers.memberships() == [made[1].id, made[0].id]
     assert hers.membership() == made[2].id
 
@@ -258,12 +258,12 @@ def test_incoming_connection_does_not_trigger_a_grant_scan(
     own = standing(desk)
     assert own.membership() == desk.bob.leaf
     with monkeypatch.context() as patch:
-        patch.setattr(Standing, "_of_node", lambda _: pytest.fail("they are looked at again"))
+        patch.setattr(SessionGrants, "_of_node", lambda _: pytest.fail("they are looked at again"))
         assert own.membership() == desk.bob.leaf
     mal, carol = hand(desk.mesh, "mal"), hand(desk.mesh, "carol")
     desk.node.receive([desk.root.grant(mal)])
     twin, only = mal.twin(), mal.grant(carol)
-    hers = Standing(desk.node.replica.held, carol.author)
+    hers = SessionGrants(desk.node.replica.held, carol.author)
     assert hers.membership() == b""
     desk.node.receive([only])
     assert hers.membership() == only.id
@@ -275,7 +275,7 @@ def test_incoming_connection_does_not_trigger_a_grant_scan(
 
 
 def test_node_without_a_grant_presents_none(desk: Desk) -> None:
-    assert Standing(desk.node.replica.held, b"?" * 32).membership() == b""
+    assert SessionGrants(desk.node.replica.held, b"?" * 32).membership() == b""
 
 
 def test_writes_do_not_depend_on_another_issuers_grant(desk: Desk) -> None:
