@@ -25,7 +25,8 @@ BASE_WORKNODES: Final = 24
 HOT: Final = 6
 DOOMED: Final = 4
 LABELS: Final = ("red", "green", "blue", "old")
-REGISTERS: Final = ("title", "description", "notes", "type")
+#: Fields in which the last write wins. Descriptions and notes merge instead.
+REGISTERS: Final = ("title", "external_ref", "close_reason", "type")
 
 #: What history says of one write: (Worknode, what was done, field, value).
 Row = tuple[str, str, str, str]

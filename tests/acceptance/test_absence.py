@@ -31,7 +31,7 @@ REUNION_S_MAX = 120.0
 def _write(host: Host, node: str) -> None:
     call = host.caller()
     for number in range(WRITES):
-        call("update", node=node, set=[["notes", f"{host.name} {number}"]])
+        call("update", node=node, set=[["external_ref", f"{host.name} {number}"]])
     call.close()
 
 

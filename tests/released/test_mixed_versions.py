@@ -48,9 +48,10 @@ def test_old_and_new_node_share_a_backlog(machines):
     for machine, peer in (machines, reversed(machines)):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         assert row["version"] == VERSIONS[type(peer)]
-        # The only difference is that the release does not transfer files.
-        [problem] = row["problems"]
-        assert ("files" if type(peer) is ReleasedMachine else "upgrade this one") in problem
+        is_old = type(peer) is ReleasedMachine
+        expected = ["files", "confirm claims", "progress"] if is_old else ["upgrade this one"]
+        for words, problem in zip(expected, row["problems"], strict=True):
+            assert words in problem
 
     build = member.ok("create", "Build", "--after", design)["id"]
     member.ok("claim", design, "--session", "designer")
