@@ -314,7 +314,7 @@ class Lane:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no entry or proof is stored; waiting proofs are ignored."""
+        """Whether this author's log has no entry and no verified proof of a fork."""
         return not self._hlcs and self.fork_seq is None
 
     def _append(self, entry_id: bytes, hlc: int, leaf: bytes) -> None:

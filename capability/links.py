@@ -93,7 +93,7 @@ class Act:
         return self.under.rank if self.under is not None else _LAST
 
     def tip(self, author: NodeKey, lane: int) -> Tip | None:
-        """Return the last entry of a lane that this cut or rotation allows, or None."""
+        """Return the last entry of an author's log that this revocation leaves valid, if any."""
         row = self.rows.get(author)
         return None if row is None else row.auth if lane == LANE_AUTHORITY else row.data
 

@@ -110,7 +110,7 @@ async def _borrow(
 
 
 def _take(store: SqliteStore, file: BinaryIO, genesis: Entry, mark: PutMeta | None) -> int:
-    """Replace the log with the received data; *mark* records that the log itself is to follow."""
+    """Install the received log, or a snapshot; *mark* records that its entries follow later."""
     last = 0
     take = take_in if mark is None else take_state
 

@@ -18,6 +18,8 @@ _ADDITIONS: Final = {
 _REMOVALS: Final = {"remove_label": "labels", "remove_assignee": "assignees"}
 #: Assignees that stand for the caller.
 _ME: Final = frozenset({"me", "@me"})
+#: Values of `--due` that clear it.
+_NO_DATE: Final = frozenset({"none", "never"})
 
 
 class Changes(NamedTuple):
@@ -50,6 +52,8 @@ def changes_of(args: Mapping[str, Any], caller: str, *, is_create: bool = False)
 
     names = _REGISTERS[1:] if is_create else _REGISTERS
     registers = {name: args[name] for name in names if args.get(name) is not None}
+    if registers.get("due", "").lower() in _NO_DATE:
+        registers["due"] = ""
     return Changes(
         dict(args["set"]) | registers,
         (*args.get("add", ()), *members(_ADDITIONS)),

@@ -186,7 +186,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
 
 
 def _state(record: Worknode, course: TaskState) -> tuple[str, Stage | None]:
-    """Return the status, and the stage if a delivery or a question decides it."""
+    """Return the status, and the stage if the task awaits review, merging or an answer."""
     status = status_of(record, course)
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
         return status, Stage.NEEDS_ANSWER

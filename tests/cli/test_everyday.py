@@ -36,6 +36,7 @@ def test_commands_of_other_trackers(running):
     assert task in text("list", "--due-before", "in 4 days")
     assert task not in text("list", "--due", "tomorrow")
     assert running.ok("log", task)[0]["by"].startswith("ada at ")
+    assert "due" not in running.ok("update", task, "--due", "none")["fields"]
     assert "nothing to update" in running.run("update", task, "-a", "").stderr
 
 

@@ -72,7 +72,7 @@ FAMILY: Final = Family(
             ),
             effect="read",
             is_command=False,
-            help="Find the names under which most of a source was imported before.",
+            help="Find earlier imports that contain most of a file's rows.",
             answer="a list of names, best match first; empty if this name was imported before",
         ),
     ),

@@ -20,7 +20,7 @@ _BRANCH: Final = _text("branch", "The target branch.", required=True)
 _VIA: Final = _text("via", "`mesh`, or the name of a git remote.")
 _DELIVERED: Final = _text("commit", "Refuse unless this is the delivered commit.")
 _PROCESS: Final = Argument(
-    "process", bytes_max=128, help="The process with which the session ends."
+    "process", bytes_max=128, help="Release the claim when this process exits."
 )
 _ROLE: Final = (_REPOSITORY._replace(required=True), _BRANCH)
 _FILE: Final = _text("file", "The id of the bundle that ends at the commit.")
