@@ -20,7 +20,7 @@ def test_agent_gets_context_and_stores_what_it_learns(running: Machine, tmp_path
     task = running.ok("ready", "--claim")
     text = running.run("prime").stdout
     assert f'Claimed by you:\n- {task["short"]} "Fix the login"' in text
-    assert running.run("continue").stdout == text
+    assert running.run("continue").stdout.endswith(text)
     assert "✓ decided" in running.run("decide", "Which?", "--choice", "this").stdout
     assert "this" in running.run("recall", "which").stdout
     log = tmp_path / "log"

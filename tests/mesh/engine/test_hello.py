@@ -92,7 +92,7 @@ def no_chain(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello()
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "of another mesh")
+@case(GoodbyeCode.NOT_A_MEMBER, "belongs to another mesh")
 def a_chain_of_another_mesh(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join((new_mesh("other").genesis.encode(),), b""))
 
