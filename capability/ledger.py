@@ -47,7 +47,7 @@ from capability.judging import Judging
 from capability.lane import BRANCH_ENTRIES_MAX, Lane, LaneKey, Path, Place
 from capability.limits import AUTHORITY_SEQ_MAX, VOID_SUFFIX_MAX
 from capability.links import ACTS, Act, Links
-from capability.rejudging import Anew, find_ends
+from capability.rejudging import Rejudgement, find_ends
 from capability.verdict import Reason, Verdict
 
 __all__ = ["Change", "Ledger"]
@@ -339,11 +339,11 @@ class Ledger:
         settled = [at for at in touched if at[1] == LANE_AUTHORITY or self._judging.cuts]
         turned: tuple[NodeKey, ...] = ()
         if settled or self._judging.cuts.moved or self._judging.rotation.has_turned:
-            anew = Anew(self._judging, self._forked)
-            anew.run(settled, resolved)
-            leaves |= anew.leaves
-            touched |= anew.touched
-            turned = anew.turned
+            rejudged = Rejudgement(self._judging, self._forked)
+            rejudged.run(settled, resolved)
+            leaves |= rejudged.leaves
+            touched |= rejudged.touched
+            turned = rejudged.turned
         ended = find_ends(self._judging, leaves - {b""}, touched)
         for key_of in ((root, LANE_DATA) for root in turned):
             if key_of in self._lanes:

@@ -22,11 +22,11 @@ from capability.lane import Lane, LaneKey
 from capability.links import ROTATION_RANK, Act
 from crdt.classes import define, field
 
-__all__ = ["Anew", "find_ends"]
+__all__ = ["Rejudgement", "find_ends"]
 
 
 @define
-class Anew:
+class Rejudgement:
     """One revalidation pass. The ledger creates one per change and runs it once."""
 
     judging: Judging

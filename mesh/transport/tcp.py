@@ -40,7 +40,7 @@ USER_TIMEOUT_MS: Final = 30_000
 
 #: The wildcard host, for every interface in both families.
 EVERYWHERE: Final = "::"
-_EVERYWHERE_IPV4: Final = "0.0.0.0"  # noqa: S104 - asked for by whoever names the above
+_EVERYWHERE_IPV4: Final = "0.0.0.0"  # noqa: S104 - only if the user asks for it
 _SAME_PORT_TRIES: Final = 8
 
 

@@ -117,7 +117,7 @@ def filled(replica: Readable, text: str, trigger: Trigger, cause: Cause) -> str:
 
 
 def _create(replica: Readable, trigger: Trigger, cause: Cause, made: dict[str, Json]) -> Effect:
-    door = ParseContext(
+    parsing = ParseContext(
         registry=KindRegistry.from_store(replica.store),
         now_ms=cause.at_ms,
         zone=zone_of(trigger.zone),
@@ -128,7 +128,7 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, made: dict[str, J
         for name, value in (made.get("fields") or {}).items()
     }
     composed = create_writes(
-        door,
+        parsing,
         author=replica.author,
         parent=trigger.place,
         kind=str(made.get("kind") or "task"),

@@ -42,8 +42,8 @@ class Seen:
         test = self._tests.get(trigger.node)
         if test is None:
             find = partial(resolve, self.view.replica)
-            door = ParseContext(self._registry, self.wall_ms, zone_of(trigger.zone), find)
-            test = self._tests[trigger.node] = Predicate(trigger.condition, door)
+            parsing = ParseContext(self._registry, self.wall_ms, zone_of(trigger.zone), find)
+            test = self._tests[trigger.node] = Predicate(trigger.condition, parsing)
         return test(with_failures(self._views, node))
 
 

@@ -76,14 +76,14 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     creation, birth = store.creation(node), store.births.get(node)
     if creation is None or birth is None or creation[1].kind != KIND:
         return None
-    sight, values = read_fields(replica, node), settings_of(replica, node)
+    reader, values = read_fields(replica, node), settings_of(replica, node)
     is_paused = values["status"] == "disabled"
     if not is_any and (is_paused or is_archived(store, node)):
         return None
-    values["title"] = sight.register(NS_PLAIN, "title")
+    values["title"] = reader.register(NS_PLAIN, "title")
     text = {name: value if isinstance(value, str) else "" for name, value in values.items()}
     action, span, program = to_json(values["action"]), values["span"], to_json(values[PROGRAM])
-    stamps = [sight.stamp(ns, name) for ns, name in _defining(replica, node)]
+    stamps = [reader.stamp(ns, name) for ns, name in _defining(replica, node)]
     return Trigger(
         node=node,
         place=birth.parent,
@@ -103,11 +103,11 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
 
 def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
     """Return the values of `SETTINGS` that are in force."""
-    sight = read_fields(replica, node)
+    reader = read_fields(replica, node)
     approved = _approved(replica, node)
     if approved is not None:
         return {name: approved.get(name) for name in SETTINGS}
-    values = {name: sight.register(ns, name) for name, ns in SETTINGS.items()}
+    values = {name: reader.register(ns, name) for name, ns in SETTINGS.items()}
     # Read from the cell, so that a value decided by voters cannot stand in for the owner's.
     program = _cell(replica.store, node, NS_SELF, PROGRAM)
     return {**values, PROGRAM: None if program is None else program.value}

@@ -141,7 +141,7 @@ def field_of(
 
 
 def create_writes(
-    door: ParseContext,
+    parsing: ParseContext,
     *,
     author: NodeKey,
     parent: WorknodeId,
@@ -157,7 +157,7 @@ def create_writes(
     Return the writes that create a Worknode.
 
     Args:
-        door: The request's kinds, time and name resolution.
+        parsing: The request's kinds, time and name resolution.
         author: The creating node; with *nonce* it is part of the id.
         parent: The parent at creation, which is permanently part of the id.
         kind: Must be known here.
@@ -171,7 +171,7 @@ def create_writes(
     Raises:
         LocalError: A value is invalid, or the kind is not defined.
     """
-    known = door.registry.known(kind)
+    known = parsing.registry.known(kind)
     if key is not None:
         node = worknode_id(parent, CLASS_SHARED, key)
     else:
@@ -182,14 +182,16 @@ def create_writes(
             parent, known.name, shared_key=key, nonce=nonce, schema=known.version, position=position
         )
     ]
-    writes.append(_set(field_of(known, "title"), node, checked_title(title), door))
+    writes.append(_set(field_of(known, "title"), node, checked_title(title), parsing))
     for name, given in (fields or {}).items():
-        field = field_of(known, name, warn=door.warn)
+        field = field_of(known, name, warn=parsing.warn)
         if field.type == "register":
             given = checked_title(given) if name == "title" else given  # noqa: PLW2901
-            writes.append(_set(field, node, given, door))
+            writes.append(_set(field, node, given, parsing))
         else:
-            writes += [_put_in(field, node, item, door) for item in _items(field, given, door)]
+            writes += [
+                _put_in(field, node, item, parsing) for item in _items(field, given, parsing)
+            ]
     depends = field_of(known, "depends_on", unknown="set")
     writes += [AddToSet(node, depends.ns, depends.name, node_value(other)) for other in after]
     return Composed(node, tuple(writes))
@@ -215,38 +217,38 @@ def checked_title(title: Json) -> str:
 
 
 def update_writes(
-    door: ParseContext,
+    parsing: ParseContext,
     kind: str,
     node: WorknodeId,
     *,
     set: Mapping[str, Json] | None = None,  # noqa: A002
     add: Iterable[tuple[str, Json]] = (),
     remove: Iterable[tuple[str, Json]] = (),
-    sight: FieldReader = _NOTHING,
+    reader: FieldReader = _NOTHING,
 ) -> tuple[Write, ...]:
     """
     Return the writes that update a Worknode of *kind*.
 
     Args:
-        door: The request's kinds, time and name resolution.
+        parsing: The request's kinds, time and name resolution.
         kind: Its kind, which need not be known here.
         node: The Worknode.
         set: New values. None unsets a field, as does an empty text unless the field holds text. For
             a set, these become its only members.
         add: Members of sets, amounts for counters, and items for logs.
         remove: Members of sets, and amounts for counters.
-        sight: Its current fields.
+        reader: Its current fields.
 
     Raises:
         LocalError: A value is invalid, or the field's type does not support the change.
     """
-    known = door.registry.get(kind)
-    held = [name for _, name, _ in sight.cell_keys()]
+    known = parsing.registry.get(kind)
+    held = [name for _, name, _ in reader.cell_keys()]
     writes: list[Write] = []
     for name, given in (set or {}).items():
-        field = field_of(known, name, held=held, warn=door.warn)
+        field = field_of(known, name, held=held, warn=parsing.warn)
         if field.type == "set":
-            writes += _set_all(field, node, given, door, sight)
+            writes += _set_all(field, node, given, parsing, reader)
             continue
         if field.type not in {"register", "multi"}:
             raise UsageError(
@@ -254,28 +256,30 @@ def update_writes(
                 hint=f"use --add {name}=… or --remove {name}=…",
             )
         value = checked_title(given) if name == "title" else given
-        writes.append(_set(field, node, value, door))
+        writes.append(_set(field, node, value, parsing))
     for name, given in add:
-        field = field_of(known, name, unknown="set", held=held, warn=door.warn)
-        writes += [_put_in(field, node, item, door) for item in _members(field, given, door)]
+        field = field_of(known, name, unknown="set", held=held, warn=parsing.warn)
+        writes += [_put_in(field, node, item, parsing) for item in _members(field, given, parsing)]
     for name, given in remove:
-        field = field_of(known, name, unknown="set", held=held, warn=door.warn)
-        parts = _members(field, given, door)
+        field = field_of(known, name, unknown="set", held=held, warn=parsing.warn)
+        parts = _members(field, given, parsing)
         # A member may itself contain a comma. Removing what is absent is harmless.
         items = parts if parts == [given] or field.value == "node" else [given, *parts]
-        writes += [_take_out(field, node, item, door) for item in items]
+        writes += [_take_out(field, node, item, parsing) for item in items]
     return tuple(writes)
 
 
-def _set(field: Field, node: WorknodeId, given: Json, door: ParseContext) -> Write:
+def _set(field: Field, node: WorknodeId, given: Json, parsing: ParseContext) -> Write:
     unset = given is None or (given == "" and field.value not in {"text", "any"})
-    value = None if unset else parse(field, given, door)
+    value = None if unset else parse(field, given, parsing)
     if field.type == "multi":
         return SetMulti(node, field.ns, field.name, value)
     return SetRegister(node, field.ns, field.name, value)
 
 
-def refuse_other(kind: Kind, name: str, expected: Json, stands: Json, door: ParseContext) -> None:
+def refuse_other(
+    kind: Kind, name: str, expected: Json, stands: Json, parsing: ParseContext
+) -> None:
     """
     Check the condition of `--if`: the field must have the value *expected*.
 
@@ -283,7 +287,7 @@ def refuse_other(kind: Kind, name: str, expected: Json, stands: Json, door: Pars
         Conflict: Its current value, *stands*, differs. An empty text counts as unset.
     """
     field = field_of(kind, name)
-    wanted = None if expected in (None, "") else to_json(parse(field, expected, door))
+    wanted = None if expected in (None, "") else to_json(parse(field, expected, parsing))
     if wanted != (None if stands == "" else stands):
         raise Conflict(f"{field.name} is {in_words(stands)}, not {in_words(wanted)}")
 
@@ -294,12 +298,12 @@ def in_words(value: Json) -> str:
 
 
 def _set_all(
-    field: Field, node: WorknodeId, given: Json, door: ParseContext, sight: FieldReader
+    field: Field, node: WorknodeId, given: Json, parsing: ParseContext, reader: FieldReader
 ) -> list[Write]:
     """Return the writes that make these the only members of a set."""
-    adds = [_put_in(field, node, item, door) for item in _items(field, given or [], door)]
+    adds = [_put_in(field, node, item, parsing) for item in _items(field, given or [], parsing)]
     wanted = {encode(add.value) for add in adds if isinstance(add, AddToSet)}
-    held = {encode(value): value for value in sight.members(field.ns, field.name, SET)}
+    held = {encode(value): value for value in reader.members(field.ns, field.name, SET)}
     gone = [value for key, value in held.items() if key not in wanted]
     return [
         *(add for add in adds if isinstance(add, AddToSet) and encode(add.value) not in held),
@@ -307,21 +311,21 @@ def _set_all(
     ]
 
 
-def _items(field: Field, given: Json, door: ParseContext) -> list[Json]:
+def _items(field: Field, given: Json, parsing: ParseContext) -> list[Json]:
     """Split a field's initial value into items, also for a set of arbitrary values."""
     if isinstance(given, list | tuple):
         return list(given)
     is_any = field.type == "set" and field.value == "any"
-    return _split(given) if is_any else _members(field, given, door)
+    return _split(given) if is_any else _members(field, given, parsing)
 
 
-def _members(field: Field, given: Json, door: ParseContext) -> list[Json]:
+def _members(field: Field, given: Json, parsing: ParseContext) -> list[Json]:
     """Split a text into set members at its commas. A URL is one member."""
     if field.type != "set" or not isinstance(given, str) or "," not in given or "://" in given:
         return [given]
     if field.value == "node":
         try:
-            door.find(given)
+            parsing.find(given)
         except LocalError:
             return _split(given)
     return _split(given) if field.value == "text" else [given]
@@ -333,19 +337,19 @@ def _split(given: Json) -> list[Json]:
     return [part.strip() for part in given.split(",") if part.strip()]
 
 
-def _put_in(field: Field, node: WorknodeId, given: Json, door: ParseContext) -> Write:
+def _put_in(field: Field, node: WorknodeId, given: Json, parsing: ParseContext) -> Write:
     match field.type:
         case "set":
-            value = parse(field, given, door)
+            value = parse(field, given, parsing)
             if value == node_value(node):
                 raise UsageError(f"field {field.name!r}: a Worknode cannot be linked to itself")
             return AddToSet(node, field.ns, field.name, value)
         case "log":
-            return Append(node, field.ns, field.name, parse(field, given, door))
+            return Append(node, field.ns, field.name, parse(field, given, parsing))
         case "counter":
             return Increment(node, field.ns, field.name, integer(field, given))
         case "multi":
-            return SetMulti(node, field.ns, field.name, parse(field, given, door))
+            return SetMulti(node, field.ns, field.name, parse(field, given, parsing))
         case "register":
             raise UsageError(
                 f"field {field.name!r} holds a single value, so nothing can be added",
@@ -354,10 +358,10 @@ def _put_in(field: Field, node: WorknodeId, given: Json, door: ParseContext) -> 
     assert_never(field.type)
 
 
-def _take_out(field: Field, node: WorknodeId, given: Json, door: ParseContext) -> Write:
+def _take_out(field: Field, node: WorknodeId, given: Json, parsing: ParseContext) -> Write:
     match field.type:
         case "set":
-            return RemoveFromSet(node, field.ns, field.name, parse(field, given, door))
+            return RemoveFromSet(node, field.ns, field.name, parse(field, given, parsing))
         case "counter":
             return Increment(node, field.ns, field.name, -integer(field, given))
         case "log":

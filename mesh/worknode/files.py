@@ -75,8 +75,8 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
     if creation is None or creation[1].kind != KIND:
         return None
     cells = store.worknodes[node].cells
-    sight = FieldReader(cells, ())
-    match sight.register(NS_PLAIN, CONTENT):
+    reader = FieldReader(cells, ())
+    match reader.register(NS_PLAIN, CONTENT):
         case (int(tag), bytes(digest), int(size), str(media_type)) if tag == TAG_ATTACHMENT:
             pass
         case _:
@@ -85,14 +85,14 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
     return FileRecord(
         id=node,
         owner=store.births[node].parent if parent is None or parent == TRASH else parent,
-        name=_text(sight.register(NS_PLAIN, "title")),
+        name=_text(reader.register(NS_PLAIN, "title")),
         digest=digest,
         size=size,
         media_type=media_type,
-        role=_text(sight.register(NS_PLAIN, ROLE)) or ROLE_DEFAULT,
-        meta=_meta(sight.register(NS_PLAIN, META)),
-        is_pinned=sight.register(NS_PLAIN, PINNED) is True,
-        is_deleted=sight.register(NS_PLAIN, DELETED) is True,
+        role=_text(reader.register(NS_PLAIN, ROLE)) or ROLE_DEFAULT,
+        meta=_meta(reader.register(NS_PLAIN, META)),
+        is_pinned=reader.register(NS_PLAIN, PINNED) is True,
+        is_deleted=reader.register(NS_PLAIN, DELETED) is True,
         holders=_holders(store, cells.get((NS_COMMENT, COPIES, SET))),
         author=store.order(dot_entry(creation[0]))[0],
         created_ms=milliseconds(creation[1].hlc),

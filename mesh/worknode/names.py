@@ -104,9 +104,9 @@ def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
     )
 
 
-def title_of(replica: Readable, node: WorknodeId, sight: FieldReader | None = None) -> str:
+def title_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = None) -> str:
     """Return a Worknode's title, or empty. An untitled root has the mesh's name."""
-    title = (sight or read_fields(replica, node)).register(NS_PLAIN, "title")
+    title = (reader or read_fields(replica, node)).register(NS_PLAIN, "title")
     if isinstance(title, str) and title:
         return title
     return replica.name if node == replica.store.root else ""
@@ -122,9 +122,9 @@ def safe_name(title: str) -> str:
     return "" if name in {".", ".."} else name
 
 
-def name_of(replica: Readable, node: WorknodeId, sight: FieldReader | None = None) -> str:
+def name_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = None) -> str:
     """Return a Worknode's path component: its sanitized title, else its short id."""
-    return safe_name(title_of(replica, node, sight)) or short_id(replica, node)
+    return safe_name(title_of(replica, node, reader)) or short_id(replica, node)
 
 
 def above(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:

@@ -49,7 +49,7 @@ class ParseContext:
     warn: Callable[[str], None] = lambda _: None
 
 
-def parse(field: Field, given: Json, door: ParseContext) -> Value:
+def parse(field: Field, given: Json, parsing: ParseContext) -> Value:
     """
     Parse one value of *field* from text or JSON.
 
@@ -57,7 +57,7 @@ def parse(field: Field, given: Json, door: ParseContext) -> Value:
         LocalError: It is invalid, or names a Worknode that does not exist.
     """
     try:
-        return _PARSERS[field.value](field, given, door)
+        return _PARSERS[field.value](field, given, parsing)
     except UsageError as error:
         hint = error.hint if not field.help else f"{error.hint}; {field.help}".lstrip("; ")
         raise UsageError(f"field {field.name!r}: {error.message}", hint=hint) from error
@@ -120,9 +120,11 @@ def _comment(given: Json) -> Value:
     return found
 
 
-def _instant(field: Field, given: Json, door: ParseContext) -> Value:
+def _instant(field: Field, given: Json, parsing: ParseContext) -> Value:
     is_start = field.name == "not_before"
-    return instant_value(parse_instant(text_of(given), door.now_ms, door.zone, is_start=is_start))
+    return instant_value(
+        parse_instant(text_of(given), parsing.now_ms, parsing.zone, is_start=is_start)
+    )
 
 
 def _duration(given: Json) -> Value:
@@ -137,7 +139,7 @@ _PARSERS: Final[Mapping[ValueType, Callable[[Field, Json, ParseContext], Value]]
     "instant": _instant,
     "duration": lambda _, given, __: _duration(given),
     "decimal": lambda _, given, __: parse_decimal(str(given)),
-    "node": lambda _, given, door: node_value(door.find(text_of(given))),
+    "node": lambda _, given, parsing: node_value(parsing.find(text_of(given))),
     "comment": lambda _, given, __: _comment(given),
     "any": lambda _, given, __: from_json(given),
 }

@@ -78,7 +78,7 @@ class Named:
     schema: Field | None
 
 
-def named(name: str, door: ParseContext) -> Named:
+def named(name: str, parsing: ParseContext) -> Named:
     """
     Resolve a field name, across all kinds.
 
@@ -89,7 +89,7 @@ def named(name: str, door: ParseContext) -> Named:
         return Named(name, *_OWN[name])
     if name == "status":
         return Named(name, lambda view: view["status"], None)
-    known = {each.name: each for kind in door.registry.kinds.values() for each in kind.fields}
+    known = {each.name: each for kind in parsing.registry.kinds.values() for each in kind.fields}
     if name == "stage" and name not in known:
         # A user's own field of this name comes first.
         return Named(name, lambda view: view["fields"].get(name) or view.get(name), Field(name))
@@ -115,7 +115,7 @@ class Predicate:
     """A parsed condition; call it with a Worknode's view."""
 
     text: str
-    door: ParseContext
+    parsing: ParseContext
     #: Names that no kind declares. A Worknode may still have such fields.
     unknown: list[str] = field(factory=list, init=False)
     #: Every field that the condition reads.
@@ -187,7 +187,7 @@ class Predicate:
         if kind != "word":
             raise self._refuse(f"a field is expected, not {name!r}" if name else "it ends too soon")
         self._tokens.pop()
-        meant = named(name, self.door)
+        meant = named(name, self.parsing)
         self.names.add(meant.name)
         if meant.schema is None and meant.name == name != "status":
             self.unknown.append(name)
@@ -246,7 +246,7 @@ class Predicate:
 
     def _has_status(self, view: View, text: str) -> bool:
         """Compare by the statuses of the view's kind: `done` is completed for a task."""
-        choices = self.door.registry.statuses(view["kind"])
+        choices = self.parsing.registry.statuses(view["kind"])
         return as_choice(str(view["status"] or "")) == as_choice(choice_of(text, choices) or text)
 
     def _read(self, meant: Named, text: str) -> Json:
@@ -257,8 +257,8 @@ class Predicate:
         moment = _NOW.fullmatch(text) if schema.value == "instant" else None
         if moment is not None:
             ahead_ms = 1_000 * parse_duration(moment[2]) if moment[2] else 0
-            return iso(self.door.now_ms + (-ahead_ms if moment[1] == "-" else ahead_ms))
-        return to_json(parse(schema, text, self.door))
+            return iso(self.parsing.now_ms + (-ahead_ms if moment[1] == "-" else ahead_ms))
+        return to_json(parse(schema, text, self.parsing))
 
 
 def _tokens(text: str) -> list[tuple[str, str]]:

@@ -65,9 +65,9 @@ class SearchIndex:
         known = self._lines.get(node)
         has_waiting = replica.pending.touches(node)
         if known is None or has_waiting or node in self._changed:
-            sight = read_fields(replica, node)
-            known = _line(replica, node, sight, kinds)
-            text = "\n".join((known.title, *texts(sight)))
+            reader = read_fields(replica, node)
+            known = _line(replica, node, reader, kinds)
+            text = "\n".join((known.title, *texts(reader)))
             self._texts[node] = unaccented(redacted(replica, text))
             self._changed.discard(node)
             # A pending write can be dropped without a change of the store.
@@ -142,31 +142,31 @@ def _place(wanted: str, name: str) -> int:
     return 2 if f" {wanted}" in name else 3
 
 
-def _line(replica: Readable, node: WorknodeId, sight: FieldReader, kinds: KindRegistry) -> Line:
+def _line(replica: Readable, node: WorknodeId, reader: FieldReader, kinds: KindRegistry) -> Line:
     name = kind_of(replica.store, node)
     kind = kinds.get(name)
     record = replica.store.worknodes.get(node)
     priority = kind.field("priority")
     return Line(
         kind=name,
-        title=title_of(replica, node, sight),
-        status=status_of(sight, kind),
-        priority=None if priority is None else to_json(sight.register(*priority.cell[:2])),
+        title=title_of(replica, node, reader),
+        status=status_of(reader, kind),
+        priority=None if priority is None else to_json(reader.register(*priority.cell[:2])),
         changed=record.updated[0] if record is not None else 0,
     )
 
 
-def texts(sight: FieldReader) -> Iterator[str]:
+def texts(reader: FieldReader) -> Iterator[str]:
     """Yield all text that users wrote in a Worknode, except its title."""
-    for ns, name, type_code in sight.cell_keys():
+    for ns, name, type_code in reader.cell_keys():
         if ns not in {NS_PLAIN, NS_COMMENT} or name in _ELSEWHERE or name.startswith("_"):
             continue
         values: list[Value] = []
         if type_code == REGISTER:
-            values = [sight.register(ns, name)]
+            values = [reader.register(ns, name)]
         elif type_code == SET:
-            values = sight.members(ns, name, type_code)
-        elif type_code == LOG and isinstance(cell := sight.cells.get((ns, name, LOG)), DotCell):
+            values = reader.members(ns, name, type_code)
+        elif type_code == LOG and isinstance(cell := reader.cells.get((ns, name, LOG)), DotCell):
             values = [said for _, value in cell.dots.values() for said in _said(value)]
         yield from (value for value in values if isinstance(value, str))
 

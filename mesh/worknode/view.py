@@ -75,13 +75,13 @@ def kind_of(store: Store, node: WorknodeId) -> str:
     return ROOT_KIND if node == store.root else ""
 
 
-def status_of(sight: FieldReader, kind: Kind) -> Json:
+def status_of(reader: FieldReader, kind: Kind) -> Json:
     """Return a Worknode's status, or its kind's default if none is set."""
     known = kind.field("status")
     if known is None:
         return None
     ns, name, _ = known.cell
-    value = sight.register(ns, name)
+    value = reader.register(ns, name)
     return to_json(known.default if value is None else value)
 
 
@@ -140,14 +140,14 @@ class Views:
 
     def brief(self, node: WorknodeId) -> WorknodeSummary:
         """Return the keys that identify a Worknode, for a fifth of the cost of a view."""
-        sight = read_fields(self.replica, node)
+        reader = read_fields(self.replica, node)
         name = kind_of(self.replica.store, node)
         return {
             "id": id_text(node),
             "short": short_id(self.replica, node),
             "kind": name,
-            "title": title_of(self.replica, node, sight),
-            "status": status_of(sight, self.kinds.get(name)),
+            "title": title_of(self.replica, node, reader),
+            "status": status_of(reader, self.kinds.get(name)),
         }
 
     def place(self, node: WorknodeId, name: str) -> Place:
@@ -164,7 +164,7 @@ class Views:
 
     # -- fields ---------------------------------------------------------------------------------
 
-    def fields(self, node: WorknodeId, sight: FieldReader, kind: Kind) -> dict[str, Json]:
+    def fields(self, node: WorknodeId, reader: FieldReader, kind: Kind) -> dict[str, Json]:
         """Return all non-empty fields, by name."""
         found: dict[str, Json] = {}
         renamed = self._renamed.get(kind.name)
@@ -172,8 +172,8 @@ class Views:
             renamed = self._renamed[kind.name] = {
                 one.cell: one.renamed for one in kind.fields if one.renamed
             }
-        for key in self._in_order(sight, kind):
-            shown = self._cell(node, sight, key)
+        for key in self._in_order(reader, kind):
+            shown = self._cell(node, reader, key)
             if shown is None or shown == []:
                 continue
             ns, name, type_code = key
@@ -184,27 +184,27 @@ class Views:
             found[name] = replace_secrets(shown, self._secrets) if self._secrets else shown
         return dict(sorted(found.items()))
 
-    def _in_order(self, sight: FieldReader, kind: Kind) -> list[CellKey]:
+    def _in_order(self, reader: FieldReader, kind: Kind) -> list[CellKey]:
         named = self._named.get(kind.name)
         if named is None:
             named = self._named[kind.name] = frozenset(
                 field.cell for field in kind.fields if not _is_hidden(field.cell)
             )
-        keys = sight.cell_keys()
+        keys = reader.cell_keys()
         # The cell that the schema declares comes first, so that it gets the plain name.
         others = [key for key in keys if key not in named and not _is_hidden(key)]
         return [key for key in keys if key in named] + others
 
-    def _cell(self, node: WorknodeId, sight: FieldReader, key: CellKey) -> Json:
+    def _cell(self, node: WorknodeId, reader: FieldReader, key: CellKey) -> Json:
         """Return one cell's value: a register, a counter's total, or all items of the others."""
         ns, name, type_code = key
         if type_code == REGISTER:
-            return to_json(sight.register(ns, name))
+            return to_json(reader.register(ns, name))
         if type_code == COUNTER:
-            return sight.total(ns, name)
+            return reader.total(ns, name)
         if type_code == LOG:
             return self._log(log(self.replica, node, ns, name))
-        shown = (to_json(v) for v in sight.members(ns, name, type_code))
+        shown = (to_json(v) for v in reader.members(ns, name, type_code))
         return sorted(shown, key=str)
 
     def _log(self, items: list[tuple[int, NodeKey, Value]]) -> list[Json]:
@@ -251,11 +251,11 @@ class Views:
         n = table.number.get(self.replica.mesh_id, 0) if node == self.replica.store.root else 0
         return self._stamp(table.hlcs[n], table.authors[n])
 
-    def updated(self, node: WorknodeId, sight: FieldReader) -> Authorship:
+    def updated(self, node: WorknodeId, reader: FieldReader) -> Authorship:
         record = self.replica.store.worknodes.get(node)
         hlc, n = record.updated if record is not None else (0, 0)
         author = self.replica.table.authors[n]
-        for row in sight.rows:
+        for row in reader.rows:
             if row.hlc > hlc:
                 hlc = row.hlc
                 author = row.author if isinstance(row, Gossiped) else self.replica.author
@@ -269,11 +269,11 @@ class LazyView(Mapping[str, Json]):
     It is valid as long as its `Views`. Reading one or two keys costs a quarter of a whole view.
     """
 
-    __slots__ = ("_made", "_place", "kind", "node", "sight", "views")
+    __slots__ = ("_made", "_place", "kind", "node", "reader", "views")
 
     def __init__(self, views: Views, node: WorknodeId) -> None:
         self.views, self.node = views, node
-        self.sight = read_fields(views.replica, node)
+        self.reader = read_fields(views.replica, node)
         self.kind = views.kinds.get(kind_of(views.replica.store, node))
         self._made: dict[str, Json] = {}
         self._place: Place | None = None
@@ -297,7 +297,7 @@ class LazyView(Mapping[str, Json]):
     def place(self) -> Place:
         """The Worknode's path."""
         if self._place is None:
-            name = name_of(self.views.replica, self.node, self.sight)
+            name = name_of(self.views.replica, self.node, self.reader)
             self._place = self.views.place(self.node, name)
         return self._place
 
@@ -316,15 +316,15 @@ _PARTS: Final[dict[str, Callable[[LazyView], Json]]] = {
     "id": lambda one: id_text(one.node),
     "short": lambda one: short_id(one.views.replica, one.node),
     "kind": lambda one: kind_of(one.views.replica.store, one.node),
-    "title": lambda one: title_of(one.views.replica, one.node, one.sight),
+    "title": lambda one: title_of(one.views.replica, one.node, one.reader),
     "parent": _parent,
     "path": lambda one: one.place.path,
     "archived": lambda one: one.place.archived,
-    "status": lambda one: status_of(one.sight, one.kind),
+    "status": lambda one: status_of(one.reader, one.kind),
     "priority": lambda one: one["fields"].get("priority"),
-    "fields": lambda one: one.views.fields(one.node, one.sight, one.kind),
+    "fields": lambda one: one.views.fields(one.node, one.reader, one.kind),
     "created": lambda one: one.views.created(one.node),
-    "updated": lambda one: one.views.updated(one.node, one.sight),
+    "updated": lambda one: one.views.updated(one.node, one.reader),
     "children": _children,
     "stage": lambda one: one.views.stage_of(one.node) if one.views.stage_of else None,
 }

@@ -45,7 +45,7 @@ async def test_restored_home_recovers_its_own_entries_and_resumes(tmp_path: Path
         done = repair_home(Home(b))
         assert done.waits and done.kept == 0 and "restored" in done.reason
         async with up(b) as beta:
-            waits = f"before it writes again it waits for {alpha.node_key.hex()[:8]} to say"
+            waits = f"before it writes again it waits for {alpha.node_key.hex()[:8]} to report"
             assert waits in beta.replica.writer.blocked
             assert 0 < cursor < beta.replica.next_cursor - 1, "cursors never come again"
         async with up(b, alpha) as beta:
@@ -168,7 +168,7 @@ async def test_recovery_waits_for_the_member_with_later_entries(tmp_path: Path) 
         assert "restored" in await blocked(b, gamma)
         assert repair_home(Home(b)).waits
         async with up(b, alpha) as beta:
-            waits = f"waits for c ({gamma.node_key.hex()[:8]}) to say"
+            waits = f"waits for c ({gamma.node_key.hex()[:8]}) to report"
             await until(lambda: waits in beta.replica.writer.blocked, "names c")
             with pytest.raises(Precondition, match=re.escape(waits)):
                 await write(beta, "too early")

@@ -173,16 +173,16 @@ class Session(OtherWords):
 class Agent(Session):
     """One of several agents that share a node or a connection."""
 
-    def __init__(self, door: Session, session: str) -> None:
-        self._door = door
+    def __init__(self, parent: Session, session: str) -> None:
+        self._parent = parent
         self.caller = Caller.of(session)
-        self.desk = Desk(self, door.desk.group)
+        self.desk = Desk(self, parent.desk.group)
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
-        return await self._door.perform(operation, arguments)
+        return await self._parent.perform(operation, arguments)
 
     async def follow(self, arguments: dict[str, Any]) -> Stream:
-        return await self._door.follow(arguments)
+        return await self._parent.follow(arguments)
 
 
 @define(eq=False)

@@ -85,7 +85,7 @@ async def serve(
     beyond.unlink(missing_ok=True)
     with _bound(behind) as http, _bound(beyond) as foreign:
         calls = Calls(node, stop)
-        door = _Door(calls, behind)
+        server = _SocketServer(calls, behind)
         own = trio.SocketListener(trio.socket.from_stdlib_socket(listener.dup()))
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
@@ -101,12 +101,12 @@ async def serve(
                     accepting.start_soon(lasting, node, what, run)
                 entrance.open(web)
                 accepting.start_soon(
-                    partial(trio.serve_listeners, door.open, [own], handler_nursery=connections)
+                    partial(trio.serve_listeners, server.open, [own], handler_nursery=connections)
                 )
                 await stop.wait()
                 accepting.cancel_scope.cancel()
             connections.cancel_scope.deadline = trio.current_time() + GRACE_S
-            door.close_idle()
+            server.close_idle()
 
 
 async def _load_operations() -> None:
@@ -126,7 +126,7 @@ async def _serve_http(
 
 
 @define(eq=False)
-class _Door:
+class _SocketServer:
     calls: Calls
     behind: Path
     _open: dict[Lines, trio.CancelScope] = field(factory=dict)

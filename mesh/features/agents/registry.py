@@ -92,11 +92,11 @@ def helped(replica: Readable) -> dict[str, Counter[str]]:
     """Count, per region, the tasks completed for each other region. Cost: O(agents)."""
     found: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for agent in replica.store.tree.family(folder(replica)):
-        sight = read_fields(replica, agent)
-        where = sight.register(NS_SELF, _REGION)
-        for ns, name, _ in sight.cell_keys():
+        reader = read_fields(replica, agent)
+        where = reader.register(NS_SELF, _REGION)
+        for ns, name, _ in reader.cell_keys():
             if ns == NS_SELF and name.startswith(_HELPED) and isinstance(where, str):
-                found[where][name.removeprefix(_HELPED)] += sight.total(ns, name)
+                found[where][name.removeprefix(_HELPED)] += reader.total(ns, name)
     return dict(found)
 
 

@@ -83,8 +83,8 @@ def _shown(context: Context, node: WorknodeId) -> Escalations:
     for _, alert in walk(replica.store, node):
         if kind_of(replica.store, alert) != KIND:
             continue
-        sight = read_fields(replica, alert)
-        if sight.register(NS_PLAIN, ESCALATES) and sight.register(NS_WORK, "status") != "over":
+        reader = read_fields(replica, alert)
+        if reader.register(NS_PLAIN, ESCALATES) and reader.register(NS_WORK, "status") != "over":
             shown = context.view(alert)
             called = [
                 read_fields(replica, message).register(NS_PLAIN, "_called")

@@ -201,8 +201,8 @@ def _checked(text: str, name: str) -> str:
 
 
 def _is_parked(context: Context, task_id: WorknodeId) -> bool:
-    sight = read_fields(context.node.replica, task_id)
-    return sight.register(*STATUS) == _BLOCKED and sight.register(*_QUESTION) is not None
+    reader = read_fields(context.node.replica, task_id)
+    return reader.register(*STATUS) == _BLOCKED and reader.register(*_QUESTION) is not None
 
 
 def _view(context: Context, task_id: WorknodeId) -> TaskQuestions:

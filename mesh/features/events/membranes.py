@@ -166,14 +166,14 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
     """Return the subject, type and data of a record that `mesh emit` created."""
     if replica.store.parent(worknode_id) != folder_named(replica.store, "events"):
         return None
-    sight = read_fields(replica, worknode_id)
-    about = filter(None, map(node_of, sight.members(NS_PLAIN, "related", SET)))
-    body = sight.register(NS_PLAIN, "body")
+    reader = read_fields(replica, worknode_id)
+    about = filter(None, map(node_of, reader.members(NS_PLAIN, "related", SET)))
+    body = reader.register(NS_PLAIN, "body")
     try:
         data = json.loads(body) if isinstance(body, str) else None
     except (ValueError, RecursionError):
         data = None
-    return next(about, replica.store.root), title_of(replica, worknode_id, sight), data
+    return next(about, replica.store.root), title_of(replica, worknode_id, reader), data
 
 
 # -- inward ---------------------------------------------------------------------------------------

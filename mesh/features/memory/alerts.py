@@ -37,9 +37,9 @@ async def open_escalations(context: Context, task_id: WorknodeId) -> list[Workno
 
 def is_open_escalation(replica: Readable, alert: WorknodeId) -> bool:
     """Whether *alert* is an escalation that is neither resolved nor archived."""
-    sight = read_fields(replica, alert)
+    reader = read_fields(replica, alert)
     return (
-        sight.register(NS_PLAIN, ESCALATES) is True
-        and sight.register(NS_WORK, "status") != "over"
+        reader.register(NS_PLAIN, ESCALATES) is True
+        and reader.register(NS_WORK, "status") != "over"
         and not is_archived(replica.store, alert)
     )

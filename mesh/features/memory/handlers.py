@@ -104,7 +104,7 @@ async def _keep(
     """
     replica = context.node.replica
     held = held_by(context, Caller.of(context))
-    door = ParseContext(
+    parsing = ParseContext(
         registry=KindRegistry.from_store(replica.store),
         now_ms=context.node.now().wall_ms,
         zone=LocalZone(),
@@ -116,7 +116,7 @@ async def _keep(
     def composed(parent: WorknodeId) -> tuple[WorknodeId, list[Write]]:
         nonce = None if key is not None else os.urandom(NONCE_BYTES)
         made: Composed = create_writes(
-            door,
+            parsing,
             author=replica.author,
             parent=parent,
             kind=kind,
@@ -129,7 +129,7 @@ async def _keep(
             return made.node, list(made.writes)
         new = {name: value for name, value in args.items() if name != "related"}
         more = [("related", one) for one in args["related"]]
-        return made.node, list(update_writes(door, kind, made.node, set=new, add=more))
+        return made.node, list(update_writes(parsing, kind, made.node, set=new, add=more))
 
     if under:
         node, writes = composed(resolve(replica, under))

@@ -100,15 +100,15 @@ class MemoryIndex:
             row = self._rows[node] = len(self._rows) + 1
             self._nodes[row] = node
         self._words.execute("DELETE FROM words WHERE rowid = ?", (row,))
-        sight = read_fields(replica, node)
-        title, error = (sight.register(NS_PLAIN, name) for name in ("title", "error"))
+        reader = read_fields(replica, node)
+        title, error = (reader.register(NS_PLAIN, name) for name in ("title", "error"))
         marks = " ".join(words_of(error)) if isinstance(error, str) else ""
         self._words.execute(
             "INSERT INTO words(rowid, title, text, error) VALUES (?, ?, ?, ?)",
             (
                 row,
                 _spaced(title) if isinstance(title, str) else "",
-                _spaced("\n".join(texts(sight))),
+                _spaced("\n".join(texts(reader))),
                 marks,
             ),
         )

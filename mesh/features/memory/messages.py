@@ -124,8 +124,8 @@ async def _senders(context: Context) -> dict[str, str]:
     memory = await recollection(context.node)
     found: dict[str, str] = {}
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
-        sight = read_fields(context.node.replica, message)
-        address, name = (sight.register(NS_PLAIN, field) for field in (_ANSWERS, _FROM))
+        reader = read_fields(context.node.replica, message)
+        address, name = (reader.register(NS_PLAIN, field) for field in (_ANSWERS, _FROM))
         if isinstance(address, str) and isinstance(name, str):
             found.setdefault(address, name)
     return found
@@ -166,13 +166,13 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     with_questions = with_questions or context.is_person or sessions.is_person(context.session)
     me, found = who_says(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
-        sight = read_fields(replica, message)
-        recipients = set(map(str, sight.members(NS_PLAIN, _TO, SET)))
+        reader = read_fields(replica, message)
+        recipients = set(map(str, reader.members(NS_PLAIN, _TO, SET)))
         is_mine = not mine.isdisjoint(recipients)
         if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
             is_mine = is_open_escalation(replica, alert)
-        is_read = me in sight.members(NS_PLAIN, _READ, SET)
-        if is_mine and not is_read and sight.register(NS_PLAIN, _FROM) != me:
+        is_read = me in reader.members(NS_PLAIN, _READ, SET)
+        if is_mine and not is_read and reader.register(NS_PLAIN, _FROM) != me:
             found.append(message)
     return found
 

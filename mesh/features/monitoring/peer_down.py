@@ -109,11 +109,11 @@ def outlived(node: Node) -> list[Write]:
     members = {key.hex(): key for key in replica.held.ledger.members()}
     found: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
-        birth, sight = replica.store.births.get(alert), read_fields(replica, alert)
+        birth, reader = replica.store.births.get(alert), read_fields(replica, alert)
         is_own = birth is not None and birth.key[:32] == node.node_key
-        about = sight.register(NS_SELF, "about")
+        about = reader.register(NS_SELF, "about")
         member = members.get(about) if is_own and isinstance(about, str) else None
-        if member is not None and sight.register(NS_WORK, "status") != "over":
+        if member is not None and reader.register(NS_WORK, "status") != "over":
             silent_s = node.beats.last_heard_s(member, now)
             if member in gone or (silent_s is not None and silent_s < DOWN_S):
                 found.append(SetRegister(alert, NS_WORK, "status", "over"))

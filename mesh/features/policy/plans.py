@@ -138,8 +138,8 @@ def plan_at(replica: Readable, place: WorknodeId, *, is_any: bool = False) -> Pl
     plan_id = worknode_id(place, CLASS_SHARED, KEY)
     if not replica.store.exists(plan_id):
         return None
-    sight = read_fields(replica, plan_id)
-    phase, rules = sight.register(NS_PLAN, "phase"), to_json(sight.register(NS_PLAN, "rules"))
+    reader = read_fields(replica, plan_id)
+    phase, rules = reader.register(NS_PLAN, "phase"), to_json(reader.register(NS_PLAN, "rules"))
     if not isinstance(rules, dict) or not (is_any or phase):
         return None
     most = rules.get("files_max")
@@ -291,11 +291,11 @@ def broken(context: Context, count: int) -> list[str]:
     replica = context.node.replica
     place, found = folder_named(replica.store, ALERTS), []
     for alert in reversed(replica.store.siblings(place)):
-        sight = read_fields(replica, alert)
-        about = sight.register(NS_SELF, "about")
+        reader = read_fields(replica, alert)
+        about = reader.register(NS_SELF, "about")
         if isinstance(about, str) and about.startswith(ABOUT):
-            if sight.register(NS_WORK, "status") != "over":
-                found.append(title_of(replica, alert, sight))
+            if reader.register(NS_WORK, "status") != "over":
+                found.append(title_of(replica, alert, reader))
             if len(found) >= count:
                 break
     return found

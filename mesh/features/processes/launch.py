@@ -101,7 +101,7 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
             "a sandbox cannot run in /: the whole file system would be writable",
             hint="change to another directory first",
         )
-    doors = () if socket is None else ("--ro-bind", str(socket.parent), str(socket.parent))
+    socket_mounts = () if socket is None else ("--ro-bind", str(socket.parent), str(socket.parent))
     # The empty /tmp must not hide `mesh` itself if it is installed there.
     ours = (Path(sys.prefix), Path(__file__).parents[3])
     hidden = [str(folder) for folder in ours if Path("/tmp") in folder.parents]  # noqa: S108
@@ -112,7 +112,7 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
         *(word for folder in hidden for word in ("--ro-bind", folder, folder)),
         *("--bind", plan.folder, plan.folder),
         *("--ro-bind", str(home.path), str(home.path)),
-        *doors,
+        *socket_mounts,
         *("--tmpfs", str(home.path / FOLDER)),
         *("--ro-bind", "/dev/null", str(home.key_path), "--"),
     )

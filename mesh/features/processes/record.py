@@ -91,11 +91,11 @@ def writes(replica: Replica, plan: Plan, state: State) -> list[Write]:
             Create(place, KIND, nonce=session_id(plan.name)),
             SetRegister(node, NS_PLAIN, "title", plan.name),
         ]
-    sight = read_fields(replica, node)
+    reader = read_fields(replica, node)
     return found + [
         SetRegister(node, NS_SELF, name, value)
         for name, value in values(plan, state).items()
-        if sight.register(NS_SELF, name) != value
+        if reader.register(NS_SELF, name) != value
     ]
 
 
@@ -106,9 +106,9 @@ def told(node: Node) -> Iterator[Told]:
         birth = replica.store.births.get(found)
         if birth is None or is_archived(replica.store, found):
             continue
-        sight = read_fields(replica, found)
-        title = sight.register(NS_PLAIN, "title")
-        fields = {name: sight.register(NS_SELF, name) for name in _FIELDS}
+        reader = read_fields(replica, found)
+        title = reader.register(NS_PLAIN, "title")
+        fields = {name: reader.register(NS_SELF, name) for name in _FIELDS}
         if birth.key_class == CLASS_OWN:
             # The creation key names the node, which is the only one that may write the record.
             yield Told(

@@ -180,26 +180,26 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     claim = holder
     if result is not None:
         claim = claim_behind(replica, task_id, result)
-    sight = read_fields(replica, task_id)
+    reader = read_fields(replica, task_id)
     waits = (
         None if holder or not row.is_open else backlog.waits(task_id, context.node.now().wall_ms)
     )
     return {
         "id": id_text(task_id),
         "short": short_id(replica, task_id),
-        "title": title_of(replica, task_id, sight),
+        "title": title_of(replica, task_id, reader),
         "status": row.status or "pending",
         "stage": backlog.stage(task_id, context.node.now().wall_ms),
         "priority": row.priority,
         "parent": title_of(replica, row.parent) if row.parent and row.parent != under else None,
-        "progress": sight.register(NS_WORK, "progress"),
+        "progress": reader.register(NS_WORK, "progress"),
         "at": iso(milliseconds(holder.hlc) if holder else row.ended_ms or row.since_ms),
         "who": None if claim is None else who_holds(context, claim),
         "is_silent": holder is not None and is_silent(context, task_id),
-        "due": to_json(sight.register(NS_PLAIN, "due")),
-        "assignees": [to_json(one) for one in sight.members(NS_PLAIN, "assignees", SET)],
-        "labels": sorted(map(str, sight.members(NS_PLAIN, "labels", SET))),
-        "question": to_json(sight.register(NS_PLAIN, QUESTION)),
+        "due": to_json(reader.register(NS_PLAIN, "due")),
+        "assignees": [to_json(one) for one in reader.members(NS_PLAIN, "assignees", SET)],
+        "labels": sorted(map(str, reader.members(NS_PLAIN, "labels", SET))),
+        "question": to_json(reader.register(NS_PLAIN, QUESTION)),
         "result": None if result is None else account_in(replica, result),
         **_reason(context, task_id, waits),
     }

@@ -152,10 +152,10 @@ def brief(context: Context, found: Sequence[WorknodeId | None], limit: int) -> B
 
 async def run_query(context: Context, query: Query) -> list[Listed]:
     """Return the Worknodes that *query* selects, in its order."""
-    door, limit = parse_context(context), query.limit
-    keeps, conditions = _filter(context, query, door), _conditions(query, door)
-    columns = columns_of(query.fields, door)
-    order = None if query.sort is None else Order.of(query.sort, door)
+    parsing, limit = parse_context(context), query.limit
+    keeps, conditions = _filter(context, query, parsing), _conditions(query, parsing)
+    columns = columns_of(query.fields, parsing)
+    order = None if query.sort is None else Order.of(query.sort, parsing)
     every = await _walk(context, query)
     if order is None and not conditions and keeps is None:
         every = islice(every, limit)
@@ -174,7 +174,7 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
             if order is not None and len(found) >= 2 * limit + _SORTED_AT_ONCE:
                 found = order.first(found, limit)
     if not found:
-        _refuse_unknown(door.registry, query)
+        _refuse_unknown(parsing.registry, query)
         for name in (name for condition in conditions for name in condition.unknown):
             raise UsageError(
                 f"nothing was found, and no kind has a field {name!r:.60}",
@@ -224,9 +224,9 @@ def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
     }
 
 
-def columns_of(names: str | None, door: ParseContext) -> list[Named]:
+def columns_of(names: str | None, parsing: ParseContext) -> list[Named]:
     """Parse the field names of `--fields`."""
-    return [named(name.strip(), door) for name in (names or "").split(",") if name.strip()]
+    return [named(name.strip(), parsing) for name in (names or "").split(",") if name.strip()]
 
 
 def parse_context(context: Context) -> ParseContext:
@@ -244,9 +244,9 @@ def parse_context(context: Context) -> ParseContext:
 Keeps = Callable[[WorknodeId], bool]
 
 
-def _filter(context: Context, query: Query, door: ParseContext) -> Keeps | None:
+def _filter(context: Context, query: Query, parsing: ParseContext) -> Keeps | None:
     """Return the filter to apply before building a Worknode's view, or None if all match."""
-    kinds, status = door.registry, query.status
+    kinds, status = parsing.registry, query.status
     kind = query.kind and kinds.meant(query.kind)
     is_mine = mine(context) if query.mine else None
     if status is None and kind is None and is_mine is None:
@@ -270,7 +270,7 @@ def _filter(context: Context, query: Query, door: ParseContext) -> Keeps | None:
     return keeps
 
 
-def _conditions(query: Query, door: ParseContext) -> list[Predicate]:
+def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
     """Return the predicates for `where` and for the options that abbreviate a condition."""
     texts = [] if query.where is None else [query.where]
     shorthands = {"priority": query.priority, "assignees": query.assignee, "labels": query.label}
@@ -292,7 +292,7 @@ def _conditions(query: Query, door: ParseContext) -> list[Predicate]:
     if query.type is not None:
         # An item without a type goes by its kind, so `--type task` finds plain tasks.
         texts.append(f"type = {quoted(query.type)} or (not type and kind = {quoted(query.type)})")
-    return [Predicate(text, door) for text in texts]
+    return [Predicate(text, parsing) for text in texts]
 
 
 @frozen
@@ -303,9 +303,9 @@ class Order:
     is_reverse: bool
 
     @classmethod
-    def of(cls, text: str, door: ParseContext) -> Order:
+    def of(cls, text: str, parsing: ParseContext) -> Order:
         """Parse the value of `--sort`."""
-        return cls(named(text.removeprefix("-"), door), text.startswith("-"))
+        return cls(named(text.removeprefix("-"), parsing), text.startswith("-"))
 
     def first(self, views: list[Listed], limit: int) -> list[Listed]:
         """Return the first *limit* of *views* after a stable sort."""

@@ -37,18 +37,18 @@ class SavedView(TypedDict):
 
 async def save(context: Context, args: ViewSaveArgs) -> SavedView:
     """Save a query under a name, replacing any query of that name."""
-    replica, door = context.node.replica, parse_context(context)
+    replica, parsing = context.node.replica, parse_context(context)
     # Validate the query before saving it.
     if args["where"] is not None:
-        Predicate(args["where"], door)
+        Predicate(args["where"], parsing)
     if args["sort"] is not None:
-        Order.of(args["sort"], door)
-    columns_of(args["fields"], door)
+        Order.of(args["sort"], parsing)
+    columns_of(args["fields"], parsing)
     below = id_text(resolve(replica, args["under"])) if args["under"] else None
     asked = {"where": args["where"], "sort": args["sort"], "fields": args["fields"], "below": below}
     place = folder_named(replica.store, FOLDER)
     made = create_writes(
-        door,
+        parsing,
         author=replica.author,
         parent=place,
         kind=KIND,
@@ -58,7 +58,7 @@ async def save(context: Context, args: ViewSaveArgs) -> SavedView:
     )
     writes: list[Write] = list(made.writes)
     if replica.store.exists(made.node):
-        writes = list(update_writes(door, KIND, made.node, set=asked))
+        writes = list(update_writes(parsing, KIND, made.node, set=asked))
     writes[:0] = folder_writes(replica.store, FOLDER)
     await context.submit(writes)
     return _read(context.node.replica, made.node)
@@ -100,10 +100,10 @@ async def show(context: Context, args: ViewShowArgs) -> list[Listed]:
 
 
 def _read(replica: Readable, view_id: WorknodeId) -> SavedView:
-    sight = read_fields(replica, view_id)
+    reader = read_fields(replica, view_id)
 
     def value(name: str) -> Json:
-        return to_json(sight.register(NS_PLAIN, name))
+        return to_json(reader.register(NS_PLAIN, name))
 
     return {
         "id": id_text(view_id),

@@ -179,7 +179,7 @@ async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumma
         set=changes.set,
         add=changes.add,
         remove=changes.remove,
-        sight=fields,
+        reader=fields,
     )
     if not writes and not args["under"]:
         raise UsageError(

@@ -169,10 +169,10 @@ async def _ask(context: Context, expect: Expected, write: SetRegister, level: Le
 
 def _refuse_other(context: Context, expect: Expected, write: SetRegister) -> None:
     """Raise an error unless the `--if` conditions name this field and are true."""
-    replica, door = context.node.replica, parse_context(context)
+    replica, parsing = context.node.replica, parse_context(context)
     stands = to_json(read_fields(replica, write.node).register(write.ns, write.name))
-    kind = door.registry.get(kind_of(replica.store, write.node))
+    kind = parsing.registry.get(kind_of(replica.store, write.node))
     for name, expected in expect:
         if field_of(kind, name).name != write.name:
             raise UsageError(f"--if names {name}, but the update changes {write.name}")
-        refuse_other(kind, name, expected, stands, door)
+        refuse_other(kind, name, expected, stands, parsing)

@@ -190,8 +190,8 @@ def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, mean
 def test_new_field_needs_confirming_only_once() -> None:
     wanted = [SetRegister(NODE, NS_PLAIN, "tags", "1")]
     assert updated(set={"new:tags": "1"}) == wanted
-    sight = FieldReader({(NS_PLAIN, "tags", REGISTER): RegisterCell(1, 1, "0")}, ())
-    assert updated(set={"tags": "1"}, sight=sight) == wanted
+    reader = FieldReader({(NS_PLAIN, "tags", REGISTER): RegisterCell(1, 1, "0")}, ())
+    assert updated(set={"tags": "1"}, reader=reader) == wanted
 
 
 def test_comma_separated_members_are_split_in_every_action() -> None:
@@ -209,12 +209,12 @@ def test_setting_a_set_splits_on_commas() -> None:
     cell = DotCell()
     cell.add(1, 1, "a", lambda _: b"")
     cell.add(1, 2, "b", lambda _: b"")
-    sight = FieldReader({(NS_PLAIN, "labels", SET): cell}, ())
-    assert updated(set={"labels": "b, c"}, sight=sight) == [
+    reader = FieldReader({(NS_PLAIN, "labels", SET): cell}, ())
+    assert updated(set={"labels": "b, c"}, reader=reader) == [
         AddToSet(NODE, NS_PLAIN, "labels", "c"),
         RemoveFromSet(NODE, NS_PLAIN, "labels", "a"),
     ]
-    assert updated(set={"labels": ""}, sight=sight) == [
+    assert updated(set={"labels": ""}, reader=reader) == [
         RemoveFromSet(NODE, NS_PLAIN, "labels", each) for each in "ab"
     ]
 

@@ -41,7 +41,7 @@ SELECT 1 FROM way WHERE id = ?
 """
 
 
-def _door(desk: Desk) -> ParseContext:
+def _parse_context(desk: Desk) -> ParseContext:
     def find(text: str) -> WorknodeId:
         found = id_bytes(desk.find(text)["id"])
         assert found is not None, "ids are written by this module"
@@ -55,7 +55,7 @@ def create(desk: Desk, given: dict[str, Any]) -> Any:
     fields = changes_of(given, called(desk.session), is_create=True).initial()
     place = desk.place(given["under"])
     composed = create_writes(
-        _door(desk),
+        _parse_context(desk),
         author=_NOBODY,
         parent=id_bytes(place) or _MESH_OF_FILE,
         kind=given["kind"],
@@ -93,8 +93,10 @@ def update(desk: Desk, given: dict[str, Any]) -> Any:
     node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
     for name, expected in given["expect"]:
         stands = row["status"] if name == "status" else fields.get(name)
-        refuse_other(SHIPPED[row["kind"]], name, expected, stands, _door(desk))
-    writes = update_writes(_door(desk), row["kind"], node, set=changes, add=add, remove=remove)
+        refuse_other(SHIPPED[row["kind"]], name, expected, stands, _parse_context(desk))
+    writes = update_writes(
+        _parse_context(desk), row["kind"], node, set=changes, add=add, remove=remove
+    )
     if not writes and not changes:
         raise UsageError("nothing to update", hint="use --set, --add or --remove")
     whole = {field.name for field in SHIPPED[row["kind"]].fields if field.type == "set"}
