@@ -150,7 +150,7 @@ def test_registers_are_compared_among_hosts_that_kept_their_disks(
     plan = Plan(nodes=4, minutes=0.7, strikes=strikes)
     sound = simulate(plan)
     assert (sound.violations, sound.faults["put_back"]) == ((), 1)
-    wrong = {name: getattr(reading, name) for name in ("log", "look", "members")}
+    wrong = {name: getattr(reading, name) for name in ("log", "read_fields", "members")}
     wrong["register"] = lambda *_: "nobody wrote this"
     monkeypatch.setattr(writes, "reading", SimpleNamespace(**wrong))
     broken = simulate(plan).violations

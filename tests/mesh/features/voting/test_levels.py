@@ -94,7 +94,7 @@ async def test_a_lock_is_taken_only_while_it_is_free(tmp_path: Path) -> None:
         await anna.do("update", node=shop, set=[["on_call", ""]])
         assert (await anna.do("update", **take))["fields"]["on_call"] == "one", "it is free again"
         assert await changed(anna, shop, "x"), "another field is written as ever"
-        with pytest.raises(UsageError, match="--if needs exactly one field"):
+        with pytest.raises(UsageError, match="exactly one field"):
             await anna.do("update", node=shop, set=[["live", "y"]], expect=[["live", "x"]])
         with pytest.raises(UsageError, match="303 bytes exceed"):
             await anna.do("update", node=shop, set=[["on_call", "x" * 300]])
