@@ -21,7 +21,7 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
     data = app.call(operation.name, args, is_write=True)
     app.done(data, "\n".join(data["tickets"]))
     if not app.is_json:
-        app.note(f"valid until {data['expires_at']}, once each: mesh join TICKET")
+        app.note(f"valid until {data['expires_at']}, for one machine: mesh join TICKET")
     return 0
 
 
