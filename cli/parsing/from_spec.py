@@ -17,6 +17,15 @@ from mesh.operations.specs import GROUPS, OPERATIONS
 Run = Callable[[App, Operation, dict[str, Any]], int]
 
 
+class _Option(click.Option):
+    """An option whose help lists its spellings in the spec's order, with the main one first."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        record = super().get_help_record(ctx)
+        sorted_names = click.formatting.join_options(self.opts)[0]
+        return record and (record[0].replace(sorted_names, ", ".join(self.opts), 1), record[1])
+
+
 def command_of(operation: Operation, run: Run = ask) -> click.Command:
     """Build the command for *operation*. *run* executes it; by default it just calls the node."""
 
@@ -64,7 +73,7 @@ def _parameters(argument: Argument) -> Iterator[click.Parameter]:
             nargs=-1 if argument.takes_all else 1,
         )
     else:
-        yield click.Option(
+        yield _Option(
             [*argument.options, argument.name],
             type=_type_of(argument),
             required=argument.required,
