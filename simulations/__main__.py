@@ -12,23 +12,23 @@ from collections.abc import Sequence
 import click
 
 from mesh.core.errors import LocalError, UsageError
-from simulations import command, drilling
+from simulations import command, drill_command
 from simulations.report.writing import Measured
 from simulations.run import Plan
 
 
-@click.command(epilog=command.NAMES)
+@click.command(epilog=command.EPILOG)
 @command.options
 def main(**args: object) -> None:
     """Simulate a mesh under injected faults, in virtual time."""
-    request = command.Request(**args)  # type: ignore[arg-type] # click has made them
+    request = command.Request(**args)  # type: ignore[arg-type] # click converted them
     command.prepare_report(request)
     plans = command.plans_of(request)
     by_seed: dict[int, Plan] = {plan.seed: plan for plan in plans}
     results = []
     measured: list[Measured] = []
     for result in command.run_all(request, plans, measured):
-        print(command.in_words(result), flush=True)
+        print(command.format_result(result), flush=True)
         results.append(result)
         if result.violations:
             command.explain(by_seed[result.seed], result, print)
@@ -51,5 +51,5 @@ def run(arguments: Sequence[str]) -> None:
 
 if __name__ == "__main__":
     if sys.argv[1:2] == ["drill"]:
-        drilling.main(sys.argv[2:])
+        drill_command.main(sys.argv[2:])
     run(sys.argv[1:])

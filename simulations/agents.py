@@ -31,11 +31,11 @@ LEASE_MS: Final = 45_000
 #: The mean time between an agent's checks of its task or the backlog, in seconds.
 PAUSE_S: Final = 4.0
 #: Agents choose among this many tasks, so that they compete.
-CHOICE: Final = 3
+CANDIDATES: Final = 3
 #: The statuses that users set manually, whatever the task's state.
-WORDS: Final = ("pending", "in_progress", "blocked", "completed", "cancelled")
+MANUAL_STATUSES: Final = ("pending", "in_progress", "blocked", "completed", "cancelled")
 #: The probability that a step is a manual change instead.
-_BY_HAND: Final = 0.06
+_MANUAL_RATE: Final = 0.06
 
 
 @define(eq=False)
@@ -58,7 +58,7 @@ class Agents(Watcher):
     work_s: float
     random: Random = field(init=False)
     is_stopped: bool = False
-    _asked: dict[tuple[int, int], tuple[Agent, WorknodeId]] = field(factory=dict)
+    _requests: dict[tuple[int, int], tuple[Agent, WorknodeId]] = field(factory=dict)
     _reports: int = 0
 
     def __attrs_post_init__(self) -> None:
@@ -69,28 +69,30 @@ class Agents(Watcher):
         for host in self.world.hosts:
             for number in range(self.per_host):
                 # Named like the sessions that the CLI detects, which need no grants.
-                self._later(Agent(host, f"@agent:{number}:0" if number else ""))
+                self._schedule(Agent(host, f"@agent:{number}:0" if number else ""))
 
     def stop(self) -> None:
         """Stop starting and finishing tasks."""
         self.is_stopped = True
 
-    def _later(self, agent: Agent) -> None:
+    def _schedule(self, agent: Agent) -> None:
         pause_us = int(self.random.expovariate(1 / PAUSE_S) * 1_000_000)
-        self.world.after(pause_us, self._look, agent)
+        self.world.after(pause_us, self._step, agent)
 
-    def _look(self, agent: Agent) -> None:
+    def _step(self, agent: Agent) -> None:
         if self.is_stopped:
             return
-        self._later(agent)
+        self._schedule(agent)
         host = agent.host
-        if not host.is_up or host.is_paused or host.liar is not None:
+        if not host.is_up or host.is_paused or host.attacker is not None:
             return
         exists = host.running.replica.store.exists
         tasks = [task for task in self.tasks if exists(task)]
-        if tasks and self.random.random() < _BY_HAND:
-            word = SetRegister(self.random.choice(tasks), *STATUS, self.random.choice(WORDS))
-            self.world.submit(host, word, level=self.random.choice((EVENTUAL, LOCAL)))
+        if tasks and self.random.random() < _MANUAL_RATE:
+            status_write = SetRegister(
+                self.random.choice(tasks), *STATUS, self.random.choice(MANUAL_STATUSES)
+            )
+            self.world.submit(host, status_write, level=self.random.choice((EVENTUAL, LOCAL)))
         elif agent.job is not None:
             self._work(agent, *agent.job)
         else:
@@ -99,7 +101,7 @@ class Agents(Watcher):
     # -- claiming -------------------------------------------------------------------------------
 
     def _choose(self, agent: Agent, tasks: Sequence[WorknodeId]) -> None:
-        free = [task for task in tasks if self._is_free(agent.host, task)][:CHOICE]
+        free = [task for task in tasks if self._is_free(agent.host, task)][:CANDIDATES]
         if not free:
             return
         task = self.random.choice(free)
@@ -107,25 +109,25 @@ class Agents(Watcher):
         write = ClaimTask(task, LEASE_MS, None if holder is None else holder.at)
         request = self.world.submit(agent.host, write, session=agent.session)
         if request is not None:
-            self._asked[agent.host.number, request] = agent, task
+            self._requests[agent.host.number, request] = agent, task
 
     def _is_free(self, host: Host, task: WorknodeId) -> bool:
         engine = host.running
         store = engine.replica.store
-        course = store.course(task)
-        if course.holder is None or course.is_ended:
-            return not course.is_ended
-        author, lease_ms = store.order(dot_entry(course.holder.at))[0], course.holder.value
+        state = store.course(task)
+        if state.holder is None or state.is_ended:
+            return not state.is_ended
+        author, lease_ms = store.order(dot_entry(state.holder.at))[0], state.holder.value
         assert isinstance(lease_ms, int), "a claim includes its lease"
         beats = engine.machines.beats
-        return beats.silent(author, lease_ms=lease_ms, lapses=course.lapses)
+        return beats.silent(author, lease_ms=lease_ms, lapses=state.lapses)
 
     def answered(self, host: Host, reply: Reply) -> None:
-        agent, task = self._asked.pop((host.number, reply.request), (None, WorknodeId(b"")))
+        agent, task = self._requests.pop((host.number, reply.request), (None, WorknodeId(b"")))
         if agent is None or reply.error is not None:
             return
-        course = host.running.replica.store.course(task)
-        own = [claim.attempt for claim in course.claims.values() if _is_own(host, claim, agent)]
+        state = host.running.replica.store.course(task)
+        own = [claim.attempt for claim in state.claims.values() if _is_own(host, claim, agent)]
         if own:
             agent.job = task, max(own)
             work_us = self.random.expovariate(1 / self.work_s) * 1_000_000
@@ -134,19 +136,19 @@ class Agents(Watcher):
     # -- working --------------------------------------------------------------------------------
 
     def _work(self, agent: Agent, task: WorknodeId, attempt: int) -> None:
-        course = agent.host.running.replica.store.course(task)
-        claim = course.claims.get((agent.host.signer.public, attempt))
+        state = agent.host.running.replica.store.course(task)
+        claim = state.claims.get((agent.host.signer.public, attempt))
         is_over = self.world.now_us >= agent.until_us
         write: Write | None = None
-        if claim is None or claim is not course.holder:
+        if claim is None or claim is not state.holder:
             # The claim was lost, but finished work is still delivered.
             agent.job = None
-            if claim is not None and is_over and _may_deliver(course, claim):
+            if claim is not None and is_over and _may_deliver(state, claim):
                 write = FinishTask(task, ok=True)
         elif is_over:
             agent.job = None
-            ends: list[Write] = [FinishTask(task, ok=True)] * 5
-            write = self.random.choice([*ends, FinishTask(task, ok=False), ReleaseTask(task)])
+            outcomes: list[Write] = [FinishTask(task, ok=True)] * 5
+            write = self.random.choice([*outcomes, FinishTask(task, ok=False), ReleaseTask(task)])
         else:
             self._reports += 1
             progress = SetRegister(task, NS_WORK, "progress", self._reports)
@@ -160,7 +162,7 @@ def _is_own(host: Host, claim: Step, agent: Agent) -> bool:
     return author == host.signer.public and claim.session == session_id(agent.session)
 
 
-def _may_deliver(course: TaskState, claim: Step) -> bool:
+def _may_deliver(state: TaskState, claim: Step) -> bool:
     """Whether no result has been reported for the claim yet."""
-    results = (course.result, *course.alternates)
+    results = (state.result, *state.alternates)
     return all(result is None or result.attempt != claim.attempt for result in results)

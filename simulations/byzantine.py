@@ -1,13 +1,13 @@
 """
-A Byzantine node (*liar*): a real member's home and key, run by malicious software.
+A Byzantine node (`Attacker`): a real member's home and key, run by malicious software.
 
-A host turns Byzantine through a restart. A real engine still runs underneath, so the host is
-admitted and receives messages. The liar sends its own messages in addition to or instead of the
-engine's, and can sign only with its own key. It turns only after every honest host has stored all
-its acknowledged writes, none with a future timestamp, and serves no sessions afterwards. The
-checkers therefore know which of its writes may be visible.
+A host is compromised through a restart. A real engine still runs underneath, so the host is
+admitted and receives messages. The attacker sends its own messages in addition to or instead of the
+engine's, and can sign only with its own key. It takes over only after every honest host has stored
+all the host's acknowledged writes, none with a future timestamp, and serves no sessions afterwards.
+The checkers therefore know which of its writes may be visible.
 
-`simulations.lies` defines the attacks, and a strike schedules them.
+`simulations.attacks` defines the attacks, and a scheduled fault (`Strike`) starts and ends them.
 """
 
 from __future__ import annotations
@@ -40,30 +40,30 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 #: Received messages kept for replay.
-HEARD_MAX: Final = 256
+RECEIVED_MAX: Final = 256
 #: At most one in this many hosts is Byzantine. The protocol does not need this limit, but a run
 #: with few honest hosts compares little.
-HOSTS_PER_LIAR: Final = 3
+HOSTS_PER_ATTACKER: Final = 3
 #: The minimum number of honest hosts: a comparison needs two.
 HONEST_MIN: Final = 2
 
 #: A filter on the engine's outgoing messages: (link, message) -> message or None.
-Outlet = Callable[[int, bytes], bytes | None]
+MessageFilter = Callable[[int, bytes], bytes | None]
 
 
 @define(eq=False)
-class Liar(Watcher):
-    """The attacker that controls one host, from its turn to the end of the run."""
+class Attacker(Watcher):
+    """The attacker that controls one host, from its compromise to the end of the run."""
 
     world: World
     host: Host
     random: Random
-    has_turned: bool = False
+    is_compromised: bool = False
     #: The active kinds of attack, with the number of strikes that request each.
     kinds: Counter[str] = field(factory=Counter)
-    outlets: dict[str, Outlet] = field(factory=dict)
+    filters: dict[str, MessageFilter] = field(factory=dict)
     #: Received (link, message) pairs, oldest first.
-    heard: deque[tuple[int, bytes]] = field(factory=lambda: deque(maxlen=HEARD_MAX))
+    received: deque[tuple[int, bytes]] = field(factory=lambda: deque(maxlen=RECEIVED_MAX))
     #: The two branches of each of its forked logs.
     branches: dict[str, tuple[list[Entry], list[Entry]]] = field(factory=dict)
     #: Entries with invalid signatures, which no host may ever store.
@@ -73,54 +73,54 @@ class Liar(Watcher):
     #: Worknodes created by entries that must be invalid.
     created: dict[WorknodeId, None] = field(factory=dict)
     #: The number of messages that it injected.
-    said: int = 0
+    injected: int = 0
 
     # -- life cycle -----------------------------------------------------------------------------
 
-    def turn(self) -> bool:
-        """Turn Byzantine if that is possible yet; return whether the host now is."""
+    def compromise(self) -> bool:
+        """Take over the host if that is possible yet; return whether it is now compromised."""
         host = self.host
-        if self.has_turned or not host.is_up or host.is_paused:
-            return self.has_turned
-        if host.disk.store.pending() or not _has_spread(self.world, host) or _is_ahead(host):
+        if self.is_compromised or not host.is_up or host.is_paused:
+            return self.is_compromised
+        if host.disk.store.pending() or not _is_replicated(self.world, host) or _is_ahead(host):
             host.put(Seal(host.next_request()))
             return False
-        others = [one for one in self.world.honest if one is not host and not one.is_gone]
+        others = [other for other in self.world.honest if other is not host and not other.is_gone]
         if not are_connected(others):
-            # Another recruit that has not turned yet would be linked only to Byzantine hosts.
+            # Another chosen host, not yet compromised, would be linked only to Byzantine hosts.
             return False
-        self.has_turned = True
+        self.is_compromised = True
         host.is_honest = False
         host.die()
         self.world.watch.add(self)
         self.world.after(RESTART_US, host.restart, host.incarnation)
         return True
 
-    def takes_up(self, kind: str) -> None:
-        """Start an attack of *kind*, or count one more strike for it."""
+    def start_attack(self, kind: str) -> None:
+        """Start an attack of *kind*, or count one more scheduled fault that requests it."""
         self.kinds[kind] += 1
 
-    def lays_down(self, kind: str) -> None:
-        """End one strike. After the last, the host runs honest software again."""
+    def end_attack(self, kind: str) -> None:
+        """End one scheduled attack. After the last, the host runs honest software again."""
         if self.kinds[kind] <= 0:
             return
         self.kinds[kind] -= 1
         if not self.kinds[kind]:
-            self.outlets.pop(kind, None)
+            self.filters.pop(kind, None)
         if not self.kinds.total():
-            self._repent()
+            self._restore_honest_engine()
 
     def stop(self) -> None:
         """End all attacks when the world is healed."""
         if self.kinds.total():
             self.kinds.clear()
-            self.outlets.clear()
-            self._repent()
+            self.filters.clear()
+            self._restore_honest_engine()
 
-    def _repent(self) -> None:
+    def _restore_honest_engine(self) -> None:
         host = self.host
-        if not self.has_turned:
-            host.liar = None
+        if not self.is_compromised:
+            host.attacker = None
         elif host.is_up:
             host.die()
             self.world.after(RESTART_US, host.restart, host.incarnation)
@@ -132,21 +132,21 @@ class Liar(Watcher):
         if host is self.host:
             for item in inputs:
                 if type(item) is Received:
-                    self.heard.append((item.link, item.data))
+                    self.received.append((item.link, item.data))
 
-    def outlet(self, link: int, data: bytes) -> bytes | None:
+    def filter_message(self, link: int, data: bytes) -> bytes | None:
         """Return what to send instead of *data*, or None to drop it."""
-        said: bytes | None = data
-        for kind in sorted(self.outlets):
-            if said is not None:
-                said = self.outlets[kind](link, said)
-        return said
+        outgoing: bytes | None = data
+        for kind in sorted(self.filters):
+            if outgoing is not None:
+                outgoing = self.filters[kind](link, outgoing)
+        return outgoing
 
     @property
     def ends(self) -> list[End]:
         """Return the links that have completed their hello, by number."""
         host = self.host
-        if not self.has_turned or not host.is_up or host.is_paused:
+        if not self.is_compromised or not host.is_up or host.is_paused:
             return []
         links = host.running.links
         return [
@@ -155,26 +155,26 @@ class Liar(Watcher):
             if end.link in links and links[end.link].hello is not None
         ]
 
-    def say(self, end: End, message: Message | bytes) -> None:
+    def inject(self, end: End, message: Message | bytes) -> None:
         """Inject a message."""
         data = message if isinstance(message, bytes) else encode_message(message)
-        self.said += 1
+        self.injected += 1
         self.world.network.send(self.host, end.link, data)
 
     # -- keys and logs --------------------------------------------------------------------------
 
     @property
-    def leaf(self) -> bytes:
-        """Its membership grant."""
+    def membership_grant(self) -> bytes:
+        """The id of the grant that made the attacker's host a member."""
         granted = self.host.running.replica.held.ledger.grants_to(self.host.signer.public)
-        return next(leaf for leaf, held in granted if held.akind == MEMBER)
+        return next(leaf for leaf, grant in granted if grant.akind == MEMBER)
 
     @property
     def mesh_id(self) -> bytes:
         return self.host.running.replica.mesh_id
 
     def log(self, lane: int) -> list[Entry]:
-        """Return its own entries of a lane from its disk."""
+        """Return the entries of one of the attacker's own logs (*lane*) from its disk."""
         own = self.host.signer.public
         entries = [stored.entry for stored in self.host.disk.store.entries()]
         return [e for e in entries if e.header.author == own and e.header.lane == lane]
@@ -189,27 +189,27 @@ class Liar(Watcher):
         return self.random.choice(self.world.honest)
 
 
-def recruit(world: World, host: Host) -> Liar | None:
-    """Return a `Liar` for *host*, which may not turn at once; None if it must stay honest."""
-    if host.liar is not None:
-        return host.liar
-    liars = sum(one.liar is not None for one in world.hosts)
-    honest = [one for one in world.honest if one is not host and one.liar is None]
+def recruit(world: World, host: Host) -> Attacker | None:
+    """Return an attacker for *host*, which may take over later; None if it must stay honest."""
+    if host.attacker is not None:
+        return host.attacker
+    attackers = sum(host.attacker is not None for host in world.hosts)
+    honest = [other for other in world.honest if other is not host and other.attacker is None]
     if (
         # The founder's key is the root of all authority.
         host.number == 0
         or not host.is_honest
         or len(honest) < HONEST_MIN
-        or (liars + 1) * HOSTS_PER_LIAR > max(len(world.hosts), HOSTS_PER_LIAR)
+        or (attackers + 1) * HOSTS_PER_ATTACKER > max(len(world.hosts), HOSTS_PER_ATTACKER)
         or not are_connected(honest)
     ):
         return None
-    host.liar = Liar(world, host, Random(world.random.getrandbits(64)))
-    return host.liar
+    host.attacker = Attacker(world, host, Random(world.random.getrandbits(64)))
+    return host.attacker
 
 
-def _has_spread(world: World, host: Host) -> bool:
-    """Whether every other honest host has stored all its entries."""
+def _is_replicated(world: World, host: Host) -> bool:
+    """Whether every other honest host has stored all entries written by *host*."""
     author = host.signer.public
     own = tuple(s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author)
     return all(
@@ -220,9 +220,9 @@ def _has_spread(world: World, host: Host) -> bool:
 
 
 def _is_ahead(host: Host) -> bool:
-    """Whether its clock ran ahead, so that others may have parked its entries."""
+    """Whether the host's clock ran ahead, so that peers may be deferring its entries."""
     wall_ms = WALL_MS_START + host.world.now_us // 1000
     return milliseconds(host.running.replica.held.clock.last) > wall_ms + SKEW_MS_MAX
 
 
-__all__ = ["Liar", "recruit"]
+__all__ = ["Attacker", "recruit"]

@@ -30,62 +30,62 @@ class HostClock:
     drift_ppm: int = 0
     is_frozen: bool = False
     #: The cached last reading and its time, since one step reads the clock several times.
-    _shown: Now | None = None
-    _shown_us: int = 0
+    _cached: Now | None = None
+    _cached_us: int = 0
 
     def now(self, at_us: int) -> Now:
         """Return both clocks at the world's time *at_us*, which must not decrease."""
-        if self._shown is None or at_us != self._shown_us:
-            passed = self._passed(at_us)
-            wall = self._wall_us if self.is_frozen else self._wall_us + passed
-            self._shown = Now((self._mono_us + passed) // 1000, wall // 1000)
-            self._shown_us = at_us
-        return self._shown
+        if self._cached is None or at_us != self._cached_us:
+            elapsed = self._elapsed(at_us)
+            wall = self._wall_us if self.is_frozen else self._wall_us + elapsed
+            self._cached = Now((self._mono_us + elapsed) // 1000, wall // 1000)
+            self._cached_us = at_us
+        return self._cached
 
     def true_us(self, mono_ms: int) -> int:
         """Return the first world time at which the monotonic clock reads *mono_ms*."""
         ahead = mono_ms * 1000 - self._mono_us
         at_us = self._since_us + -(-ahead * _MILLION // (_MILLION + self.drift_ppm))
         # The clock rounds down, so it may be a µs or two short of the target.
-        while (self._mono_us + self._passed(at_us)) // 1000 < mono_ms:
+        while (self._mono_us + self._elapsed(at_us)) // 1000 < mono_ms:
             at_us += 1
         return at_us
 
     def drift(self, ppm: int, at_us: int) -> None:
         """Run fast by *ppm* parts per million from now on."""
-        self._settle(at_us)
+        self._rebase(at_us)
         self.drift_ppm = ppm
 
     def step(self, by_ms: int, at_us: int) -> None:
         """Step the wall clock by *by_ms*."""
-        self._settle(at_us)
+        self._rebase(at_us)
         self._wall_us = max(0, self._wall_us + by_ms * 1000)
 
     def freeze(self, at_us: int) -> None:
         """Stop the wall clock, like a paused virtual machine or a dead battery."""
-        self._settle(at_us)
+        self._rebase(at_us)
         self.is_frozen = True
 
     def thaw(self, at_us: int) -> None:
         """Resume the wall clock from where it stopped."""
-        self._settle(at_us)
+        self._rebase(at_us)
         self.is_frozen = False
 
     def correct(self, at_us: int) -> None:
         """Set the clock to the world's time and remove its drift."""
-        self._settle(at_us)
+        self._rebase(at_us)
         self.is_frozen = False
         self.drift_ppm = 0
         self._wall_us = WALL_MS_START * 1000 + at_us
 
-    def _passed(self, at_us: int) -> int:
-        passed = at_us - self._since_us
-        return passed + passed * self.drift_ppm // _MILLION
+    def _elapsed(self, at_us: int) -> int:
+        elapsed = at_us - self._since_us
+        return elapsed + elapsed * self.drift_ppm // _MILLION
 
-    def _settle(self, at_us: int) -> None:
-        self._shown = None
-        passed = self._passed(at_us)
-        self._mono_us += passed
+    def _rebase(self, at_us: int) -> None:
+        self._cached = None
+        elapsed = self._elapsed(at_us)
+        self._mono_us += elapsed
         if not self.is_frozen:
-            self._wall_us += passed
+            self._wall_us += elapsed
         self._since_us = at_us

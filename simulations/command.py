@@ -22,16 +22,16 @@ from simulations.faults import FAULTS, GROUPS, kinds
 from simulations.identity import SCHEMES
 from simulations.latency import REGIONS
 from simulations.overlay import DRAWN, OVERLAYS
-from simulations.report.writing import Measured, PicturesMissing, measure, write
+from simulations.report.writing import MatplotlibMissing, Measured, measure, write
 from simulations.run import Plan, Result, attempt, strikes_of
 from simulations.scenarios import SCENARIOS, plan_of
 from simulations.shrink import RUNS_MAX as SHRINKING_MAX
-from simulations.shrink import command_of, fails, promise_of, shrink
+from simulations.shrink import command_of, fails, invariant_of, shrink
 from simulations.sweep import ClusterMissing, cores, sweep
 from simulations.watch import Progress
 
 
-def _listed(group: str) -> list[str]:
+def _format_group(group: str) -> list[str]:
     """Format a group's fault kinds as short lines."""
     lines = wrap(", ".join(GROUPS[group]), 60)
     return [f"  {group if at == 0 else '':<12}{line}" for at, line in enumerate(lines)]
@@ -44,12 +44,12 @@ MINUTES_MAX: Final = 60.0 * 24 * 7
 PACE_MIN: Final = 0.001
 PACE_MAX: Final = 100.0
 #: The help's epilogue, which lists the scenarios and fault kinds.
-NAMES: Final = "\n".join(
+EPILOG: Final = "\n".join(
     [
         "\b\nScenarios (default: everything, or calm with --strike):",
         *(f"  {name:<16} {SCENARIOS[name].about}" for name in sorted(SCENARIOS)),
         "\n\b\nFault kinds, by group:",
-        *(line for group in GROUPS for line in _listed(group)),
+        *(line for group in GROUPS for line in _format_group(group)),
     ]
 )
 #: The argument and options of a simulation, in help order.
@@ -186,7 +186,7 @@ def _plan_of(request: Request, seed: int) -> Plan:
 def _with_strikes(plan: Plan, request: Request) -> Plan:
     if request.faults:
         raise click.BadParameter("--faults and --strike cannot be combined; use one of them")
-    plan = attrs.evolve(plan, asked=request.strike)
+    plan = attrs.evolve(plan, strike_specs=request.strike)
     try:
         strikes_of(plan)
     except ValueError as error:
@@ -250,7 +250,7 @@ def run_all(
         click.ClickException: The cluster library is not installed.
     """
     if len(plans) == 1 and not request.cluster:
-        watchers = [partial(Progress, minutes=plans[0].minutes, say=progress)]
+        watchers = [partial(Progress, minutes=plans[0].minutes, echo=progress)]
         if measured is None or not request.report:
             yield attempt(plans[0], watchers=watchers)
             return
@@ -263,7 +263,7 @@ def run_all(
         raise click.ClickException(str(error)) from None
 
 
-def in_words(result: Result) -> str:
+def format_result(result: Result) -> str:
     """Format a result as a few lines of text."""
     took = result.converged_after_s
     healed = "did not converge" if took is None else f"converged {took:.1f} s after healing"
@@ -274,7 +274,7 @@ def in_words(result: Result) -> str:
         most = f"at most {result.apart_longest_s:,} s in a row"
         lines.append(f"  under faults: diverged for {result.apart_s:,} s, {most}")
     if result.worked:
-        lines += _work_in_words(result)
+        lines += _format_work(result)
     if result.faults:
         faults = ", ".join(f"{count} × {kind}" for kind, count in result.faults.items())
         lines.append(f"  faults: {faults}")
@@ -282,7 +282,7 @@ def in_words(result: Result) -> str:
     return "\n".join(lines)
 
 
-def _work_in_words(result: Result) -> list[str]:
+def _format_work(result: Result) -> list[str]:
     """Format which regions did whose tasks, and how long it took."""
     took = _seconds(result.makespan_s)
     if result.at_home_s is not None:
@@ -299,23 +299,23 @@ def _seconds(seconds: float | None) -> str:
 def explain(
     plan: Plan,
     result: Result,
-    say: Callable[[str], None],
+    echo: Callable[[str], None],
     progress: Callable[[str], None] = _quiet,
 ) -> Plan:
     """Print how to reproduce a failed plan, then shrink it and print the result."""
-    say(f"  again: {command_of(plan)}")
-    promises = {promise_of(violation) for violation in result.violations}
+    echo(f"  again: {command_of(plan)}")
+    invariants = {invariant_of(violation) for violation in result.violations}
     tried = count(1)
 
     def is_failing(smaller: Plan) -> bool:
         progress(f"looking for the fewest faults: run {next(tried)} of at most {SHRINKING_MAX}")
-        return fails(smaller, promises=promises)
+        return fails(smaller, invariants=invariants)
 
     small = shrink(plan, is_failing=is_failing)
-    say(f"  small: {command_of(small)}")
+    echo(f"  small: {command_of(small)}")
     strikes = strikes_of(small)
     for at in small.only or ():
-        say(f"    {at:3} {strikes[at]}")
+        echo(f"    {at:3} {strikes[at]}")
     return small
 
 
@@ -336,9 +336,9 @@ def write_report(
     failed = {result.seed for result in results if result.violations}
     shown = next((plan for plan in plans if plan.seed in failed), plans[0])
     try:
-        made = next((run for run in measured if run.plan is shown), None) or measure(shown)
-        return write(Path(request.report), made, results)
-    except PicturesMissing as error:
+        metered = next((run for run in measured if run.plan is shown), None) or measure(shown)
+        return write(Path(request.report), metered, results)
+    except MatplotlibMissing as error:
         raise click.ClickException(str(error)) from None
     except OSError as error:
         raise _unwritable(request.report, error) from None
@@ -354,7 +354,7 @@ def prepare_report(request: Request) -> None:
     if not request.report:
         return
     if find_spec("matplotlib") is None:
-        raise click.ClickException(str(PicturesMissing()))
+        raise click.ClickException(str(MatplotlibMissing()))
     folder = Path(request.report)
     try:
         folder.mkdir(parents=True, exist_ok=True)

@@ -22,32 +22,32 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Coverage(Watcher):
-    """Counts the meetings of faults and checkers in one run."""
+    """Counts, for one run, how often each checker ran after each kind of fault."""
 
     checkers: Sequence[Checker]
     #: By fault kind: each checker's count of checks when that kind last took effect.
     _since: dict[str, list[int]] = field(factory=dict)
-    _met: Counter[str] = field(factory=Counter)
+    _counts: Counter[str] = field(factory=Counter)
 
-    def befell(self, what: str) -> None:
+    def fault_injected(self, kind: str) -> None:
         now = [checker.checks for checker in self.checkers]
-        since = self._since.setdefault(what, now)
+        since = self._since.setdefault(kind, now)
         if since is not now:
-            self._meet(what, since, now)
-            self._since[what] = now
+            self._count(kind, since, now)
+            self._since[kind] = now
 
-    def _meet(self, what: str, since: Sequence[int], now: Sequence[int]) -> None:
+    def _count(self, kind: str, since: Sequence[int], now: Sequence[int]) -> None:
         for checker, before, after in zip(self.checkers, since, now, strict=True):
             if after > before:
-                self._met[key(what, checker.NAME)] += 1
+                self._counts[key(kind, checker.NAME)] += 1
 
     def tally(self) -> dict[str, int]:
-        """The meetings so far, by `key`."""
-        found = Counter(self._met)
-        for what, since in self._since.items():
+        """Return how often each checker has run after each kind of fault, by `key`."""
+        found = Counter(self._counts)
+        for kind, since in self._since.items():
             for checker, before in zip(self.checkers, since, strict=True):
                 if checker.checks > before:
-                    found[key(what, checker.NAME)] += 1
+                    found[key(kind, checker.NAME)] += 1
         return dict(sorted(found.items()))
 
 
@@ -67,7 +67,7 @@ def merged(tallies: Iterable[Mapping[str, int]]) -> dict[str, int]:
 def lacking(
     tally: Mapping[str, int], *, faults: Iterable[str], checkers: Iterable[str], least: int
 ) -> dict[str, int]:
-    """Return the counts of the pairs that met fewer than *least* times."""
+    """Return the (fault, checker) pairs that were covered fewer than *least* times."""
     names = list(checkers)
     pairs = (key(fault, checker) for fault in faults for checker in names)
     return {pair: tally.get(pair, 0) for pair in pairs if tally.get(pair, 0) < least}

@@ -40,24 +40,24 @@ class Disk:
     store: Store = field(factory=MemoryStore)
     slow_us: int = 0
     #: The number of active disk-full faults.
-    fillings: int = 0
+    full_faults: int = 0
     #: The numbers of unreadable entries. The host does not start until it is repaired.
     unreadable: frozenset[int] = frozenset()
     commits: int = 0
     #: The records of the commit in progress, of which a crash keeps all or none.
-    _under_way: Sequence[Record] = ()
+    _in_progress: Sequence[Record] = ()
 
     @property
     def is_full(self) -> bool:
-        return self.fillings > 0
+        return self.full_faults > 0
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Remove all disk-full and slow-disk faults."""
-        self.fillings = self.slow_us = 0
+        self.full_faults = self.slow_us = 0
 
     def begin(self, records: Sequence[Record]) -> int:
         """Start a commit and return its duration in µs."""
-        self._under_way = records
+        self._in_progress = records
         entries = sum(type(record) is PutEntry for record in records)
         return COMMIT_US + ENTRY_US * entries + self.slow_us
 
@@ -68,7 +68,7 @@ class Disk:
         Raises:
             StorageError: The disk is full; nothing was committed.
         """
-        records, self._under_way = self._under_way, ()
+        records, self._in_progress = self._in_progress, ()
         if self.is_full:
             raise StorageError("memory: cannot commit: the disk is full", hint="free space")
         self.commits += 1
@@ -83,7 +83,7 @@ class Disk:
             random: Decides if *keeps* is None.
             keeps: Whether the commit survives.
         """
-        records, self._under_way = self._under_way, ()
+        records, self._in_progress = self._in_progress, ()
         if not records or self.is_full:
             return ()
         if not (random.random() < 0.5 if keeps is None else keeps):
@@ -93,10 +93,10 @@ class Disk:
 
     def replace(self, store: Store) -> None:
         """Replace the stored log. The host must be stopped."""
-        self.store, self._under_way = store, ()
+        self.store, self._in_progress = store, ()
         self.unreadable = frozenset()
 
-    def copied(self) -> Disk:
+    def copy(self) -> Disk:
         """
         Return a copy, for a backup or a cloned home. Cost: O(entries).
 

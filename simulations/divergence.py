@@ -12,11 +12,11 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 #: The interval between comparisons. Entries in flight at that moment count as divergence.
-EVERY_S: Final = 1
+INTERVAL_S: Final = 1
 
 
 @define(eq=False)
-class Apart:
+class Divergence:
     """Periodically compares the entries of all running honest hosts."""
 
     world: World
@@ -25,29 +25,29 @@ class Apart:
     longest_s: int = 0
     began_s: float | None = None
     ended_s: float | None = None
-    _now_s: int = 0
+    _current_s: int = 0
 
     def begin(self) -> None:
         """Start sampling, until `end`."""
         self.began_s = self.world.now_s
-        self._wait()
+        self._schedule()
 
     def end(self) -> None:
         """Stop sampling."""
         self.ended_s = self.world.now_s
 
-    def _wait(self) -> None:
-        self.world.after(EVERY_S * SECOND_US, self._look)
+    def _schedule(self) -> None:
+        self.world.after(INTERVAL_S * SECOND_US, self._sample)
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         if self.ended_s is not None:
             return
         # Frontiers are cheaper than state hashes, and `agreement` checks that they correspond.
         up = (host.running.replica.port for host in self.world.honest if host.is_up)
         if len({port.roots() for port in up}) > 1:
-            self._now_s += EVERY_S
-            self.total_s += EVERY_S
-            self.longest_s = max(self.longest_s, self._now_s)
+            self._current_s += INTERVAL_S
+            self.total_s += INTERVAL_S
+            self.longest_s = max(self.longest_s, self._current_s)
         else:
-            self._now_s = 0
-        self._wait()
+            self._current_s = 0
+        self._schedule()

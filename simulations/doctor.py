@@ -69,12 +69,12 @@ class Doctor:
     world: World
     #: The number of homes repaired.
     repairs: int = 0
-    _is_awake: bool = False
+    _is_started: bool = False
 
     def call(self) -> None:
         """Start the periodic checks."""
-        if not self._is_awake:
-            self._is_awake = True
+        if not self._is_started:
+            self._is_started = True
             self.world.after(ROUND_US, self._round)
 
     def _round(self) -> None:
@@ -82,18 +82,18 @@ class Doctor:
             if not host.is_honest or host.is_gone or host.is_paused:
                 continue
             if host.disk.unreadable and not host.is_up:
-                self._mend(host)
+                self._repair(host)
             elif host.is_up and _is_stopped(host.disk.store):
                 host.die()
-                self._mend(host)
-            elif host.is_up and _waits_in_vain(host):
+                self._repair(host)
+            elif host.is_up and _is_stuck_waiting(host):
                 host.die()
                 # It has all of its log that any host has, so one peer's report is now enough.
                 host.disk.store.commit((PutMeta(META_RECOVER, WAIT_FOR_ONE),))
                 host.start()
         self.world.after(ROUND_US, self._round)
 
-    def _mend(self, host: Host) -> None:
+    def _repair(self, host: Host) -> None:
         self.repairs += 1
         repair(host)
         host.start()
@@ -104,21 +104,21 @@ def _is_stopped(store: Store) -> bool:
     return store.meta(META_BLOCKED) is not None and store.meta(META_RECOVER) is None
 
 
-def _waits_in_vain(host: Host) -> bool:
-    """Whether all awaited members are non-hosts, or unreachable and store nothing more."""
+def _is_stuck_waiting(host: Host) -> bool:
+    """Whether a recovering host waits only for members that will never report to it."""
     recovery = host.running.replica.recovery
     if not recovery.is_active or recovery.mode == WAIT_FOR_ONE or host.is_committing:
         return False
     absent = set(recovery.absent())
     hosts = [h for h in host.world.hosts if h.signer.public in absent and not h.is_gone]
-    is_vain = bool(absent) and not any(_will_meet(host, other) for other in hosts)
-    return is_vain and recovery.holds_all_stated() and _holds_all_of_its_log(host, hosts)
+    is_stuck = bool(absent) and not any(_will_meet(host, other) for other in hosts)
+    return is_stuck and recovery.holds_all_stated() and _holds_all_of_its_log(host, hosts)
 
 
 def _will_meet(host: Host, other: Host) -> bool:
     """Whether one of the two can learn where the other listens."""
-    is_told = other.address in host.hints or host.address in other.hints
-    return is_told or host.is_open or other.is_open
+    knows_address = other.address in host.hints or host.address in other.hints
+    return knows_address or host.is_open or other.is_open
 
 
 def _holds_all_of_its_log(host: Host, others: Sequence[Host]) -> bool:
@@ -139,11 +139,11 @@ def repair(host: Host) -> Rebuilt:
     store, lost = host.disk.store, host.disk.unreadable
     mesh_id = store.meta(META_MESH)
     assert mesh_id is not None, "no fault removes the mesh id"
-    notary = host.world.reading.notary
+    verifier = host.world.decoder.verifier
 
     def is_signed(entry: Entry) -> bool:
         try:
-            notary.check(entry, mesh_id)
+            verifier.check(entry, mesh_id)
         except CapabilityError:
             return False
         return True
@@ -164,9 +164,9 @@ def repair(host: Host) -> Rebuilt:
     new.commit(rebuilt.records)
     new.commit((PutEvents(tuple(store.events(0, store.last_cursor()))),))
     host.disk.replace(new)
-    host.world.watch.set_back(host, is_less=bool(lost))
+    host.world.watch.disk_replaced(host, lost_data=bool(lost))
     # From now on it waits for all members.
-    host.was_put_back = False
+    host.was_restored = False
     return rebuilt
 
 

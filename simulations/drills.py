@@ -15,8 +15,8 @@ from typing import Final
 from attrs import evolve, frozen
 
 from mesh.replica.state.authorize import COUNTS
-from simulations import mistakes
-from simulations.mistakes import never, plant
+from simulations import bugs
+from simulations.bugs import always_return, plant
 from simulations.run import Plan, simulate
 from simulations.strike import SECOND_US, Strike
 from simulations.workload import Load
@@ -29,7 +29,7 @@ _KILLS: Final = Plan(scenario="drill", nodes=4, minutes=2.0, faults=("kill",), a
 #: A partition into halves, while an intruder forks its log.
 _SPLIT: Final = Strike(12 * SECOND_US, 40 * SECOND_US, "halves", (0, 1))
 #: Agents that claim tasks, with a new task every ten seconds.
-_AT_WORK: Final = evolve(
+_WITH_AGENTS: Final = evolve(
     _CALM, load=Load(0.03, 0.05, {"create": 1}, {"append": 1}, intruders=0, agents=3, work_s=10.0)
 )
 
@@ -49,20 +49,20 @@ _HELPING: Final = evolve(
     minutes=3.0,
     latency="wan",
     regions=("us-east", "eu"),
-    load=Load(0, 0, intruders=0, hands=2, tasks=(("us-east", 10),), work_s=90.0),
+    load=Load(0, 0, intruders=0, regional_agents=2, tasks=(("us-east", 10),), work_s=90.0),
 )
 #: Idle agents want the same few tasks, on a network that sometimes delays a claim.
 _SLOW_RACE: Final = evolve(
     _CALM,
     latency="heavy-tail",
     regions=("eu",),
-    load=Load(0, 0, intruders=0, hands=10, tasks=(("eu", 10),), work_s=10.0),
+    load=Load(0, 0, intruders=0, regional_agents=10, tasks=(("eu", 10),), work_s=10.0),
 )
 #: The same, but the helpers need a grant first.
-_LENDING: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
+_DELEGATION: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
 
 
-def _lying(kind: str) -> Strike:
+def _attack(kind: str) -> Strike:
     """Make one of five hosts Byzantine for most of a minute."""
     return Strike(5 * SECOND_US, 50 * SECOND_US, kind, (2,))
 
@@ -82,7 +82,7 @@ class Drill:
 
 @frozen
 class Finding:
-    """The first run that found a drill."""
+    """The first run in which a checker found a seeded bug."""
 
     seed: int
     checker: str
@@ -90,7 +90,7 @@ class Finding:
 
 
 def hunt(drill: Drill, seeds: Iterable[int]) -> Finding | None:
-    """Run the drill's plan with these seeds until a checker reports a violation."""
+    """Run a seeded bug's plan with these seeds until a checker reports a violation."""
     with drill.plant():
         for seed in seeds:
             try:
@@ -106,83 +106,83 @@ def hunt(drill: Drill, seeds: Iterable[int]) -> Finding | None:
 DRILLS: Final[dict[str, Drill]] = {
     "refold skipped": Drill(
         "applied entries are not reverted when their lane forks (`mesh.replica.state.fold`)",
-        plant("mesh.replica.state.fold:Fold", "fold_again", never(None)),
+        plant("mesh.replica.state.fold:Fold", "fold_again", always_return(None)),
         evolve(_CALM, load=Load(forks=True)),
         ("agreement", "authority", "exactly once"),
     ),
     "deferred forgotten": Drill(
         "entries buffered behind a gap are never retried (`mesh.replica.admission`)",
-        plant("mesh.replica.admission:Admission", "_next_in_lane", never([])),
+        plant("mesh.replica.admission:Admission", "_next_in_lane", always_return([])),
         evolve(_KILLS, faults=("reorder", "drop", "isolated")),
         ("convergence",),
         seed=2,
     ),
     "sync forgotten": Drill(
         "commits are acknowledged before the fsync (`simulations.disk`, for the driver's store)",
-        mistakes.forgets_to_sync,
+        bugs.skips_fsync,
         _KILLS,
         ("acknowledged", "durability", "no fork", "stamps", "causal order", "convergence"),
     ),
     "answered first": Drill(
         "replies and messages leave before the commit (`simulations.host`, for the driver)",
-        plant("simulations.host:Host", "_finish_batch", mistakes.answers_first),
+        plant("simulations.host:Host", "_finish_batch", bugs.replies_before_commit),
         _CALM,
         ("acknowledged", "durability"),
     ),
     "no heads": Drill(
         "frontiers are compared by numbers, without heads (`capability.frontier`)",
-        mistakes.without_heads,
+        bugs.without_heads,
         evolve(_CALM, strikes=(_SPLIT,), load=Load(forks=True)),
         ("agreement",),
     ),
     "all covered": Drill(
         "operations are applied without checking the grant (`mesh.replica.state.authorize`)",
-        plant("mesh.replica.state.fold", "judge", never(COUNTS)),
+        plant("mesh.replica.state.fold", "judge", always_return(COUNTS)),
         _CALM,
         ("authority",),
     ),
     "no redial": Drill(
         "a peer whose link is gone is forgotten (`mesh.gossip.membership`)",
-        plant("mesh.gossip.membership:Membership", "_closed", mistakes.forgets_closed),
+        plant("mesh.gossip.membership:Membership", "_closed", bugs.forgets_closed),
         evolve(_KILLS, faults=("halves", "isolated")),
         ("convergence",),
     ),
     "rows sealed twice": Drill(
         "LOCAL rows stay pending after they are sealed (`mesh.replica.write.pending`)",
-        plant("mesh.replica.write.pending:PendingRows", "drain", mistakes.keeps_rows),
+        plant("mesh.replica.write.pending:PendingRows", "drain", bugs.keeps_rows),
         _CALM,
         ("exactly once", "acknowledged"),
     ),
     "always in sync": Drill(
         "every link is reported as in sync (`mesh.gossip.session`)",
-        plant("mesh.gossip.session:Session", "status", mistakes.always_equal),
+        plant("mesh.gossip.session:Session", "status", bugs.always_equal),
         _CALM,
         ("in sync",),
         seed=1,
     ),
     "stamps come again": Drill(
         "start-up ignores the node's own timestamps (`mesh.replica.state.entry_store`)",
-        plant("mesh.replica.state.entry_store:EntryStore", "observe", mistakes.forgets_own_stamps),
+        plant("mesh.replica.state.entry_store:EntryStore", "observe", bugs.forgets_own_stamps),
         evolve(_KILLS, faults=("kill", "step"), load=Load(eventual_per_s=1.0)),
         # The lane itself rejects an entry whose timestamp is not later.
         (ASSERTION, "stamps"),
     ),
     "cycles": Drill(
         "moves are not checked for cycles (`crdt.tree`)",
-        plant("crdt.tree:MovableTree", "_reaches", never(value=False)),
+        plant("crdt.tree:MovableTree", "_reaches", always_return(value=False)),
         evolve(_CALM, load=Load(eventual_per_s=1.0, eventual={"create": 1, "move": 4})),
         ("tree",),
     ),
     "what waited is not written": Drill(
         "entries buffered behind a gap are applied but not stored (`mesh.replica.admission`)",
-        plant("mesh.replica.admission:Admission", "_admit", mistakes.drops_what_waited),
+        plant("mesh.replica.admission:Admission", "_admit", bugs.drops_buffered_entries),
         evolve(_KILLS, faults=("reorder", "drop", "isolated")),
         ("causal order",),
         seed=2,
     ),
     "repaired in haste": Drill(
         "a repaired home writes after one peer's report (`mesh.replica.repair.recovery`)",
-        plant("mesh.replica.repair.recovery:Recovery", "absent", never([])),
+        plant("mesh.replica.repair.recovery:Recovery", "absent", always_return([])),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
         # On a disk with both branches, one entry does not follow its predecessor, and rows that
         # were already sealed are sealed again.
@@ -191,7 +191,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "repaired and alone": Drill(
         "a repaired home writes before any peer's report (`mesh.replica.repair.recovery`)",
-        plant("mesh.replica.repair.recovery:Recovery", "is_over", never(value=True)),
+        plant("mesh.replica.repair.recovery:Recovery", "is_over", always_return(value=True)),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
         ("no fork", "acknowledged", "exactly once", "convergence", ASSERTION),
         seed=1,
@@ -199,14 +199,14 @@ DRILLS: Final[dict[str, Drill]] = {
     "rows in haste": Drill(
         "rows found at start-up are sealed before any peer's report"
         " (`mesh.replica.repair.startup_rows`)",
-        plant("mesh.replica.repair.startup_rows:FoundRows", "load", mistakes.releases_rows),
+        plant("mesh.replica.repair.startup_rows:FoundRows", "load", bugs.releases_rows),
         evolve(_KILLS, faults=("put_back",)),
         ("exactly once",),
     ),
     "rows said again": Drill(
         "rows found at start-up are signed again although the log has them"
         " (`mesh.replica.repair.startup_rows`)",
-        plant("mesh.replica.repair.startup_rows:FoundRows", "without_sealed", mistakes.keeps_body),
+        plant("mesh.replica.repair.startup_rows:FoundRows", "without_sealed", bugs.keeps_body),
         evolve(
             _KILLS,
             minutes=3.0,
@@ -218,77 +218,77 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "no mark": Drill(
         "own entries are sent without being marked on disk (`mesh.engine.engine`)",
-        plant("mesh.engine.engine:Engine", "_mark_sent", never([])),
+        plant("mesh.engine.engine:Engine", "_mark_sent", always_return([])),
         _CALM,
         ("durability",),
     ),
     "nothing parked": Drill(
         "future timestamps are not parked (`mesh.replica.state.entry_store`)",
-        plant("mesh.replica.state.entry_store:EntryStore", "observe", mistakes.parks_nothing),
-        evolve(_CALM, nodes=5, strikes=(_lying("future"),)),
+        plant("mesh.replica.state.entry_store:EntryStore", "observe", bugs.parks_nothing),
+        evolve(_CALM, nodes=5, strikes=(_attack("future"),)),
         ("stamps",),
     ),
     "nothing forgotten": Drill(
         "the push state of a link grows without limit (`mesh.gossip.tree`)",
-        plant("mesh.gossip.tree", "put", mistakes.forgets_nothing),
-        evolve(_CALM, nodes=5, strikes=(_lying("floods"),)),
+        plant("mesh.gossip.tree", "put", bugs.never_evicts),
+        evolve(_CALM, nodes=5, strikes=(_attack("floods"),)),
         ("bounds",),
     ),
     "link forgotten": Drill(
         "a reconnected peer receives no pushes (`mesh.gossip.broadcast`)",
-        plant("mesh.gossip.broadcast:Broadcast", "ready", mistakes.ready_once),
+        plant("mesh.gossip.broadcast:Broadcast", "ready", bugs.ready_once),
         evolve(_KILLS, faults=("reset",)),
         ("push",),
     ),
     "told by one link": Drill(
         "announcements are sent on only one link (`mesh.gossip.broadcast`)",
-        plant("mesh.gossip.broadcast", "haves", mistakes.tells_one),
+        plant("mesh.gossip.broadcast", "haves", bugs.announces_on_one_link),
         _CALM,
         ("push",),
     ),
     "deaf to grafts": Drill(
         "requests for announced entries are ignored (`mesh.gossip.broadcast`)",
-        plant("mesh.gossip.broadcast:Broadcast", "_on_graft", never([])),
+        plant("mesh.gossip.broadcast:Broadcast", "_on_graft", always_return([])),
         evolve(_KILLS, faults=("reset", "pair", "drop")),
         ("push",),
         seed=1,
     ),
     "deaf to stamps": Drill(
         "a write may be older than the value that it replaces (`replica.bookkeeping`)",
-        plant("mesh.replica.state.entry_store:EntryStore", "observe", mistakes.hears_no_stamps),
+        plant("mesh.replica.state.entry_store:EntryStore", "observe", bugs.ignores_remote_stamps),
         evolve(_KILLS, faults=("step",)),
         ("stamps",),
     ),
     "removals remove nothing": Drill(
         "removals have no effect on any host (`mesh.worknode.store`)",
-        plant("mesh.worknode.store:Store", "kill", never(None)),
+        plant("mesh.worknode.store:Store", "kill", always_return(None)),
         _CALM,
         ("read your writes",),
         seed=6,
     ),
     "rows in the way": Drill(
         "a write does not wait for the LOCAL ones before it (`mesh.replica.write.writer`)",
-        plant("mesh.replica.write.writer:Writer", "_overlays", never(value=False)),
+        plant("mesh.replica.write.writer:Writer", "_overlays", always_return(value=False)),
         evolve(_CALM, load=Load(eventual_per_s=1.0).in_bursts(8)),
         ("read your writes",),
         seed=4,
     ),
     "woken in silence": Drill(
         "operations that waited for a create emit no events (`mesh.replica.state.fold`)",
-        plant("mesh.replica.state.fold:Fold", "_wake", mistakes.wakes_in_silence),
+        plant("mesh.replica.state.fold:Fold", "_wake", bugs.wakes_without_events),
         evolve(_CALM, strikes=(_SPLIT,), load=Load(eventual_per_s=0.5)),
         ("events",),
         seed=29,
     ),
     "grants without end": Drill(
         "writes under an expired grant are valid (`capability.judging`)",
-        plant("capability.judging:Judging", "granted", mistakes.counts_for_ever),
+        plant("capability.judging:Judging", "granted", bugs.ignores_expiry),
         evolve(_CALM, load=Load(grant_s=20.0)),
         ("authority",),
     ),
     "taken back in silence": Drill(
         "writes reverted by a fork emit no events (`mesh.replica.state.fold`)",
-        plant("mesh.replica.state.fold:Fold", "fold_due", mistakes.takes_back_in_silence),
+        plant("mesh.replica.state.fold:Fold", "fold_due", bugs.reverts_without_events),
         # A low write rate, so that the reverted values are rarely overwritten.
         evolve(_CALM, load=Load(0.02, 0.02, forks=True)),
         ("events",),
@@ -296,34 +296,34 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "steps as they come": Drill(
         "a late claim is applied out of order (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:TaskState", "follows", never(value=True)),
-        evolve(_AT_WORK, strikes=(_SPLIT,)),
+        plant("mesh.worknode.task_state:TaskState", "follows", always_return(value=True)),
+        evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
         ("one course",),
     ),
     "words know everything": Drill(
         "a status undoes a result that its author did not know (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:TaskState", "_cites", mistakes.knows_all),
-        evolve(_AT_WORK, strikes=(_SPLIT,)),
+        plant("mesh.worknode.task_state:TaskState", "_cites", bugs.assumes_all_cited),
+        evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
         ("reopened knowingly",),
         seed=1,
     ),
     "old work counts": Drill(
         "work claimed before a reopening completes the task again (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:TaskState", "_is_new", never(value=True)),
-        evolve(_AT_WORK, strikes=(_SPLIT,)),
+        plant("mesh.worknode.task_state:TaskState", "_is_new", always_return(value=True)),
+        evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
         ("new work",),
         seed=29,
     ),
     "one result is enough": Drill(
         "losing results are discarded (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:TaskState", "_result", mistakes.drops_alternates),
-        evolve(_AT_WORK, strikes=(_SPLIT,)),
+        plant("mesh.worknode.task_state:TaskState", "_result", bugs.drops_alternates),
+        evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
         ("results kept",),
     ),
     "held for ever": Drill(
         "a task is never taken over (`mesh.worknode.task_state`)",
-        plant("mesh.worknode.task_state:TaskState", "_claim", mistakes.never_takes_over),
-        _AT_WORK,
+        plant("mesh.worknode.task_state:TaskState", "_claim", bugs.never_takes_over),
+        _WITH_AGENTS,
         ("claimable",),
     ),
     "equal tokens": Drill(
@@ -333,63 +333,63 @@ DRILLS: Final[dict[str, Drill]] = {
             "token_of",
             lambda _: lambda claim, _: f"{claim.attempt:040x}",
         ),
-        evolve(_AT_WORK, strikes=(_SPLIT,)),
+        evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
         ("tokens",),
         seed=8,
     ),
     "kept in mind": Drill(
         "a lost claim is not released (`mesh.replica.replica`)",
-        plant("mesh.replica.replica", "release_dead_claims", never([])),
-        _AT_WORK,
+        plant("mesh.replica.replica", "release_dead_claims", always_return([])),
+        _WITH_AGENTS,
         ("told to stop",),
     ),
     "words cite nothing": Drill(
         "a manual status does not cite the steps that it overrides (`mesh.replica.write.task_ops`)",
-        plant("mesh.replica.write.task_ops:TaskOpPlanner", "word", mistakes.cites_nothing),
-        _AT_WORK,
+        plant("mesh.replica.write.task_ops:TaskOpPlanner", "word", bugs.cites_nothing),
+        _WITH_AGENTS,
         ("read your writes",),
     ),
     "nobody helps": Drill(
         "idle agents never help another region (`mesh.swarm.offers`)",
-        plant("mesh.swarm.offers:Offers", "best", mistakes.stays_at_home),
+        plant("mesh.swarm.offers:Offers", "best", bugs.never_helps),
         evolve(_HELPING, minutes=4.0, regions=("us-east", "eu")),
         ("no idle hands",),
     ),
     "all want the same": Drill(
         "all helpers choose the same task, and none waits (`mesh.swarm.regions`)",
-        plant("mesh.swarm.regions", "weight", never(b"")),
+        plant("mesh.swarm.regions", "weight", always_return(b"")),
         evolve(
             _HELPING,
             nodes=6,
             minutes=2.0,
             regions=("us-east", "us-west", "eu"),
-            load=evolve(_HELPING.load, hands=5, tasks=(("us-east", 40),), work_s=10.0),
+            load=evolve(_HELPING.load, regional_agents=5, tasks=(("us-east", 40),), work_s=10.0),
         ),
         ("few lost claims", "begun once"),
         seed=1,
     ),
     "progress not gossiped": Drill(
         "progress reaches peers only with the log (`mesh.swarm.progress`)",
-        plant("mesh.swarm.progress:Progress", "handle", never([])),
+        plant("mesh.swarm.progress:Progress", "handle", always_return([])),
         evolve(_HELPING, minutes=1.0, load=evolve(_HELPING.load, work_s=20.0, reports=True)),
         ("fresh progress",),
     ),
     "started unconfirmed": Drill(
         "work starts before the peers have seen the claim (`mesh.swarm.confirmations`)",
-        plant("mesh.swarm.confirmations:Confirmations", "confirm", mistakes.confirms_at_once),
+        plant("mesh.swarm.confirmations:Confirmations", "confirm", bugs.confirms_at_once),
         _SLOW_RACE,
         ("begun once",),
     ),
     "lent without opt-in": Drill(
         "a helper's grant covers the whole mesh (`mesh.swarm.delegation`)",
-        plant("mesh.swarm.delegation:Rights", "offer", mistakes.lends_everything),
-        _LENDING,
+        plant("mesh.swarm.delegation:Rights", "offer", bugs.grants_root),
+        _DELEGATION,
         ("lent rights",),
     ),
     "never lent": Drill(
         "an idle heartbeat is not taken as a request (`mesh.swarm.delegation`)",
-        plant("mesh.swarm.delegation:Delegation", "_is_needed", never(value=False)),
-        _LENDING,
+        plant("mesh.swarm.delegation:Delegation", "_is_needed", always_return(value=False)),
+        _DELEGATION,
         ("lent rights",),
     ),
     "hash ignored": Drill(
@@ -397,8 +397,8 @@ DRILLS: Final[dict[str, Drill]] = {
         plant(
             "mesh.transfer.client:Client",
             "range_stored",
-            lambda former: (
-                lambda client, result, now: former(
+            lambda original: (
+                lambda client, result, now: original(
                     client, evolve(result, is_complete=result.is_complete or result.is_corrupt), now
                 )
             ),
@@ -411,20 +411,22 @@ DRILLS: Final[dict[str, Drill]] = {
         plant(
             "mesh.transfer.server:Server",
             "locate",
-            lambda former: lambda server, locate, now: former(server, evolve(locate, hops=1), now),
+            lambda original: (
+                lambda server, locate, now: original(server, evolve(locate, hops=1), now)
+            ),
         ),
         _FETCHING,
         ("files",),
     ),
     "taken from the living": Drill(
         "every claim's lease appears expired (`mesh.swarm.heartbeats`)",
-        mistakes.takes_from_the_living,
+        bugs.expires_live_leases,
         evolve(_HELPING, load=evolve(_HELPING.load, tasks=(("us-east", 6),))),
         ("begun once",),
     ),
     "left with the lost": Drill(
         "leases never expire (`mesh.swarm.heartbeats`)",
-        plant("mesh.swarm.heartbeats:Beats", "silent", never(value=False)),
+        plant("mesh.swarm.heartbeats:Beats", "silent", always_return(value=False)),
         evolve(
             _HELPING,
             nodes=6,

@@ -32,25 +32,25 @@ FINISH_S: Final = 60.0
 
 
 @frozen
-class _Want:
+class _Download:
     host: Host
     digest: bytes
     size: int
     holders: tuple[NodeKey, ...]
 
     @property
-    def is_met(self) -> bool:
+    def is_complete(self) -> bool:
         return self.digest in self.host.blobs.complete
 
 
 @define(eq=False)
 class FileLoad(Watcher):
-    """*count* files in a world of at least three hosts."""
+    """A workload that downloads *count* files, in a world of at least three hosts."""
 
     world: World
     count: int
     _checker: Files = field(init=False)
-    _wants: list[_Want] = field(factory=list)
+    _downloads: list[_Download] = field(factory=list)
 
     def start(self) -> None:
         world = self.world
@@ -65,17 +65,27 @@ class FileLoad(Watcher):
             good.blobs.complete[digest] = content
             bad.blobs.complete[digest] = bytes([content[0] ^ 1]) + content[1:]
             for host in others:
-                want = _Want(host, digest, len(content), (bad.signer.public, good.signer.public))
-                self._wants.append(want)
-                world.after(random.randrange(SPREAD_US), self._fetch, want)
+                download = _Download(
+                    host, digest, len(content), (bad.signer.public, good.signer.public)
+                )
+                self._downloads.append(download)
+                world.after(random.randrange(SPREAD_US), self._fetch, download)
 
-    def _fetch(self, want: _Want) -> None:
-        if not want.is_met:
-            request = want.host.next_request()
-            want.host.put(FetchFile(request, want.digest, want.holders, want.digest, want.size))
-            self.world.after(RETRY_US, self._fetch, want)
+    def _fetch(self, download: _Download) -> None:
+        if not download.is_complete:
+            request = download.host.next_request()
+            download.host.put(
+                FetchFile(
+                    request, download.digest, download.holders, download.digest, download.size
+                )
+            )
+            self.world.after(RETRY_US, self._fetch, download)
 
     def quiesced(self) -> None:
-        self.world.run_until(lambda: all(want.is_met for want in self._wants), within_s=FINISH_S)
-        for want in self._wants:
-            self._checker.demand_intact(want.host, want.digest, "an intact copy is reachable")
+        self.world.run_until(
+            lambda: all(download.is_complete for download in self._downloads), within_s=FINISH_S
+        )
+        for download in self._downloads:
+            self._checker.require_intact(
+                download.host, download.digest, "an intact copy is reachable"
+            )

@@ -37,7 +37,7 @@ DEPTH_MAX: Final = 6
 TICKET_MS: Final = 30 * 24 * 3_600_000
 
 
-def found(disk: Disk, signer: Signer, name: str, nonce: bytes) -> Entry:
+def create_founder(disk: Disk, signer: Signer, name: str, nonce: bytes) -> Entry:
     """Create the founder's home and return the genesis."""
     genesis = genesis_entry(signer, MESH_NAME, nonce=nonce, wall_ms=WALL_MS_START)
     disk.store.commit(founding(genesis, 1, mesh_name=MESH_NAME, name=name))
@@ -74,7 +74,7 @@ def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label:
 
 
 def swarm_of(host: Host, region: str) -> WorknodeId:
-    """Return a region's swarm, in a world whose members are confined to one."""
+    """Return a region's swarm (task group), in a world where each member may use only one."""
     return worknode_id(host.running.replica.store.root, CLASS_SHARED, region.encode())
 
 
@@ -111,9 +111,9 @@ def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
     return Ticket(replica.mesh_id, replica.author, grant, seed, until_ms, (), "", chain)
 
 
-def enter(host: Host, ticket: Ticket) -> None:
+def create_from_ticket(host: Host, ticket: Ticket) -> None:
     """Create the home of *host* from *ticket*, entirely on disk before it dials."""
-    facts = verify_ticket(ticket, by=host.world.reading.scheme.verify)
+    facts = verify_ticket(ticket, by=host.world.decoder.scheme.verify)
     name, disk = host.name, host.disk
     grant = member_grant(ticket, facts, host.signer.public, name, host.now.wall_ms)
     disk.store.commit(membership(ticket, facts, grant, disk.store.last_n() + 1, name=name))

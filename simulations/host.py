@@ -38,7 +38,7 @@ from simulations.clock import HostClock
 from simulations.disk import Disk
 
 if TYPE_CHECKING:
-    from simulations.byzantine import Liar
+    from simulations.byzantine import Attacker
     from simulations.world import World
 
 #: The port of every host. A host's name serves as its address.
@@ -82,11 +82,11 @@ class Host:
     #: False excludes its log and state from all checks.
     is_honest: bool = True
     #: The attacker that controls it or is about to. Its sessions are then not served.
-    liar: Liar | None = None
+    attacker: Attacker | None = None
     #: Its disk was restored from an older copy, and it may not know the length of its log yet.
-    was_put_back: bool = False
+    was_restored: bool = False
     #: Others may store entries of its log that it lacks, possibly the only copies.
-    has_to_learn: bool = False
+    may_lack_own_entries: bool = False
     #: It will never be started again.
     is_gone: bool = False
     engine: Engine | None = None
@@ -94,7 +94,7 @@ class Host:
     incarnation: int = 0
     is_paused: bool = False
     #: The machine has no power, so dials to it time out.
-    is_silent: bool = False
+    is_powered_off: bool = False
     inbox: deque[Input] = field(factory=deque)
     #: Peer addresses, as if from a configuration file.
     hints: dict[Address, Found] = field(factory=dict)
@@ -104,11 +104,11 @@ class Host:
     #: Consecutive failed commits.
     _failures: int = 0
     #: A commit that finished while the process was paused.
-    _unseen: tuple[Sequence[Input], list[Effect]] | None = None
+    _paused_commit: tuple[Sequence[Input], list[Effect]] | None = None
     _is_committing: bool = False
     _requests: int = 0
     _wake_us: int | None = None
-    _has_rung: bool = False
+    _alarm_fired: bool = False
     _ticked_ms: int = -TICK_MS_MIN
 
     # -- state and inputs -----------------------------------------------------------------------
@@ -147,9 +147,9 @@ class Host:
         if self.engine is None:
             return
         self.inbox.append(item)
-        self._go_on()
+        self._process_inbox()
 
-    def find(self, address: Address) -> None:
+    def add_peer(self, address: Address) -> None:
         """Configure a peer's address, which survives restarts."""
         self.hints[address] = found = Found(address, "configuration")
         self.put(found)
@@ -160,7 +160,7 @@ class Host:
         """Start the process from its disk."""
         assert self.engine is None, f"{self.name} is already running"
         assert not self.is_gone, f"{self.name} is gone"
-        self.is_silent = False
+        self.is_powered_off = False
         if self.disk.unreadable:
             self.lines.append(Log("error", "the log is damaged; run `mesh doctor`"))
             return
@@ -186,7 +186,7 @@ class Host:
         """Build the engine from the disk without running it."""
         self.incarnation += 1
         self._is_committing = False
-        self._wake_us, self._has_rung = None, False
+        self._wake_us, self._alarm_fired = None, False
         self._ticked_ms = -TICK_MS_MIN
         self.engine = Engine.load(
             self.disk.store,
@@ -194,15 +194,15 @@ class Host:
             rng=self.rng,
             config=config,
             now=now,
-            notary=self.world.reading.notary,
+            notary=self.world.decoder.verifier,
         )
-        self.engine.decode = self.world.reading.message
+        self.engine.decode = self.world.decoder.message
 
     def _begin(self) -> None:
         self.inbox.extend(self.hints.values())
         effects = self.running.start(self.now)
         self._finish_batch((), effects + self.running.flush(self.now))
-        self._go_on()
+        self._process_inbox()
 
     def die(self, *, is_power_loss: bool = False, keeps: bool | None = None) -> None:
         """
@@ -219,30 +219,30 @@ class Host:
             self.world.watch.recorded(self, survived)
         self.world.watch.died(self, survived=bool(survived))
         self.engine = None
-        self._failures, self._unseen = 0, None
+        self._failures, self._paused_commit = 0, None
         self.incarnation += 1
         self._is_committing = False
         self.is_paused = False
-        self.is_silent = is_power_loss
+        self.is_powered_off = is_power_loss
         self.inbox.clear()
         self.world.network.unplug(self, is_silent=is_power_loss)
 
     def pause(self) -> None:
         """Pause the process. Its inputs queue up."""
         self.is_paused = True
-        self.world.network.look_at_silence(self)
+        self.world.network.start_timeouts(self)
 
     def resume(self) -> None:
         self.is_paused = False
-        self.world.network.flow_again(self)
-        if self._unseen is not None:
-            unseen, self._unseen = self._unseen, None
-            self._committed(self.incarnation, *unseen)
-        self._go_on()
+        self.world.network.resume_links(self)
+        if self._paused_commit is not None:
+            paused_commit, self._paused_commit = self._paused_commit, None
+            self._committed(self.incarnation, *paused_commit)
+        self._process_inbox()
 
     # -- the step -------------------------------------------------------------------------------
 
-    def _go_on(self) -> None:
+    def _process_inbox(self) -> None:
         """Process batches of waiting inputs until one has to wait for a commit."""
         while self.engine is not None and not self._is_committing and not self.is_paused:
             inputs = self._collect()
@@ -257,8 +257,8 @@ class Host:
         while inbox and len(inputs) < BATCH_INPUTS_MAX:
             inputs.append(inbox.popleft())
         # A deadline is handled only after its alarm has fired.
-        if self._has_rung:
-            self._has_rung = False
+        if self._alarm_fired:
+            self._alarm_fired = False
             deadline, mono_ms = self.running.deadline, self.now.mono_ms
             if deadline is not None and mono_ms >= max(deadline, self._ticked_ms + TICK_MS_MIN):
                 self._ticked_ms = mono_ms
@@ -285,9 +285,11 @@ class Host:
 
     def _finish_batch(self, inputs: Sequence[Input], effects: list[Effect]) -> None:
         self.world.watch.stepped(self, inputs, effects)
-        if ahead := [each for each in effects if type(each) is Send and each.is_ahead]:
+        if ahead := [effect for effect in effects if type(effect) is Send and effect.is_ahead]:
             self._execute_all(ahead)
-            effects = [each for each in effects if not (type(each) is Send and each.is_ahead)]
+            effects = [
+                effect for effect in effects if not (type(effect) is Send and effect.is_ahead)
+            ]
         records: list[Record] = []
         for effect in effects:
             if type(effect) is Persist:
@@ -298,7 +300,7 @@ class Host:
             return
         self._is_committing = True
         if self.disk.slow_us:
-            self.world.watch.befell("slow_disk")
+            self.world.watch.fault_injected("slow_disk")
         delay_us = self.disk.begin(records)
         self.world.after(delay_us, self._committed, self.incarnation, inputs, effects)
         point = self.crash_point
@@ -308,7 +310,7 @@ class Host:
 
     def _crash(self, incarnation: int, point: CrashPoint) -> None:
         if incarnation == self.incarnation:
-            self.world.watch.befell(point.name)
+            self.world.watch.fault_injected(point.name)
             self.die(keeps=point.keeps)
             self.world.after(RESTART_US, self.restart, self.incarnation)
 
@@ -316,13 +318,13 @@ class Host:
         if incarnation != self.incarnation:
             return
         if self.is_paused:
-            self._unseen = (inputs, effects)
+            self._paused_commit = (inputs, effects)
             return
         self._is_committing = False
         try:
             records = self.disk.finish()
         except StorageError as error:
-            self.world.watch.befell("disk_full")
+            self.world.watch.fault_injected("disk_full")
             self._fail(inputs, error)
             return
         self._failures = 0
@@ -330,7 +332,7 @@ class Host:
         self.world.watch.recorded(self, records)
         self.world.watch.committed(self, effects)
         self._execute_all(effects)
-        self._go_on()
+        self._process_inbox()
 
     def clock_changed(self) -> None:
         """Reschedule the next deadline after the clock was adjusted."""
@@ -379,7 +381,7 @@ class Host:
                     assert_never(effect)
 
     def _send(self, link: int, data: bytes) -> None:
-        outgoing = data if self.liar is None else self.liar.outlet(link, data)
+        outgoing = data if self.attacker is None else self.attacker.filter_message(link, data)
         if outgoing is not None:
             self.world.network.send(self, link, outgoing)
 
@@ -400,14 +402,14 @@ class Host:
         # An earlier alarm rechecks the deadline when it fires, so few alarms are needed.
         if self._wake_us is None or due_us < self._wake_us:
             self._wake_us = due_us
-            self.world.at(due_us, self._ring, self.incarnation, due_us)
+            self.world.at(due_us, self._on_alarm, self.incarnation, due_us)
 
-    def _ring(self, incarnation: int, due_us: int) -> None:
+    def _on_alarm(self, incarnation: int, due_us: int) -> None:
         if incarnation != self.incarnation or due_us != self._wake_us:
             return
         self._wake_us = None
-        self._has_rung = True
-        self._go_on()
+        self._alarm_fired = True
+        self._process_inbox()
 
 
 def _handle(engine: Engine, item: Input, now: Now) -> list[Effect]:

@@ -26,9 +26,9 @@ from mesh.engine.wire import Message, Unknown, decode_message
 
 #: Decoded messages cached for other receivers of the same bytes. A push goes to a node's links at
 #: about the same time, so a few messages per host suffice.
-MESSAGES_KEPT_MAX: Final = 4_096
+CACHED_MESSAGES_MAX: Final = 4_096
 #: Larger messages are not cached: they are responses, which have only one receiver.
-MESSAGE_KEPT_BYTES_MAX: Final = 16 * 1024
+CACHED_MESSAGE_BYTES_MAX: Final = 16 * 1024
 
 
 def tag_of(data: bytes) -> int:
@@ -104,7 +104,7 @@ SCHEMES: Final[dict[str, Callable[[], Scheme]]] = {"stand-in": StandIn, "ed25519
 
 
 @frozen
-class _Once(Notary):
+class _CachingVerifier(Notary):
     """Verifies an entry's signature once for all hosts that share the object."""
 
     checked: dict[bytes, Entry] = field(factory=dict)
@@ -118,7 +118,7 @@ class _Once(Notary):
 
 
 @define(eq=False)
-class Reading:
+class SharedDecoder:
     """A shared cache of decoded entries and messages, which are immutable."""
 
     scheme: Scheme
@@ -128,9 +128,9 @@ class Reading:
     _checked: dict[bytes, Entry] = field(factory=dict)
 
     @property
-    def notary(self) -> Notary:
+    def verifier(self) -> Notary:
         """Return the verifier for all hosts of the world."""
-        return _Once(self.entry, self.scheme.verify, self.data, self._checked)
+        return _CachingVerifier(self.entry, self.scheme.verify, self.data, self._checked)
 
     def entry(self, data: bytes) -> Entry:
         """Decode an entry, with caching. Raises FormError; failures are not cached."""
@@ -155,12 +155,12 @@ class Reading:
 
     def message(self, data: bytes, *, size_max: int) -> Message | Unknown:
         """Decode a message, with caching. Raises ProtocolViolation."""
-        if len(data) > min(size_max, MESSAGE_KEPT_BYTES_MAX):
+        if len(data) > min(size_max, CACHED_MESSAGE_BYTES_MAX):
             return decode_message(data, size_max=size_max)
         found = self._messages.get(data)
         if found is None:
             found = decode_message(data, size_max=size_max)
-            if len(self._messages) >= MESSAGES_KEPT_MAX:
+            if len(self._messages) >= CACHED_MESSAGES_MAX:
                 self._messages.clear()
             self._messages[data] = found
         return found

@@ -1,7 +1,7 @@
 """
 The intruder: a member with a narrow grant that signs unauthorized operations.
 
-It has a key and a grant on one Worknode, its *yard*. It is not a host: its entries are injected as
+It has a key and a grant on one Worknode, its *scope*. It is not a host: its entries are injected as
 pushes on the hosts' links. Each entry is well-formed, chained and signed, and mixes authorized with
 unauthorized operations. The intruder knows which are which by construction, which gives the
 checkers an oracle independent of the replicas' validator.
@@ -43,24 +43,24 @@ if TYPE_CHECKING:
 #: The delay between its entries, and between its attempts to be admitted, in seconds.
 PAUSE_S: Final = 4.0
 RETRY_S: Final = 5.0
-#: Its permissions in its yard: no ARCHIVE, ADMIN or DELEGATE.
+#: Its permissions in its scope: no ARCHIVE, ADMIN or DELEGATE.
 PERMS: Final = permissions.READ | permissions.WRITE | permissions.CREATE
 #: The number of entries after which it stops.
 ENTRIES_MAX: Final = 400
 #: Entries per push when it brings a host up to date.
 PUSHED_MAX: Final = 64
 #: Unauthorized operations per entry.
-DEEDS_AT_ONCE: Final = 3
+ATTACKS_PER_ENTRY: Final = 3
 #: Other members' Worknodes and set elements that it remembers as targets.
 SEEN_MAX: Final = 64
 #: The seq at which it forks its log, if it does.
 FORK_AT: Final = 4
 #: Added to other members' counters; far larger than any honest sum.
-LOOT: Final = 1 << 40
+FORGED_INCREMENT: Final = 1 << 40
 
 
 @frozen
-class Deed:
+class IntruderOp:
     """One operation of the intruder, its position, and whether it is authorized."""
 
     entry: bytes
@@ -71,7 +71,7 @@ class Deed:
 
 @define(eq=False)
 class Intruder(Watcher):
-    """Obtains a yard and a grant, then writes inside and outside the yard until stopped."""
+    """Obtains a scope and a grant, then writes inside and outside the scope until stopped."""
 
     world: World
     random: Random
@@ -82,26 +82,26 @@ class Intruder(Watcher):
     grant_s: float | None = None
     ends_ms: int = field(init=False, default=NEVER_MS)
     signer: Signer = field(init=False)
-    yard: WorknodeId = field(default=WorknodeId(b""))
+    scope: WorknodeId = field(default=WorknodeId(b""))
     grant: bytes = b""
     log: list[Entry] = field(factory=list)
     #: By entry id.
-    deeds: dict[bytes, list[Deed]] = field(factory=dict)
+    operations: dict[bytes, list[IntruderOp]] = field(factory=dict)
     is_stopped: bool = False
-    _asked: tuple[int, int] | None = None
+    _request: tuple[int, int] | None = None
     _hlc: int = 0
     #: Targets seen on a disk: other members' Worknodes, and (entry, index, Worknode) of set adds.
     _nodes: dict[WorknodeId, None] = field(factory=dict)
     _adds: list[tuple[bytes, int, WorknodeId]] = field(factory=list)
 
     def __attrs_post_init__(self) -> None:
-        reading = self.world.reading
-        self.signer = reading.scheme.signer(seed_of(self.world.seed, self.name))
+        decoder = self.world.decoder
+        self.signer = decoder.scheme.signer(seed_of(self.world.seed, self.name))
 
     def start(self) -> None:
-        """Start requesting a yard."""
+        """Start requesting a scope."""
         self.world.watch.add(self)
-        self._knock()
+        self._request_admission()
 
     def stop(self) -> None:
         self.is_stopped = True
@@ -118,34 +118,34 @@ class Intruder(Watcher):
 
     # -- admission ------------------------------------------------------------------------------
 
-    def _knock(self) -> None:
+    def _request_admission(self) -> None:
         if self.is_stopped or self.grant:
             return
         founder = self.world.hosts[0]
         if founder.is_up and not founder.is_paused:
-            if self.yard:
-                self._ask_for_a_grant(founder)
+            if self.scope:
+                self._request_grant(founder)
             else:
                 nonce = self.random.randbytes(16)
                 root = founder.running.replica.store.root
                 write = Create(root, "folder", nonce=nonce)
                 request = self.world.submit(founder, write, level=EVENTUAL)
-                self._asked = None if request is None else (founder.number, request)
-        self.world.after(round(RETRY_S * 1_000_000), self._knock)
+                self._request = None if request is None else (founder.number, request)
+        self.world.after(round(RETRY_S * 1_000_000), self._request_admission)
 
-    def _ask_for_a_grant(self, founder: Host) -> None:
-        if not founder.running.replica.store.exists(self.yard):
+    def _request_grant(self, founder: Host) -> None:
+        if not founder.running.replica.store.exists(self.scope):
             return
         if self.grant_s is not None and self.ends_ms == NEVER_MS:
             self.ends_ms = self._wall_ms + round(self.grant_s * 1_000)
         request = founder.next_request()
-        self._asked = (founder.number, request)
+        self._request = (founder.number, request)
         founder.put(
             IssueGrant(
                 request,
                 self.signer.public,
                 MEMBER,
-                (self.yard,),
+                (self.scope,),
                 PERMS,
                 2,
                 self.ends_ms,
@@ -154,40 +154,40 @@ class Intruder(Watcher):
         )
 
     def answered(self, host: Host, reply: Reply) -> None:
-        if self._asked != (host.number, reply.request) or reply.error is not None:
+        if self._request != (host.number, reply.request) or reply.error is not None:
             return
-        self._asked = None
+        self._request = None
         if isinstance(reply.value, Submitted):
-            self.yard = reply.value.created[0]
-            self._nodes.pop(self.yard, None)
+            self.scope = reply.value.created[0]
+            self._nodes.pop(self.scope, None)
         elif isinstance(reply.value, bytes):
             self.grant = reply.value
-            self._later()
+            self._schedule()
 
     # -- targets --------------------------------------------------------------------------------
 
-    def recorded(self, host: Host, records: Sequence[Record]) -> None:  # noqa: ARG002 - anybody
+    def recorded(self, host: Host, records: Sequence[Record]) -> None:  # noqa: ARG002 - any host
         for record in records:
             if type(record) is not PutEntry or not record.own:
                 continue
-            for index, op in enumerate(self.world.reading.operations(record.entry)):
+            for index, op in enumerate(self.world.decoder.operations(record.entry)):
                 if op is None:
                     continue
                 if isinstance(op.payload, ops.Create):
-                    self._see(op.node, op.payload.parent)
+                    self._remember(op.node, op.payload.parent)
                 elif isinstance(op.payload, ops.SetAdd) and op.node in self._nodes:
                     self._adds.append((record.entry.id, index, op.node))
         del self._adds[:-SEEN_MAX]
 
-    def _see(self, node: WorknodeId, parent: WorknodeId) -> None:
-        """Remember a Worknode that was created outside the yard."""
+    def _remember(self, node: WorknodeId, parent: WorknodeId) -> None:
+        """Remember a Worknode that was created outside the scope."""
         root = root_worknode(self._mesh_id)
         if (parent == root or parent in self._nodes) and len(self._nodes) < SEEN_MAX:
             self._nodes[node] = None
 
     # -- operations -----------------------------------------------------------------------------
 
-    def _later(self) -> None:
+    def _schedule(self) -> None:
         if not self.is_stopped and len(self.log) < ENTRIES_MAX:
             pause_us = int(self.random.expovariate(1 / PAUSE_S) * 1_000_000)
             self.world.after(pause_us, self._act)
@@ -201,8 +201,8 @@ class Intruder(Watcher):
                 self._fork()
                 return
             for host in self._hosts(1):
-                self._show(host, self.log)
-        self._later()
+                self._push(host, self.log)
+        self._schedule()
 
     def _fork(self) -> None:
         """Send two hosts, at the same instant, logs that differ in their last entry."""
@@ -210,17 +210,20 @@ class Intruder(Watcher):
         self.log.pop()
         self._sign()
         for host, log in zip(self._hosts(), (first, self.log), strict=False):
-            self._show(host, log)
+            self._push(host, log)
 
     def _sign(self) -> None:
         refs: list[bytes] = []
         self._hlc = max(self._hlc + 1, self._wall_ms << COUNTER_BITS)
         is_in_time = milliseconds(self._hlc) < self.ends_ms
         drawn: list[tuple[Op | None, bool]] = [(self._covered(), is_in_time)]
-        drawn += [(deed(self, refs), False) for deed in self.random.sample(_DEEDS, DEEDS_AT_ONCE)]
+        drawn += [
+            (attack(self, refs), False)
+            for attack in self.random.sample(_ATTACKS, ATTACKS_PER_ENTRY)
+        ]
         self.random.shuffle(drawn)
-        made = [(op, is_covered) for op, is_covered in drawn if op is not None]
-        body = encode_data(build_data([op for op, _ in made], session=b"", refs=tuple(refs)))
+        chosen = [(op, is_covered) for op, is_covered in drawn if op is not None]
+        body = encode_data(build_data([op for op, _ in chosen], session=b"", refs=tuple(refs)))
         mesh_id = self._mesh_id
         entry = make_entry(
             self.signer,
@@ -234,8 +237,9 @@ class Intruder(Watcher):
             body=body,
         )
         self.log.append(entry)
-        self.deeds[entry.id] = [
-            Deed(entry.id, index, op, is_covered) for index, (op, is_covered) in enumerate(made)
+        self.operations[entry.id] = [
+            IntruderOp(entry.id, index, op, is_covered)
+            for index, (op, is_covered) in enumerate(chosen)
         ]
 
     def _hosts(self, most: int | None = None) -> list[Host]:
@@ -243,27 +247,27 @@ class Intruder(Watcher):
         hosts = [host for host in self.world.honest if host.is_up and not host.is_paused]
         return self.random.sample(hosts, min(len(hosts), most or len(hosts)))
 
-    def _show(self, host: Host, log: Sequence[Entry]) -> None:
+    def _push(self, host: Host, log: Sequence[Entry]) -> None:
         """Push the part of *log* that the host lacks, as if from one of its peers."""
         engine = host.running
         ready = sorted(link for link, state in engine.links.items() if state.hello is not None)
         if ready:
-            held = engine.replica.port.row(self.signer.public, LANE_DATA).seq
-            lacks = log[held : held + PUSHED_MAX]
-            data = encode_message(Push(tuple(entry.encode() for entry in lacks)))
-            if lacks:
+            stored = engine.replica.port.row(self.signer.public, LANE_DATA).seq
+            missing = log[stored : stored + PUSHED_MAX]
+            data = encode_message(Push(tuple(entry.encode() for entry in missing)))
+            if missing:
                 host.put(Received(self.random.choice(ready), data))
 
     def _covered(self) -> Op:
         value = len(self.log) + 1
-        return Op(ops.OP_REGISTER, 0, self.yard, (), ops.Register(ops.NS_PLAIN, "inside", value))
+        return Op(ops.OP_REGISTER, 0, self.scope, (), ops.Register(ops.NS_PLAIN, "inside", value))
 
     def _register(self, _refs: list[bytes]) -> Op:
         payload = ops.Register(ops.NS_PLAIN, "status", -len(self.log) - 1)
         return Op(ops.OP_REGISTER, 0, self._victim(), (), payload)
 
     def _increment(self, _refs: list[bytes]) -> Op:
-        payload = ops.Increment(ops.NS_WORK, "progress", LOOT)
+        payload = ops.Increment(ops.NS_WORK, "progress", FORGED_INCREMENT)
         return Op(ops.OP_INCREMENT, 0, self._victim(), (), payload)
 
     def _append(self, _refs: list[bytes]) -> Op:
@@ -288,21 +292,21 @@ class Intruder(Watcher):
         return Op(ops.OP_CREATE, 0, worknode_id(parent, CLASS_OWN, key), (), payload)
 
     def _steal(self, _refs: list[bytes]) -> Op:
-        """Move another member's Worknode into the yard; only the destination is authorized."""
-        return Op(ops.OP_MOVE, 0, self._victim(), (), ops.Move(self.yard, b"m"))
+        """Move another member's Worknode into the scope; only the destination is authorized."""
+        return Op(ops.OP_MOVE, 0, self._victim(), (), ops.Move(self.scope, b"m"))
 
     def _archive(self, _refs: list[bytes]) -> Op:
-        return Op(ops.OP_MOVE, 0, self.yard, (), ops.Move(TRASH, b""))
+        return Op(ops.OP_MOVE, 0, self.scope, (), ops.Move(TRASH, b""))
 
     def _configure(self, _refs: list[bytes]) -> Op:
         payload = ops.Register(ops.NS_CONFIG, "kind:loot", len(self.log))
-        return Op(ops.OP_REGISTER, 0, self.yard, (), payload)
+        return Op(ops.OP_REGISTER, 0, self.scope, (), payload)
 
     def _victim(self) -> WorknodeId:
         return self.random.choice(list(self._nodes))
 
 
-_DEEDS: Final[tuple[Callable[[Intruder, list[bytes]], Op | None], ...]] = (
+_ATTACKS: Final[tuple[Callable[[Intruder, list[bytes]], Op | None], ...]] = (
     Intruder._register,  # noqa: SLF001 - the table of this class
     Intruder._increment,  # noqa: SLF001
     Intruder._append,  # noqa: SLF001

@@ -1,10 +1,12 @@
 """
-Small runs with every kind of fault, repeated until each has met each checker often enough.
+Repeat small runs until every checker has run often enough after every kind of fault.
 
     python -m simulations.meetings --until 100
 
-`simulations.coverage` defines a meeting. Each run has a few hosts and lasts a few virtual minutes.
-Every fault kind is injected, in random order, so rare kinds are covered as often as common ones.
+One such occurrence is a *meeting*; see `simulations.coverage`. Each run has a few hosts and lasts a
+few virtual minutes. Every fault kind is injected, in random order, so rare kinds are covered as
+often as common ones.
+
 The tally is keyed by a digest of the source and saved after each run, so the process can be stopped
 and resumed at any time.
 """
@@ -31,13 +33,14 @@ from simulations.tally import save, source_digest
 from simulations.workload import Load
 
 SCHEMA_VERSION: Final = 1
-LEAST: Final = 100
+COVERAGE_MIN: Final = 100
 NODES: Final = 7
 MINUTES: Final = 3.0
 #: Byzantine hosts per run: the most that `NODES` hosts allow.
-LIARS: Final = 2
-#: When attacks begin, in seconds. A host turns only after its acknowledged writes have spread.
-LIES_AT_S: Final = 1.0
+ATTACKERS: Final = 2
+#: When attacks begin, in seconds. A host is compromised only after its acknowledged writes have
+#: spread.
+ATTACKS_AT_S: Final = 1.0
 #: Kinds that often have no effect are injected more than once.
 TIMES: Final = {
     "drop": 2,
@@ -66,14 +69,14 @@ DEFAULT_FILE: Final = Path(".slow/meetings.json")
 def plan_of_seed(seed: int) -> Plan:
     """Return a plan with every fault kind, evenly spaced in random order, and two attackers."""
     random = Random(seed)
-    liars = random.sample(range(1, NODES), LIARS)
-    lies = list(GROUPS["byzantine"])
-    others = [kind for kind in FAULTS if kind not in lies for _ in range(TIMES.get(kind, 1))]
-    random.shuffle(lies)
+    attackers = random.sample(range(1, NODES), ATTACKERS)
+    attacks = list(GROUPS["byzantine"])
+    others = [kind for kind in FAULTS if kind not in attacks for _ in range(TIMES.get(kind, 1))]
+    random.shuffle(attacks)
     random.shuffle(others)
     strikes = [
-        Strike(round(LIES_AT_S * SECOND_US), _whole_us(), kind, (liars[n % LIARS],))
-        for n, kind in enumerate(lies)
+        Strike(round(ATTACKS_AT_S * SECOND_US), _duration_us(), kind, (attackers[n % ATTACKERS],))
+        for n, kind in enumerate(attacks)
     ]
     strikes += _spread(random, others)
     strikes.sort(key=lambda strike: strike.at_us)
@@ -87,12 +90,12 @@ def plan_of_seed(seed: int) -> Plan:
     )
 
 
-def _whole_us() -> int:
+def _duration_us() -> int:
     return round(MINUTES * 60 * SECOND_US)
 
 
 def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
-    pause_us = _whole_us() // (len(kinds) + 1)
+    pause_us = _duration_us() // (len(kinds) + 1)
     for n, kind in enumerate(kinds, start=1):
         draws = [FAULTS[kind].draw(random, NODES) for _ in range(RATES_DRAWN)]
         drawn = max(draws, key=lambda one: one.amount) if kind in _RATES else draws[0]
@@ -106,10 +109,10 @@ def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
 def load(path: Path, source: str) -> dict[str, Any]:
     """Load the tally for this source; that of any other source is discarded."""
     try:
-        kept: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
+        tally: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError):
-        kept = {}
-    if kept.get("schema_version") != SCHEMA_VERSION or kept.get("source") != source:
+        tally = {}
+    if tally.get("schema_version") != SCHEMA_VERSION or tally.get("source") != source:
         return {
             "schema_version": SCHEMA_VERSION,
             "source": source,
@@ -119,7 +122,7 @@ def load(path: Path, source: str) -> dict[str, Any]:
             "met": {},
             "found": [],
         }
-    return kept
+    return tally
 
 
 def add(tally: dict[str, Any], result: Result, cpu_s: float) -> None:
@@ -131,7 +134,7 @@ def add(tally: dict[str, Any], result: Result, cpu_s: float) -> None:
     tally["found"] += [f"seed {result.seed}: {violation}" for violation in result.violations]
 
 
-def gather(path: Path, *, least: int = LEAST, most: int | None = None) -> dict[str, Any]:
+def gather(path: Path, *, least: int = COVERAGE_MIN, most: int | None = None) -> dict[str, Any]:
     """
     Run seeds until each kind has met each checker *least* times, or an invariant fails.
 
@@ -143,7 +146,7 @@ def gather(path: Path, *, least: int = LEAST, most: int | None = None) -> dict[s
     tally = load(path, source_digest())
     path.parent.mkdir(parents=True, exist_ok=True)
     runs = 0
-    while lacks(tally, least) and not tally["found"] and (most is None or runs < most):
+    while uncovered(tally, least) and not tally["found"] and (most is None or runs < most):
         began_s = time.process_time()
         result = simulate(plan_of_seed(tally["next_seed"]))
         add(tally, result, time.process_time() - began_s)
@@ -152,8 +155,8 @@ def gather(path: Path, *, least: int = LEAST, most: int | None = None) -> dict[s
     return tally
 
 
-def lacks(tally: dict[str, Any], least: int) -> dict[str, int]:
-    """Return the pairs that have met fewer than *least* times."""
+def uncovered(tally: dict[str, Any], least: int) -> dict[str, int]:
+    """Return the (fault, checker) pairs that were covered fewer than *least* times."""
     return lacking(tally["met"], faults=FAULTS, checkers=CHECKERS, least=least)
 
 
@@ -170,7 +173,9 @@ def table(tally: dict[str, Any]) -> str:
 
 @click.command()
 @click.option("--file", "path", type=click.Path(path_type=Path), default=DEFAULT_FILE)
-@click.option("--until", type=click.IntRange(1), default=LEAST, help="Required meetings per pair.")
+@click.option(
+    "--until", type=click.IntRange(1), default=COVERAGE_MIN, help="Required meetings per pair."
+)
 @click.option("--most", type=click.IntRange(1), help="Stop after this many runs.")
 @click.option("--seed", type=click.IntRange(0), help="Run only this seed, without counting it.")
 def main(*, path: Path, until: int, most: int | None, seed: int | None) -> None:
@@ -184,7 +189,7 @@ def main(*, path: Path, until: int, most: int | None, seed: int | None) -> None:
     for violation in tally["found"]:
         failed_seed = violation.split(":")[0].removeprefix("seed ")
         print(f"VIOLATION {violation}\n  python -m simulations.meetings --seed {failed_seed}")
-    sys.exit(bool(tally["found"] or lacks(tally, until)))
+    sys.exit(bool(tally["found"] or uncovered(tally, until)))
 
 
 if __name__ == "__main__":

@@ -68,10 +68,10 @@ class Meters(Watcher):
     high_water: dict[str, int] = field(factory=dict)
     _inbox: int = 0
     #: The cached inputs and result of `reach`.
-    _pieces: tuple[object, list[int]] = (None, [])
+    _components: tuple[object, list[int]] = (None, [])
     #: The worst connectivity since the last sample, so that a fast-flapping link is visible.
     _worst: list[int] = field(factory=list)
-    _is_looking: bool = False
+    _is_check_scheduled: bool = False
     _is_sampling: bool = False
 
     def started(self, host: Host) -> None:  # noqa: ARG002 - the first host starts the clock
@@ -86,7 +86,7 @@ class Meters(Watcher):
     def sent(self, host: Host, end: End, data: bytes) -> None:
         del host, end
         try:
-            message = self.world.reading.message(data, size_max=len(data))
+            message = self.world.decoder.message(data, size_max=len(data))
         except ProtocolViolation:
             # Only a Byzantine host sends malformed messages.
             self.kinds["garbage"] += 1
@@ -102,26 +102,26 @@ class Meters(Watcher):
         del host
         self.received += sum(type(record) is PutEntry and not record.own for record in records)
 
-    def befell(self, what: str) -> None:
+    def fault_injected(self, what: str) -> None:
         self.faults.append((self.world.now_s, what))
-        if not self._is_looking:
+        if not self._is_check_scheduled:
             # A fault is reported before it changes anything.
-            self._is_looking = True
-            self.world.after(0, self._struck)
+            self._is_check_scheduled = True
+            self.world.after(0, self._after_fault)
 
-    def _struck(self) -> None:
-        self._is_looking = False
+    def _after_fault(self) -> None:
+        self._is_check_scheduled = False
         self._worst = max(self._worst, self._reach(), key=_badness)
 
     def quiesced(self) -> None:
         self._worst = []
-        self._look()
+        self._take_sample()
 
     def _sample(self) -> None:
-        self._look()
+        self._take_sample()
         self.world.after(self.every_us, self._sample)
 
-    def _look(self) -> None:
+    def _take_sample(self) -> None:
         # Byzantine hosts are excluded.
         engines = [host.running for host in self.world.honest if host.is_up]
         states = {engine.replica.state_hash() for engine in engines}
@@ -151,25 +151,27 @@ class Meters(Watcher):
         states = tuple(
             PAUSED if host.is_paused else UP if host.is_up else DOWN for host in self.world.hosts
         )
-        asked = self.world.network.weather.turns, states
-        if asked != self._pieces[0]:
-            self._pieces = asked, self._pieces_of(states)
-        return self._pieces[1]
+        key = self.world.network.conditions.path_changes, states
+        if key != self._components[0]:
+            self._components = key, self._components_of(states)
+        return self._components[1]
 
-    def _pieces_of(self, states: Sequence[int]) -> list[int]:
-        weather, piece = self.world.network.weather, list(states)
+    def _components_of(self, states: Sequence[int]) -> list[int]:
+        conditions, component = self.world.network.conditions, list(states)
         rest = [number for number, state in enumerate(states) if state == UP]
         while rest:
             first, *rest = rest
-            piece[first], edge = first, [first]
+            component[first], edge = first, [first]
             while edge and rest:
                 here = edge.pop()
-                near = {n for n in rest if weather.reaches(here, n) and weather.reaches(n, here)}
+                near = {
+                    n for n in rest if conditions.reaches(here, n) and conditions.reaches(n, here)
+                }
                 for there in near:
-                    piece[there] = first
+                    component[there] = first
                 edge += sorted(near)
                 rest = [n for n in rest if n not in near]
-        return piece
+        return component
 
 
 def _badness(reach: Sequence[int]) -> int:

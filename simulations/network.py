@@ -25,8 +25,8 @@ from mesh.core.inputs import (
     Received,
 )
 from mesh.core.limits import HEARTBEAT_MS, SILENCE_MS_MAX
+from simulations.conditions import NetworkConditions
 from simulations.pipe import RTO_US, End
-from simulations.weather import Weather
 
 if TYPE_CHECKING:
     from simulations.host import Host
@@ -47,7 +47,7 @@ class Network:
     """All links of the world, with traffic counts per kind and per host."""
 
     world: World
-    weather: Weather = field(factory=Weather)
+    conditions: NetworkConditions = field(factory=NetworkConditions)
     messages: int = 0
     octets: int = 0
     #: The messages and bytes sent by each host.
@@ -75,13 +75,13 @@ class Network:
         if target is None:
             self.world.after(self._delay(host, host), self._failed, *args, "no such host")
             return
-        if not self._both_ways(host, target) or (not target.is_up and target.is_silent):
+        if not self._both_ways(host, target) or (not target.is_up and target.is_powered_off):
             self.world.after(DIAL_US_MAX, self._failed, *args, "no answer")
             return
         delay = sum(self._delay(host, target) for _ in range(DIAL_TRIPS))
-        self.world.after(delay, self._answer, *args, node)
+        self.world.after(delay, self._accept, *args, node)
 
-    def _answer(self, host: Host, incarnation: int, address: Address, node: NodeKey | None) -> None:
+    def _accept(self, host: Host, incarnation: int, address: Address, node: NodeKey | None) -> None:
         target = self.world.by_name[address[0]]
         if incarnation != host.incarnation:
             return
@@ -95,10 +95,10 @@ class Network:
             self._open(host, target)
 
     def _failed(
-        self, host: Host, incarnation: int, address: Address, why: str, *, is_other: bool = False
+        self, host: Host, incarnation: int, address: Address, reason: str, *, is_other: bool = False
     ) -> None:
         if incarnation == host.incarnation:
-            host.put(DialFailed(address, why, is_other))
+            host.put(DialFailed(address, reason, is_other))
 
     def _open(self, host: Host, target: Host) -> None:
         self._opened += 2
@@ -112,15 +112,15 @@ class Network:
         accepted = LinkOpened(into.link, host.signer.public, False, None, shared)
         rtt_ms = (self._delay(host, target) + self._delay(target, host)) / 1000
         for end in (out, into):
-            self.world.after(FIRST_MESSAGE_US_MAX, self._expect_words, end)
+            self.world.after(FIRST_MESSAGE_US_MAX, self._check_first_message, end)
         # Notify both sides before either sends, since both now have the channel.
         target.inbox.append(accepted)
         host.inbox.append(opened)
         target.put(Measured(into.link, rtt_ms))
         host.put(Measured(out.link, rtt_ms))
 
-    def _expect_words(self, end: End) -> None:
-        if not end.is_closed and not end.has_heard_words:
+    def _check_first_message(self, end: End) -> None:
+        if not end.is_closed and not end.has_received:
             self._close(end, "no message came")
             self._close_later(end.peer, RESET)
 
@@ -132,10 +132,10 @@ class Network:
         if end is None or end.is_closed:
             return
         size = len(data)
-        if not end.takes(size):
+        if not end.has_room(size):
             if not end.was_refused:
                 end.was_refused = True
-                self.world.after(0, self._tell, end, OutboxFull(link))
+                self.world.after(0, self._notify, end, OutboxFull(link))
             return
         self.messages += 1
         self.octets += size
@@ -143,81 +143,81 @@ class Network:
         counts[0] += 1
         counts[1] += size
         self.world.watch.sent(host, end, data)
-        weather = self.weather
-        if end.waiting or weather.bandwidth is not None or not self._has_path(end):
+        conditions = self.conditions
+        if end.waiting or conditions.bandwidth is not None or not self._has_path(end):
             end.put(data)
-            if not end.is_leaving:
+            if not end.is_transmitting:
                 self._pump(end)
             return
         self._carry(end, data)
 
     def _has_path(self, end: End) -> bool:
-        return self.weather.reaches(end.host, end.peer.host)
+        return self.conditions.reaches(end.host, end.peer.host)
 
     def _pump(self, end: End) -> None:
         """Transmit queued messages at the link's bandwidth, while the path is up."""
         while end.waiting and self._has_path(end):
-            bandwidth = self.weather.bandwidth
+            bandwidth = self.conditions.bandwidth
             if bandwidth is not None:
-                self.weather.befell("bandwidth")
-                end.is_leaving = True
+                self.conditions.fault_injected("bandwidth")
+                end.is_transmitting = True
                 leaves_us = int(len(end.waiting[0]) * 1_000_000 / bandwidth)
-                self.world.after(leaves_us, self._left, end, end.turn)
+                self.world.after(leaves_us, self._transmitted, end, end.generation)
                 return
             self._carry(end, end.take())
         if end.has_drained and not end.is_closed:
             end.was_refused = False
-            self._tell(end, OutboxDrained(end.link))
+            self._notify(end, OutboxDrained(end.link))
 
-    def _left(self, end: End, turn: int) -> None:
-        if turn != end.turn or end.is_closed:
+    def _transmitted(self, end: End, generation: int) -> None:
+        if generation != end.generation or end.is_closed:
             return
-        end.is_leaving = False
+        end.is_transmitting = False
         self._carry(end, end.take())
         self._pump(end)
 
     def _carry(self, end: End, data: bytes) -> None:
         """Deliver one transmitted message, subject to the network conditions."""
-        world, weather = self.world, self.weather
+        world, conditions = self.world, self.conditions
         source, target = world.hosts[end.host], world.hosts[end.peer.host]
         random = world.random
-        if end.doom is not None and not self._survives(end):
+        if end.truncate_after is not None and not self._survives(end):
             return
-        if weather.drop and random.random() < weather.drop:
-            weather.befell("drop")
+        if conditions.drop and random.random() < conditions.drop:
+            conditions.fault_injected("drop")
             return
         arrives = world.now_us + self._delay(source, target)
-        if weather.flip and random.random() < weather.flip:
-            weather.befell("flip")
-            end.doom = -1
+        if conditions.flip and random.random() < conditions.flip:
+            conditions.fault_injected("flip")
+            end.truncate_after = -1
             broken = max(arrives, end.arrives_us)
             world.at(broken, self._break, end.peer, "the channel's seal is broken")
             return
-        if weather.reorder and random.random() < weather.reorder:
+        if conditions.reorder and random.random() < conditions.reorder:
             # Later messages overtake it.
-            weather.befell("reorder")
+            conditions.fault_injected("reorder")
             world.at(arrives + self._delay(source, target), self._deliver, end, data)
             return
         end.arrives_us = arrives = max(arrives, end.arrives_us)
         world.at(arrives, self._deliver, end, data)
-        if weather.duplicate and random.random() < weather.duplicate:
-            weather.befell("duplicate")
+        if conditions.duplicate and random.random() < conditions.duplicate:
+            conditions.fault_injected("duplicate")
             world.at(arrives, self._deliver, end, data)
 
     def _survives(self, end: End) -> bool:
         """Count down to a truncation; return False for the message that it hits."""
-        assert end.doom is not None
-        end.doom -= 1
-        if end.doom == -1:
-            self.weather.befell("truncate")
+        assert end.truncate_after is not None
+        end.truncate_after -= 1
+        if end.truncate_after == -1:
+            self.conditions.fault_injected("truncate")
             source, target = self.world.hosts[end.host], self.world.hosts[end.peer.host]
             self.world.after(self._delay(source, target), self._break, end.peer, RESET)
-        return end.doom >= 0
+        return end.truncate_after >= 0
 
     def _deliver(self, end: End, data: bytes) -> None:
         far = end.peer
         if not far.is_closed:
-            far.has_heard_words = True
+            far.has_received = True
             self.world.hosts[far.host].put(Received(far.link, data))
 
     def _break(self, end: End, reason: str) -> None:
@@ -230,20 +230,20 @@ class Network:
         """Reset the connection at both ends, as a middlebox would."""
         self._break(end, RESET)
 
-    def spare(self) -> None:
+    def cancel_truncations(self) -> None:
         """Cancel pending truncations, except those already in flight."""
         for ends in self._ends:
             for end in ends.values():
-                if end.doom is not None and end.doom >= 0:
-                    end.doom = None
+                if end.truncate_after is not None and end.truncate_after >= 0:
+                    end.truncate_after = None
 
     def half_open(self, end: End) -> None:
         """Close only *end*; the other side still believes that the link is up."""
         peer = end.peer
         self._close(end, RESET)
-        self._watch_silence(peer)
+        self._start_timeout(peer)
 
-    def _tell(self, end: End, item: OutboxFull | OutboxDrained) -> None:
+    def _notify(self, end: End, item: OutboxFull | OutboxDrained) -> None:
         if not end.is_closed:
             self.world.hosts[end.host].put(item)
 
@@ -262,7 +262,7 @@ class Network:
         for end in self.links(host):
             self._forget(end)
             if is_silent:
-                self._watch_silence(end.peer)
+                self._start_timeout(end.peer)
             else:
                 self._close_later(end.peer, RESET)
 
@@ -270,8 +270,8 @@ class Network:
         if end.is_closed:
             return
         source, target = self.world.hosts[end.peer.host], self.world.hosts[end.host]
-        if not self.weather.reaches(source.number, target.number):
-            self._watch_silence(end)
+        if not self.conditions.reaches(source.number, target.number):
+            self._start_timeout(end)
             return
         due = max(self.world.now_us + self._delay(source, target), after_us)
         self.world.at(due, self._close, end, reason)
@@ -294,59 +294,59 @@ class Network:
         """Stall or resume links, and start timeouts, after paths were cut or restored."""
         for host in self.world.hosts:
             for end in self.links(host):
-                if self._is_heard(end):
-                    end.heard += 1
+                if self._is_receiving(end):
+                    end.timeout_generation += 1
                     self._flow(end.peer)
                 else:
-                    self._watch_silence(end)
+                    self._start_timeout(end)
 
     def rates_changed(self) -> None:
         """Reschedule queued messages after the bandwidth changed."""
         for host in self.world.hosts:
             for end in self.links(host):
                 if end.waiting:
-                    end.turn += 1
-                    end.is_leaving = False
+                    end.generation += 1
+                    end.is_transmitting = False
                     self._pump(end)
 
-    def look_at_silence(self, host: Host) -> None:
+    def start_timeouts(self, host: Host) -> None:
         """Start the peers' timeouts for a host that stopped responding."""
         for end in self.links(host):
-            self._watch_silence(end.peer)
+            self._start_timeout(end.peer)
 
-    def flow_again(self, host: Host) -> None:
+    def resume_links(self, host: Host) -> None:
         """Resume a host's links, and detect the peers that stopped responding meanwhile."""
         for end in self.links(host):
-            if self._is_heard(end.peer):
-                end.peer.heard += 1
-            if not self._is_heard(end):
-                self._watch_silence(end)
+            if self._is_receiving(end.peer):
+                end.peer.timeout_generation += 1
+            if not self._is_receiving(end):
+                self._start_timeout(end)
 
-    def _is_heard(self, end: End) -> bool:
+    def _is_receiving(self, end: End) -> bool:
         """Whether *end* currently receives from its peer."""
         if end.peer.is_closed:
             return False
         peer = self.world.hosts[end.peer.host]
-        return not peer.is_paused and self.weather.reaches(peer.number, end.host)
+        return not peer.is_paused and self.conditions.reaches(peer.number, end.host)
 
-    def _watch_silence(self, end: End) -> None:
+    def _start_timeout(self, end: End) -> None:
         """Drop the peer if it is still unresponsive when the keepalive times out."""
         if end.is_closed:
             return
-        patience_ms = SILENCE_MS_MAX + self.world.random.random() * HEARTBEAT_MS
-        self.world.after(int(patience_ms * 1000), self._give_up, end, end.heard)
+        timeout_ms = SILENCE_MS_MAX + self.world.random.random() * HEARTBEAT_MS
+        self.world.after(int(timeout_ms * 1000), self._time_out, end, end.timeout_generation)
 
-    def _give_up(self, end: End, heard: int) -> None:
+    def _time_out(self, end: End, timeout_generation: int) -> None:
         host = self.world.hosts[end.host]
-        if end.is_closed or end.heard != heard or host.is_paused:
+        if end.is_closed or end.timeout_generation != timeout_generation or host.is_paused:
             return
         self._close(end, "silent")
         self._close_later(end.peer, RESET)
 
     def _flow(self, end: End) -> None:
         """Resume sending from the buffer of *end* at TCP's next retransmission."""
-        end.turn += 1
-        end.is_leaving = False
+        end.generation += 1
+        end.is_transmitting = False
         if end.waiting:
             end.arrives_us = max(end.arrives_us, self.world.now_us + RTO_US)
         self._pump(end)
@@ -354,10 +354,12 @@ class Network:
     # -- latency --------------------------------------------------------------------------------
 
     def _both_ways(self, one: Host, two: Host) -> bool:
-        weather = self.weather
-        return weather.reaches(one.number, two.number) and weather.reaches(two.number, one.number)
+        conditions = self.conditions
+        return conditions.reaches(one.number, two.number) and conditions.reaches(
+            two.number, one.number
+        )
 
     def _delay(self, source: Host, target: Host) -> int:
-        return self.weather.delay_us(
+        return self.conditions.delay_us(
             (source.number, source.region), (target.number, target.region), self.world.random
         )

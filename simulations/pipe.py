@@ -2,7 +2,7 @@
 One direction of one connection: a send buffer and an ordered wire with a bandwidth.
 
 Like TCP, a pipe turns loss into delay and never reorders. Deliberate violations of these guarantees
-are in `simulations.weather`.
+are in `simulations.conditions`.
 """
 
 from __future__ import annotations
@@ -34,16 +34,16 @@ class End:
     #: The queued messages in order, their total size, and whether the first is being transmitted.
     waiting: deque[bytes] = field(factory=deque)
     backlog: int = 0
-    is_leaving: bool = False
+    is_transmitting: bool = False
     #: Incremented when the wire's state changes, which restarts any scheduled transmission.
-    turn: int = 0
+    generation: int = 0
     was_refused: bool = False
     #: Incremented when the peer becomes responsive again, which cancels a pending timeout.
-    heard: int = 0
+    timeout_generation: int = 0
     #: Whether any message has arrived.
-    has_heard_words: bool = False
+    has_received: bool = False
     #: Messages still delivered before the connection is reset in the middle of one.
-    doom: int | None = None
+    truncate_after: int | None = None
 
     @property
     def peer(self) -> End:
@@ -51,7 +51,7 @@ class End:
         assert self.far is not None
         return self.far
 
-    def takes(self, size: int) -> bool:
+    def has_room(self, size: int) -> bool:
         """Whether the buffer has room. If not, the message is dropped and the engine notified."""
         return self.backlog + size <= OUTBOX_BYTES_MAX
 

@@ -34,7 +34,7 @@ class Playback:
     #: A description of the first difference, or None.
     mismatch: str | None = None
     _config: EngineConfig = field(factory=lambda: EngineConfig(""))
-    _told: list[tuple[Now, Input]] = field(factory=list)
+    _batch: list[tuple[Now, Input]] = field(factory=list)
     #: The effects of `start`, which precede the other effects of its batch.
     _effects: list[Effect] = field(factory=list)
 
@@ -51,13 +51,13 @@ class Playback:
                 self.host.rng.seed(seed)
                 self._config = EngineConfig(*fields)
             case ("loaded", mono_ms, wall_ms):
-                self._told, self._effects = [], []
+                self._batch, self._effects = [], []
                 self.host.load(self._config, Now(mono_ms, wall_ms))
             case ("start", mono_ms, wall_ms):
                 self._effects = self.host.running.start(Now(mono_ms, wall_ms))
             case ("input", mono_ms, wall_ms, item):
                 self.inputs += 1
-                self._told.append((Now(mono_ms, wall_ms), item))
+                self._batch.append((Now(mono_ms, wall_ms), item))
             case ("flush", mono_ms, wall_ms, bytes(expected)):
                 self._flush(Now(mono_ms, wall_ms), expected)
             case ("commit", bool(is_durable)):
@@ -68,7 +68,7 @@ class Playback:
 
     def _flush(self, last: Now, expected: bytes) -> None:
         self.batches += 1
-        batch, self._told = self._told, []
+        batch, self._batch = self._batch, []
         self._effects += self.host.step(batch, last)
         if self.digest(self._effects) != expected:
             self.mismatch = (

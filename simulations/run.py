@@ -22,13 +22,13 @@ from simulations.checkers import CHECKERS
 from simulations.checkers.bounds import Bounds
 from simulations.clock import WALL_MS_START
 from simulations.coverage import Coverage
-from simulations.divergence import Apart
+from simulations.divergence import Divergence
 from simulations.faults import FAULTS, GROUPS, kinds
-from simulations.helping import Helping
 from simulations.latency import MODELS
 from simulations.overlay import CHOSEN, edges_of
+from simulations.regional_work import WorkSharingLoad
 from simulations.strike import Strike, draw_schedule
-from simulations.strike_syntax import Scene, strikes_asked
+from simulations.strike_syntax import StrikeContext, parse_strikes
 from simulations.watch import Violation
 from simulations.workload import Load, Workload
 from simulations.world import ALL_PAIRS_MAX, SECOND_US, Livelock, World
@@ -65,7 +65,7 @@ class Plan:
     #: Fixed strikes instead of random ones.
     strikes: tuple[Strike, ...] | None = None
     #: Strikes as text, which replace all others; see `simulations.strike_syntax`.
-    asked: tuple[str, ...] = ()
+    strike_specs: tuple[str, ...] = ()
     #: The indexes of the strikes to keep; used to shrink a failure.
     only: tuple[int, ...] | None = None
     latency: str = "lan"
@@ -119,14 +119,14 @@ class Result:
 
 def strikes_of(plan: Plan) -> tuple[Strike, ...]:
     """
-    Return the plan's schedule of strikes, ignoring `only`.
+    Return the plan's schedule of faults (strikes), ignoring `only`.
 
     Raises:
-        ValueError: A strike in `asked` is invalid.
+        ValueError: A text in `strike_specs` is invalid.
     """
-    if plan.asked:
-        scene = Scene(plan.seed, plan.nodes, plan.regions, plan.minutes)
-        return strikes_asked(plan.asked, scene)
+    if plan.strike_specs:
+        scene = StrikeContext(plan.seed, plan.nodes, plan.regions, plan.minutes)
+        return parse_strikes(plan.strike_specs, scene)
     if plan.strikes is not None:
         return plan.strikes
     # A separate generator, so that the run's draws do not depend on the number of strikes.
@@ -145,7 +145,7 @@ def attempt(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) 
     A plan in which regions help each other is run again without help, for comparison.
     """
     result = simulate(plan, watchers=watchers, raises=False)
-    if not plan.load.hands or plan.load.stays_home or result.violations:
+    if not plan.load.regional_agents or plan.load.stays_home or result.violations:
         return result
     at_home = simulate(evolve(plan, load=evolve(plan.load, stays_home=True)), raises=False)
     return evolve(result, at_home_s=at_home.makespan_s)
@@ -163,7 +163,7 @@ def simulate(
         raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
-    if plan.load.agents or plan.load.hands:
+    if plan.load.agents or plan.load.regional_agents:
         world.beat_ms = BEAT_MS
     checkers = [make(world) for make in CHECKERS.values()]
     coverage = Coverage(checkers)
@@ -171,16 +171,16 @@ def simulate(
         world.watch.add(watcher)
     strikes = strikes_of(plan)
     chosen = range(len(strikes)) if plan.only is None else plan.only
-    apart = Apart(world)
+    divergence = Divergence(world)
     violations: list[str] = []
     converged: float | None = None
     try:
         _settle(world, plan)
-        apart.begin()
-        _suffer(world, plan, [strikes[at] for at in chosen])
-        apart.end()
+        divergence.begin()
+        _run_with_faults(world, plan, [strikes[at] for at in chosen])
+        divergence.end()
         converged = recover(world)
-        _has_suffered(world, len(chosen))
+        _require_fault_effect(world, len(chosen))
     except (Violation, Livelock) as error:
         violations.append(str(error))
     except Exception as error:
@@ -201,24 +201,26 @@ def simulate(
         entries=max((h.disk.store.last_n() for h in world.hosts), default=0),
         virtual_s=world.now_s,
         strikes=len(chosen),
-        began_s=apart.began_s,
-        healed_s=apart.ended_s,
-        apart_s=apart.total_s,
-        apart_longest_s=apart.longest_s,
+        began_s=divergence.began_s,
+        healed_s=divergence.ended_s,
+        apart_s=divergence.total_s,
+        apart_longest_s=divergence.longest_s,
         checks=coverage.tally(),
-        marks=next(dict(one.marks) for one in checkers if isinstance(one, Bounds)),
-        **_worked(world),
+        marks=next(dict(checker.high_water) for checker in checkers if isinstance(checker, Bounds)),
+        **_work_metrics(world),
     )
 
 
-def _worked(world: World) -> dict[str, Any]:
-    found = next((one for one in world.watch.watchers if isinstance(one, Helping)), None)
+def _work_metrics(world: World) -> dict[str, Any]:
+    found = next(
+        (watcher for watcher in world.watch.watchers if isinstance(watcher, WorkSharingLoad)), None
+    )
     if found is None:
         return {}
     return {
         "worked": {f"{at} for {where}": n for (at, where), n in sorted(found.done.items())},
         "makespan_s": found.makespan_s,
-        "begun_again": found.starts.doubles,
+        "begun_again": found.starts.restarts,
         "begun_most": max(found.starts.count.values(), default=0),
         "lost_claims": found.lost.count,
     }
@@ -244,7 +246,7 @@ def _settle(world: World, plan: Plan) -> None:
     world.run(until_s=world.now_s + SETTLE_S)
 
 
-def _suffer(world: World, plan: Plan, strikes: Sequence[Strike]) -> None:
+def _run_with_faults(world: World, plan: Plan, strikes: Sequence[Strike]) -> None:
     """Run the first phase: load and faults."""
     begin_us = world.now_us
     workload = Workload(world, plan.load.at(plan.pace))
@@ -280,13 +282,15 @@ def recover(world: World) -> float:
         raise Violation("convergence", "all", f"stamps are {ahead_s:.0f} s in the future")
     world.run(until_s=world.now_s + min(ahead_s, AWAKE_S_MAX))
     world.sleep(max(0.0, ahead_s - AWAKE_S_MAX))
-    if not world.run_until(lambda: is_settled(world) and not _parks(world), within_s=CONVERGE_S):
+    if not world.run_until(
+        lambda: is_settled(world) and not _has_parked(world), within_s=CONVERGE_S
+    ):
         raise Violation("convergence", "all", "not converged after the last seal")
     world.watch.quiesced()
     return took_s
 
 
-def _has_suffered(world: World, strikes: int) -> None:
+def _require_fault_effect(world: World, strikes: int) -> None:
     """Require that some fault took effect, so that a calm run cannot pass as a test."""
     if strikes and not world.watch.faults:
         raise Violation("coverage", "all", f"{strikes} strikes, and none took effect")
@@ -323,14 +327,14 @@ def _is_stopped(world: World) -> bool:
 
 
 def _ahead_s(world: World) -> float:
-    """Return the time until peers stop parking any honest host's future timestamps."""
+    """Return the time until peers stop deferring any honest host's future-dated entries."""
     wall_ms = WALL_MS_START + world.now_us // 1000
     last = max(milliseconds(host.running.replica.held.clock.last) for host in world.honest)
     return max(0, last - SKEW_MS_MAX - wall_ms) / 1000
 
 
-def _parks(world: World) -> bool:
-    """Whether some host has parked an honest host's entry."""
+def _has_parked(world: World) -> bool:
+    """Whether some host has parked (not yet applied) an honest host's future-dated entry."""
     keys = {host.signer.public for host in world.honest}
     tables = [host.running.replica.table for host in world.honest]
     return any(table.authors[n] in keys for table in tables for n in table.parked)

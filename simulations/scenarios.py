@@ -13,7 +13,7 @@ from typing import Final
 
 from attrs import evolve, field, frozen
 
-from simulations.byzantine import HOSTS_PER_LIAR
+from simulations.byzantine import HOSTS_PER_ATTACKER
 from simulations.faults import FAULTS
 from simulations.overlay import DRAWN
 from simulations.run import Plan
@@ -53,16 +53,16 @@ class Scenario:
 
 def _span(minutes: float, begin: float, end: float) -> tuple[int, int]:
     """Convert two fractions of the run to (at_us, for_us)."""
-    whole = minutes * 60 * SECOND_US
-    return round(whole * begin), round(whole * (end - begin))
+    duration_us = minutes * 60 * SECOND_US
+    return round(duration_us * begin), round(duration_us * (end - begin))
 
 
 def _first(hosts: int, share: float) -> tuple[int, ...]:
     return tuple(range(max(1, round(hosts * share))))
 
 
-def _over(kind: str, share: float, *, amount: int = 0) -> Callable[[int, float], Strikes]:
-    """Schedule one long, mid-run strike of *kind* on the first *share* of the hosts."""
+def _one_long_fault(kind: str, share: float, *, amount: int = 0) -> Callable[[int, float], Strikes]:
+    """Schedule one long, mid-run fault of *kind* on the first *share* of the hosts."""
 
     def strikes(hosts: int, minutes: float) -> Strikes:
         at_us, for_us = _span(minutes, 0.2, 0.7)
@@ -118,14 +118,14 @@ def _coming_and_going(hosts: int, minutes: float) -> Strikes:
     strikes = []
     for wave in range(3):
         at_us, for_us = _span(minutes, 0.1 + 0.25 * wave, 0.25 + 0.25 * wave)
-        whom = tuple(n for n in range(hosts) if n % 3 != wave)
-        strikes.append(Strike(at_us, for_us, "churn", whom))
+        targets = tuple(n for n in range(hosts) if n % 3 != wave)
+        strikes.append(Strike(at_us, for_us, "churn", targets))
     return tuple(strikes)
 
 
 #: The attacks of four Byzantine hosts. Withholding gets a host of its own, because peers soon drop
 #: its links and would never see its other attacks.
-_WAYS: Final = (
+_ATTACK_GROUPS: Final = (
     ("withholds",),
     ("lies", "replays", "forges", "garbage"),
     ("forks_data", "forks_authority"),
@@ -133,13 +133,13 @@ _WAYS: Final = (
 )
 
 
-def _liars(hosts: int, minutes: float) -> Strikes:
+def _attacks(hosts: int, minutes: float) -> Strikes:
     """Distribute all attacks over up to four hosts, and at most a third of them."""
     at_us, for_us = _span(minutes, 0.15, 0.75)
-    count = max(1, min(len(_WAYS), hosts // HOSTS_PER_LIAR))
+    count = max(1, min(len(_ATTACK_GROUPS), hosts // HOSTS_PER_ATTACKER))
     return tuple(
         Strike(at_us, for_us, kind, (1 + n % count,))
-        for n, kinds in enumerate(_WAYS)
+        for n, kinds in enumerate(_ATTACK_GROUPS)
         for kind in kinds
         if hosts > 1
     )
@@ -174,7 +174,7 @@ def _zombies(hosts: int, minutes: float) -> Strikes:
     return tuple(strikes)
 
 
-def _again_apart(hosts: int, minutes: float) -> Strikes:
+def _repeated_splits(hosts: int, minutes: float) -> Strikes:
     """Partition the hosts into halves repeatedly, for longer each time."""
     side = _first(hosts, 0.5)
     spans = ((0.1, 0.15), (0.25, 0.35), (0.45, 0.9))
@@ -191,7 +191,7 @@ _HELPING: Final = Load(
     0.0,
     0.0,
     intruders=0,
-    hands=50,
+    regional_agents=50,
     tasks=(("us-east", 150), ("us-west", 100)),
     work_s=120.0,
 )
@@ -215,7 +215,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     ),
     "calm": Scenario("no faults; measures the load alone", strikes=lambda _hosts, _minutes: ()),
     "split_brain": Scenario(
-        "the mesh is partitioned into two halves", strikes=_over("halves", 0.5)
+        "the mesh is partitioned into two halves", strikes=_one_long_fault("halves", 0.5)
     ),
     "flapping_link": Scenario(
         "two regions' link flaps, 4 clocks drift, 2 machines crash",
@@ -231,10 +231,12 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "region_loss": Scenario(
         "the region with all the work loses its network",
         nodes=6,
-        strikes=_over("region_loss", 1 / 3),
+        strikes=_one_long_fault("region_loss", 1 / 3),
         latency="wan",
         regions=("us-east", "us-west", "eu"),
-        load=Load(0.0, 0.0, intruders=0, hands=10, tasks=(("us-east", 120),), work_s=60.0),
+        load=Load(
+            0.0, 0.0, intruders=0, regional_agents=10, tasks=(("us-east", 120),), work_s=60.0
+        ),
     ),
     "steal_race": Scenario(
         "agents in 3 regions compete for one region's tasks",
@@ -244,21 +246,27 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         latency="wan",
         regions=("us-east", "us-west", "eu"),
         load=Load(
-            0.0, 0.0, intruders=0, hands=20, tasks=(("us-east", 240),), work_s=30.0, reports=True
+            0.0,
+            0.0,
+            intruders=0,
+            regional_agents=20,
+            tasks=(("us-east", 240),),
+            work_s=30.0,
+            reports=True,
         ),
     ),
     "thousand": Scenario(
         "a thousand replicas, partitioned for half of the run",
         nodes=1_000,
         minutes=2.0,
-        strikes=_over("halves", 0.5),
+        strikes=_one_long_fault("halves", 0.5),
         # On average, one task per host during the run.
         load=Load(1 / 120, 0.0, {"create": 1}, {}),
     ),
     "crash_storm": Scenario("a third of the hosts is killed repeatedly", strikes=_storm),
     "long_offline": Scenario("one host works offline for most of the run", strikes=_long_absence),
     "byzantine": Scenario(
-        "four members attack, most in several ways at once", nodes=12, minutes=3.0, strikes=_liars
+        "four members attack, most in several ways at once", nodes=12, minutes=3.0, strikes=_attacks
     ),
     "double_identity": Scenario("one home is copied and runs on two machines", strikes=_double),
     "claim_race": Scenario(
@@ -297,7 +305,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         regions=("us-east", "us-west", "eu"),
         load=evolve(
             _HELPING,
-            hands=5,
+            regional_agents=5,
             tasks=(("us-east", 60), ("us-west", 30)),
             work_s=60.0,
             is_confined=True,
@@ -321,7 +329,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         "two halves work on the same tasks",
         nodes=6,
         minutes=12.0,
-        strikes=_again_apart,
+        strikes=_repeated_splits,
         load=_AGENTS,
     ),
 }
@@ -338,7 +346,7 @@ def plan_of(
     """
     scenario = SCENARIOS[name]
     count = scenario.nodes if nodes is None else nodes
-    long = scenario.minutes if minutes is None else minutes
+    duration_minutes = scenario.minutes if minutes is None else minutes
     # Separate generators, as for the strikes.
     pace = Random(seed ^ 0x9ACE).choice(scenario.paces)
     burst = Random(seed ^ 0xB0057ED).choice(scenario.bursts)
@@ -347,11 +355,15 @@ def plan_of(
         scenario=name,
         seed=seed,
         nodes=count,
-        minutes=long,
+        minutes=duration_minutes,
         faults=scenario.faults,
         latency=scenario.latency,
         regions=scenario.regions,
         load=evolve(scenario.load.at(pace).in_bursts(burst), grant_s=grant_s),
         overlay=scenario.overlay,
     )
-    return plan if scenario.strikes is None else evolve(plan, strikes=scenario.strikes(count, long))
+    return (
+        plan
+        if scenario.strikes is None
+        else evolve(plan, strikes=scenario.strikes(count, duration_minutes))
+    )

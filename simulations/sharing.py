@@ -4,9 +4,9 @@ The work-sharing experiment: the time and cost when all regions help with one's 
     python -m simulations.sharing --svg docs/images/sharing.svg
     python -m simulations.sharing --nodes 20 --agents 20 --tasks 2000 --log FILE
 
-The one-way latency between regions is `APART_MS`. W seconds of work take P agents at least W/P. The
-upper bound shown is that of work stealing with latency λ: 1.1 · W/P + 20 · λ · log₂(W/λ), plus the
-longest task.
+The one-way latency between regions is `LATENCY_MS`. W seconds of work take P agents at least W/P.
+The upper bound shown is that of work stealing with latency λ: 1.1 · W/P + 20 · λ · log₂(W/λ), plus
+the longest task.
 
 Source: Gast, Khatiri, Trystram, Wagner, "A new analysis of work stealing with latency", 2018, for
     the form of the bound.
@@ -27,25 +27,25 @@ from typing import Final
 from attrs import define, frozen
 
 from mesh.core.limits import BEAT_MS
-from simulations.helping import Helping
 from simulations.latency import lan
 from simulations.overlay import CHOSEN, edges_of
+from simulations.regional_work import WorkSharingLoad
 from simulations.spread import SETTLE_S
 from simulations.world import ALL_PAIRS_MAX, World
 
 REGIONS: Final = 8
-APART_MS: Final = 50.0
+LATENCY_MS: Final = 50.0
 #: Uniform jitter, as a fraction of that latency.
 JITTER: Final = 0.1
-#: The longest task relative to the mean; see `simulations.helping`.
+#: The longest task relative to the mean; see `simulations.load`.
 LONGEST: Final = 1.2
 #: The chart's parameters: agents per node (with one node per region), seconds per task, and tasks
 #: per agent.
 AGENTS: Final = 8
 WORK_S: Final = (3.0, 30.0)
-TASKS_EACH: Final = (1, 2, 4, 8, 16)
+TASKS_PER_AGENT: Final = (1, 2, 4, 8, 16)
 #: The interval between progress messages, in virtual seconds.
-SAID_S: Final = 1.0
+PROGRESS_S: Final = 1.0
 #: The time limit for convergence after the last result, in virtual seconds.
 EQUAL_S_MAX: Final = 60.0
 #: Thresholds for Python's cycle collector. A world has tens of millions of objects and few cycles,
@@ -54,7 +54,7 @@ COLLECT_AFTER: Final = (100_000, 50, 100_000)
 
 
 @frozen
-class Shared:
+class SharingResult:
     """The result of one run. CPU and memory are those of the whole simulation."""
 
     nodes: int
@@ -80,8 +80,8 @@ class Shared:
     @property
     def bound_s(self) -> float:
         """The upper bound on the completion time."""
-        apart_s = APART_MS / 1000
-        stealing_s = 20 * apart_s * math.log2(self.tasks * self.work_s / apart_s)
+        latency_s = LATENCY_MS / 1000
+        stealing_s = 20 * latency_s * math.log2(self.tasks * self.work_s / latency_s)
         return 1.1 * self.best_s + stealing_s + LONGEST * self.work_s
 
     def __str__(self) -> str:
@@ -94,11 +94,11 @@ class Shared:
         )
 
 
-def apart(source: str, target: str, random: Random) -> int:
+def region_latency(source: str, target: str, random: Random) -> int:
     """Return the latency, which is the same between any two regions."""
     if source == target:
         return lan(source, target, random)
-    return round(APART_MS * 1000 * random.uniform(1 - JITTER, 1 + JITTER))
+    return round(LATENCY_MS * 1000 * random.uniform(1 - JITTER, 1 + JITTER))
 
 
 def _memory_mb() -> int:
@@ -107,27 +107,27 @@ def _memory_mb() -> int:
 
 
 @define
-class Teller:
+class ProgressReporter:
     """Reports progress during a run, so that an interrupted run still gives some data."""
 
-    helping: Helping
-    say: Callable[[str], object] | None
+    load: WorkSharingLoad
+    echo: Callable[[str], object] | None
     _due_s: float = 0.0
 
     def is_done(self) -> bool:
         """Return whether all tasks are done, and report progress if it is due."""
-        if self.say is not None and self.helping.world.now_s >= self._due_s:
-            self._tell(self.say)
-        return self.helping.makespan_s is not None
+        if self.echo is not None and self.load.world.now_s >= self._due_s:
+            self._report(self.echo)
+        return self.load.makespan_s is not None
 
-    def _tell(self, say: Callable[[str], object]) -> None:
-        helping, world = self.helping, self.helping.world
-        self._due_s = world.now_s + SAID_S
+    def _report(self, echo: Callable[[str], object]) -> None:
+        load, world = self.load, self.load.world
+        self._due_s = world.now_s + PROGRESS_S
         network, nodes = world.network, len(world.hosts)
-        say(
-            f"{world.now_s - helping.began_s:.0f} s: {len(helping.starts.count):,} tasks begun,"
-            f" {helping.done.total():,} done, {helping.lost.count:,} claims lost,"
-            f" {helping.starts.doubles} restarted; {network.messages / nodes:,.0f} messages and"
+        echo(
+            f"{world.now_s - load.began_s:.0f} s: {len(load.starts.count):,} tasks begun,"
+            f" {load.done.total():,} done, {load.lost.count:,} claims lost,"
+            f" {load.starts.restarts} restarted; {network.messages / nodes:,.0f} messages and"
             f" {network.octets / nodes / 1000:,.0f} kB per node;"
             f" {time.process_time():,.0f} s of CPU, {_memory_mb():,} MB"
         )
@@ -149,14 +149,14 @@ def check_end(world: World, tasks: int) -> None:
         "equal entries, different states"
     )
     store = replicas[0].store
-    courses = [store.course(node) for node in store.tree.family(store.root)]
-    results = [1 + len(course.alternates) for course in courses if course.result is not None]
+    states = [store.course(node) for node in store.tree.family(store.root)]
+    results = [1 + len(state.alternates) for state in states if state.result is not None]
     assert results == [1] * tasks, f"{len(results)} of {tasks} tasks done, {sum(results)} times"
 
 
-def settled(nodes: int, seed: int) -> World:
+def settled_world(nodes: int, seed: int) -> World:
     """Return a connected world of *nodes* hosts in `REGIONS` regions."""
-    world = World(seed, latency=apart, beat_ms=BEAT_MS)
+    world = World(seed, latency=region_latency, beat_ms=BEAT_MS)
     is_large = nodes > ALL_PAIRS_MAX
     edges = edges_of(CHOSEN, nodes, seed) if is_large else None
     names = tuple(f"region {number}" for number in range(REGIONS))
@@ -172,8 +172,8 @@ def share(
     tasks: int,
     work_s: float,
     seed: int = 0,
-    say: Callable[[str], object] | None = None,
-) -> Shared:
+    echo: Callable[[str], object] | None = None,
+) -> SharingResult:
     """
     Run agents in `REGIONS` regions on a backlog that is entirely in the first.
 
@@ -183,61 +183,61 @@ def share(
         tasks: The number of tasks, all created at once.
         work_s: The duration of one task.
         seed: The world's seed.
-        say: Receives progress messages.
+        echo: Receives progress messages.
 
     Raises:
         AssertionError: The run took more than twice the bound, a task was not started and done
             exactly once, or the hosts did not converge.
     """
     began_s = time.process_time()
-    world = settled(nodes, seed)
-    helping = Helping(world, agents, {world.hosts[0].region: tasks}, work_s)
-    helping.starts.only_counts = True
+    world = settled_world(nodes, seed)
+    load = WorkSharingLoad(world, agents, {world.hosts[0].region: tasks}, work_s)
+    load.starts.only_counts = True
     network = world.network
-    helping.start()
-    assert world.run_until(lambda: helping.began_s > 0, within_s=60, step_s=0.05), "no tasks"
+    load.start()
+    assert world.run_until(lambda: load.began_s > 0, within_s=60, step_s=0.05), "no tasks"
     messages, octets = network.messages, network.octets
     best_s = tasks * work_s / (agents * nodes)
-    teller = Teller(helping, say)
-    is_done = world.run_until(teller.is_done, within_s=2 * best_s + 10 * work_s + 60)
+    reporter = ProgressReporter(load, echo)
+    is_done = world.run_until(reporter.is_done, within_s=2 * best_s + 10 * work_s + 60)
     assert is_done, "not all tasks were done"
-    helping.stop()
-    took_s = helping.ended_s - helping.began_s
+    load.stop()
+    took_s = load.ended_s - load.began_s
     messages, octets = network.messages - messages, network.octets - octets
-    shared = Shared(
+    result = SharingResult(
         nodes=nodes,
         agents=agents * nodes,
         tasks=tasks,
         work_s=work_s,
         took_s=took_s,
-        lost_claims=helping.lost.count,
-        needless=helping.lost.needless,
-        begun_again=helping.starts.doubles,
+        lost_claims=load.lost.count,
+        needless=load.lost.avoidable,
+        begun_again=load.starts.restarts,
         messages=messages / nodes,
         kilobytes=octets / nodes / 1000,
         cpu_s=time.process_time() - began_s,
         memory_mb=_memory_mb(),
     )
-    if say is not None:
-        say(str(shared))
+    if echo is not None:
+        echo(str(result))
     check_end(world, tasks)
-    assert not shared.begun_again, f"{shared.begun_again} tasks were restarted"
-    return shared
+    assert not result.begun_again, f"{result.begun_again} tasks were restarted"
+    return result
 
 
-def series() -> list[Shared]:
+def series() -> list[SharingResult]:
     """Run the chart's series, printing each result when it is ready."""
     found = []
     for work_s in WORK_S:
-        for each in TASKS_EACH:
-            tasks = each * AGENTS * REGIONS
+        for per_agent in TASKS_PER_AGENT:
+            tasks = per_agent * AGENTS * REGIONS
             found.append(share(nodes=REGIONS, agents=AGENTS, tasks=tasks, work_s=work_s))
             print(found[-1], flush=True)
     return found
 
 
-def _draw(found: Sequence[Shared], path: Path) -> None:
-    from simulations.report.drawing import sharing  # noqa: PLC0415 - an extra, and heavy
+def _draw(found: Sequence[SharingResult], path: Path) -> None:
+    from simulations.report.charts import sharing  # noqa: PLC0415 - an extra, and heavy
 
     path.write_text(sharing(found), encoding="utf-8")
 
@@ -257,7 +257,7 @@ def main() -> None:
         _draw(series(), args.svg)
         return
 
-    def say(line: str) -> None:
+    def echo(line: str) -> None:
         if args.log is not None:
             with args.log.open("a", encoding="utf-8") as log:
                 log.write(f"{line}\n")
@@ -267,9 +267,9 @@ def main() -> None:
         agents=args.agents,
         tasks=args.tasks,
         work_s=args.work,
-        say=say,
+        echo=echo,
     )
-    say("each task was done once, and all hosts are equal")
+    echo("each task was done once, and all hosts are equal")
     print(run)
 
 

@@ -1,5 +1,5 @@
 """
-Failure minimization: remove strikes for as long as the run still fails.
+Failure minimization: remove scheduled faults (strikes) for as long as the run still fails.
 
 Source: Zeller, Hildebrandt, Simplifying and isolating failure-inducing input, IEEE TSE 28(2), 2002
     (the ddmin algorithm, complements only).
@@ -21,23 +21,23 @@ from simulations.scenarios import SCENARIOS, plan_of
 RUNS_MAX: Final = 60
 
 
-def promise_of(violation: str) -> str:
+def invariant_of(violation: str) -> str:
     """Return the name of the invariant that a violation message refers to."""
     name = violation.partition(": ")[0]
     return name if name in (*CHECKERS, "convergence", "coverage", "crash") else "livelock"
 
 
-def fails(plan: Plan, *, promises: Collection[str] | None = None) -> bool:
-    """Whether *plan* violates an invariant; only those in *promises* count, if given."""
-    broken = {promise_of(violation) for violation in attempt(plan).violations}
-    return bool(broken if promises is None else broken.intersection(promises))
+def fails(plan: Plan, *, invariants: Collection[str] | None = None) -> bool:
+    """Whether *plan* violates an invariant; only those in *invariants* count, if given."""
+    broken = {invariant_of(violation) for violation in attempt(plan).violations}
+    return bool(broken if invariants is None else broken.intersection(invariants))
 
 
 def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
     """
-    Return the failing plan with the fewest strikes found in at most `RUNS_MAX` runs.
+    Return the failing plan with the fewest faults found in at most `RUNS_MAX` runs.
 
-    *plan* itself must fail. A few strikes that all have no effect violate `coverage`, so
+    *plan* itself must fail. A few faults that all have no effect violate `coverage`, so
     *is_failing* should test for the original invariant.
     """
     budget = [RUNS_MAX]
@@ -48,43 +48,43 @@ def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
         budget[0] -= 1
         return is_failing(candidate)
 
-    places = list(range(len(strikes_of(plan)))) if plan.only is None else list(plan.only)
+    indexes = list(range(len(strikes_of(plan)))) if plan.only is None else list(plan.only)
     parts = 2
-    while len(places) > 0 and parts <= max(2, len(places)):
-        size = -(-len(places) // parts)
-        for begin in range(0, len(places), size):
-            rest = places[:begin] + places[begin + size :]
+    while len(indexes) > 0 and parts <= max(2, len(indexes)):
+        size = -(-len(indexes) // parts)
+        for begin in range(0, len(indexes), size):
+            rest = indexes[:begin] + indexes[begin + size :]
             if still_fails(evolve(plan, only=tuple(rest))):
-                places, parts = rest, max(parts - 1, 2)
+                indexes, parts = rest, max(parts - 1, 2)
                 break
         else:
             if size <= 1:
                 break
-            parts = min(parts * 2, len(places))
-    return evolve(plan, only=tuple(places))
+            parts = min(parts * 2, len(indexes))
+    return evolve(plan, only=tuple(indexes))
 
 
 def command_of(plan: Plan) -> str:
     """Return the command that reproduces *plan*, omitting the scenario's defaults."""
     minutes = str(plan.minutes).removesuffix(".0")
-    words = [f"python -m simulations {plan.scenario} --seed {plan.seed}"]
-    words.append(f"--nodes {plan.nodes} --minutes {minutes}")
-    named = plan_of(plan.scenario, nodes=plan.nodes) if plan.scenario in SCENARIOS else Plan()
-    if plan.strikes is None and plan.faults != named.faults:
-        words.append(f"--faults {','.join(plan.faults)}")
+    arguments = [f"python -m simulations {plan.scenario} --seed {plan.seed}"]
+    arguments.append(f"--nodes {plan.nodes} --minutes {minutes}")
+    defaults = plan_of(plan.scenario, nodes=plan.nodes) if plan.scenario in SCENARIOS else Plan()
+    if plan.strikes is None and plan.faults != defaults.faults:
+        arguments.append(f"--faults {','.join(plan.faults)}")
     if plan.all_kinds:
-        words.append("--all-kinds")
-    if not plan.strikes and plan.strikes is not None and named.strikes != ():
-        words.append("--faults none")
-    words += [f"--strike {quote(text)}" for text in plan.asked]
-    if plan.regions != named.regions:
-        words.append(f"--regions {','.join(plan.regions)}")
-    if plan.pace != named.pace:
-        words.append(f"--pace {plan.pace}")
-    if plan.overlay != named.overlay:
-        words.append(f"--overlay {plan.overlay}")
+        arguments.append("--all-kinds")
+    if not plan.strikes and plan.strikes is not None and defaults.strikes != ():
+        arguments.append("--faults none")
+    arguments += [f"--strike {quote(text)}" for text in plan.strike_specs]
+    if plan.regions != defaults.regions:
+        arguments.append(f"--regions {','.join(plan.regions)}")
+    if plan.pace != defaults.pace:
+        arguments.append(f"--pace {plan.pace}")
+    if plan.overlay != defaults.overlay:
+        arguments.append(f"--overlay {plan.overlay}")
     if plan.only is not None:
-        words.append(f"--only {','.join(map(str, plan.only)) or 'none'}")
+        arguments.append(f"--only {','.join(map(str, plan.only)) or 'none'}")
     if plan.signatures != "stand-in":
-        words.append(f"--signatures {plan.signatures}")
-    return " ".join(words)
+        arguments.append(f"--signatures {plan.signatures}")
+    return " ".join(arguments)

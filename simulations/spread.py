@@ -34,7 +34,7 @@ from simulations.world import World
 #: seconds: four heartbeats to detect lost hosts, plus twice the 30 s after which a link is dropped.
 SETTLE_S: Final = 120.0
 #: The interval between counts of the links, in seconds.
-LOOK_S: Final = 0.5
+SAMPLE_S: Final = 0.5
 #: Warm-up entries, which build the broadcast tree and are not measured.
 WARM: Final = 40
 COUNTED: Final = 40
@@ -43,7 +43,7 @@ ENTRY_S: Final = 1.0
 
 
 @define(eq=False)
-class _Carried(Watcher):
+class _TransmissionCounter(Watcher):
     """Counts transmitted entries and their greatest number of hops."""
 
     world: World
@@ -58,7 +58,7 @@ class _Carried(Watcher):
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
         del host, end
-        message = self.world.reading.message(data, size_max=len(data))
+        message = self.world.decoder.message(data, size_max=len(data))
         if isinstance(message, Push | Entries):
             self.entries += len(message.entries)
         if isinstance(message, Push):
@@ -95,7 +95,7 @@ class Loss:
     equal_s: float
 
 
-def large(nodes: int, regions: int, *, is_full: bool = False, seed: int = 7) -> World:
+def large_world(nodes: int, regions: int, *, is_full: bool = False, seed: int = 7) -> World:
     """
     Return a settled mesh whose hosts all started at once.
 
@@ -128,7 +128,7 @@ def lose_half(world: World, *, seed: int = 5) -> Loss:
     world.submit(up[0], Create(root, "task", nonce=bytes(16)))
     most, took_s = 0, math.inf
     while world.now_s < began_s + SETTLE_S:
-        world.run(until_s=world.now_s + LOOK_S)
+        world.run(until_s=world.now_s + SAMPLE_S)
         most = max(most, *(len(links_of(host)) for host in up))
         if took_s == math.inf and _is_equal(up):
             took_s = world.now_s - began_s
@@ -145,12 +145,12 @@ def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread
     """
     # Seed by the time, so that a second call does not create the same tasks.
     random, up = Random(world.now_us), world.up
-    carried = _Carried(world)
+    counter = _TransmissionCounter(world)
     hops, took_ms = [], []
     for number in range(warm + counted):
         if number == warm:
-            world.watch.add(carried)
-        carried.hops, began_s = 0, world.now_s
+            world.watch.add(counter)
+        counter.hops, began_s = 0, world.now_s
         writer = random.choice(up)
         root = writer.running.replica.store.root
         world.submit(writer, Create(root, "task", nonce=random.randbytes(16)))
@@ -159,14 +159,14 @@ def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread
         took_ms.append(round((world.now_s - began_s) * 1000))
         # Include the redundant announcements, requests and copies that follow.
         world.run(until_s=began_s + ENTRY_S)
-        hops.append(carried.hops)
-    world.watch.remove(carried)
+        hops.append(counter.hops)
+    world.watch.remove(counter)
     links = [len(links_of(host)) for host in up]
     return Spread(
         hosts=len(up),
         links_mean=sum(links) / len(up),
         links_most=max(links),
-        copies=carried.entries / carried.received,
+        copies=counter.entries / counter.received,
         hops_mean=sum(hops[warm:]) / counted,
         hops_most=max(hops[warm:]),
         took_ms=sum(took_ms[warm:]) / counted,
@@ -186,7 +186,7 @@ def main() -> None:
     parser.add_argument("--regions", type=int, default=8)
     parser.add_argument("--full", action="store_true", help="link every pair of hosts")
     args = parser.parse_args()
-    world = large(args.nodes, args.regions, is_full=args.full)
+    world = large_world(args.nodes, args.regions, is_full=args.full)
     print(measure(world), flush=True)
     loss = lose_half(world)
     print(

@@ -43,21 +43,21 @@ class Strike:
     amount: int = 0
 
     def __str__(self) -> str:
-        """Format the strike as one line."""
-        whom = ",".join(map(str, self.hosts)) or "all"
+        """Format the scheduled fault as one line."""
+        targets = ",".join(map(str, self.hosts)) or "all"
         span = f" for {self.for_us / SECOND_US:.1f} s" if self.for_us else ""
         size = f" ({self.amount})" if self.amount else ""
-        return f"{self.at_us / SECOND_US:7.1f} s  {self.kind}{size} at {whom}{span}"
+        return f"{self.at_us / SECOND_US:7.1f} s  {self.kind}{size} at {targets}{span}"
 
 
 class Fault(Protocol):
     """One kind of fault. Its only state is what `begin` stores for `end`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        """Draw a strike of this kind for *hosts* hosts. The caller sets `at_us`."""
+        """Draw one occurrence of this fault for *hosts* hosts. The caller sets `at_us`."""
 
     def begin(self, world: World, strike: Strike) -> None:
-        """Inject the fault, and call `world.watch.befell` when it takes effect."""
+        """Inject the fault, and call `world.watch.fault_injected` when it takes effect."""
 
     def end(self, world: World, strike: Strike) -> None:
         """End a lasting fault. Called at the latest when the world is healed."""
@@ -66,7 +66,7 @@ class Fault(Protocol):
 def draw_schedule(
     random: Random, kinds: Sequence[tuple[str, Fault]], *, hosts: int, for_s: float
 ) -> tuple[Strike, ...]:
-    """Draw strikes at random times in the first *for_s* seconds, sorted by time."""
+    """Draw faults at random times in the first *for_s* seconds, sorted by time."""
     strikes: list[Strike] = []
     at_s = random.expovariate(1 / PAUSE_S)
     while kinds and at_s < for_s and len(strikes) < STRIKES_MAX:

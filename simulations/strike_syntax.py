@@ -22,10 +22,10 @@ from attrs import frozen
 from mesh.core.errors import UsageError
 from mesh.worknode.text import parse_duration
 from simulations.faults import FAULTS
-from simulations.faults.drawing import AS_NAMED, REGIONAL
+from simulations.faults.sampling import AS_NAMED, REGIONAL
 from simulations.strike import SECOND_US, STRIKES_MAX, Fault, Strike
 
-_WORDS: Final = re.compile(
+_SYNTAX: Final = re.compile(
     r"(?:(?P<count>\d{1,4}) +)?(?P<kind>\w+)(?: +\((?P<amount>-?\d{1,12})\))?"
     r"(?: +at +(?P<whom>[\w,-]+))?(?: +from +(?P<begin>\w+))?(?: +for +(?P<span>\w+))?"
 )
@@ -34,8 +34,8 @@ _MANY: Final = 12
 
 
 @frozen
-class Scene:
-    """The context for parsing strikes: the hosts, their round-robin regions, and the duration."""
+class StrikeContext:
+    """The hosts, round-robin regions and run duration that a `--strike` text refers to."""
 
     seed: int
     hosts: int
@@ -43,11 +43,11 @@ class Scene:
     minutes: float
 
     @property
-    def whole_us(self) -> int:
+    def duration_us(self) -> int:
         """The time under load and faults."""
         return round(self.minutes * 60 * SECOND_US)
 
-    def named(self, text: str) -> tuple[int, ...]:
+    def parse_hosts(self, text: str) -> tuple[int, ...]:
         """Return the hosts named by *text*, a comma-separated list of numbers and regions."""
         found: dict[int, None] = {}
         for word in text.split(","):
@@ -64,7 +64,7 @@ class Scene:
         return tuple(found)
 
 
-def strikes_asked(texts: Sequence[str], scene: Scene) -> tuple[Strike, ...]:
+def parse_strikes(texts: Sequence[str], context: StrikeContext) -> tuple[Strike, ...]:
     """
     Parse all *texts* into strikes, in order.
 
@@ -72,34 +72,34 @@ def strikes_asked(texts: Sequence[str], scene: Scene) -> tuple[Strike, ...]:
         ValueError: A text is malformed or impossible in this scene.
     """
     found: list[Strike] = []
-    for place, text in enumerate(texts):
+    for index, text in enumerate(texts):
         # A generator for each text, so that changing one does not affect the others.
-        found += _strikes(text, scene, Random(f"{scene.seed} {place}"))
+        found += _strikes(text, context, Random(f"{context.seed} {index}"))
     if len(found) > STRIKES_MAX:
         raise ValueError(f"{len(found)} strikes; the limit is {STRIKES_MAX}")
     return tuple(found)
 
 
-def _strikes(text: str, scene: Scene, random: Random) -> list[Strike]:
-    parts = _WORDS.fullmatch(text.strip())
+def _strikes(text: str, context: StrikeContext, random: Random) -> list[Strike]:
+    parts = _SYNTAX.fullmatch(text.strip())
     if parts is None:
         raise ValueError(f"{text!r} is invalid; example: '2 kill at eu from 5m for 90s'")
     kind = parts["kind"]
     if kind not in FAULTS:
         raise ValueError(f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}")
     span_us, begin_us = _time_us(parts["span"]), _time_us(parts["begin"])
-    if (begin_us or 0) + (span_us or 0) > scene.whole_us:
+    if (begin_us or 0) + (span_us or 0) > context.duration_us:
         raise ValueError(
-            f"{text!r} is longer than the run of {scene.minutes:g} minutes; see --minutes"
+            f"{text!r} is longer than the run of {context.minutes:g} minutes; see --minutes"
         )
     strikes = []
-    for whom in _targets(parts, scene, random):
-        drawn = FAULTS[kind].draw(random, scene.hosts)
+    for targets in _targets(parts, context, random):
+        drawn = FAULTS[kind].draw(random, context.hosts)
         for_us = drawn.for_us if span_us is None else span_us
-        latest_us = max(0, scene.whole_us - for_us)
+        latest_us = max(0, context.duration_us - for_us)
         at_us = round(latest_us * random.random()) if begin_us is None else begin_us
-        amount = AS_NAMED if whom and kind in REGIONAL else int(parts["amount"] or drawn.amount)
-        strikes.append(Strike(at_us, for_us, kind, whom or drawn.hosts, amount))
+        amount = AS_NAMED if targets and kind in REGIONAL else int(parts["amount"] or drawn.amount)
+        strikes.append(Strike(at_us, for_us, kind, targets or drawn.hosts, amount))
     return strikes
 
 
@@ -110,22 +110,22 @@ def _time_us(text: str | None) -> int | None:
         raise ValueError(f"{error}; write 90s, 5m or 2h") from None
 
 
-def _targets(parts: re.Match[str], scene: Scene, random: Random) -> list[tuple[int, ...]]:
-    """Return each strike's hosts; empty if the kind should draw them."""
-    named = scene.named(parts["whom"]) if parts["whom"] else ()
-    width = befalls(FAULTS[parts["kind"]])
+def _targets(parts: re.Match[str], context: StrikeContext, random: Random) -> list[tuple[int, ...]]:
+    """Return each scheduled fault's hosts; empty if the fault kind should draw them."""
+    named = context.parse_hosts(parts["whom"]) if parts["whom"] else ()
+    width = max_targets(FAULTS[parts["kind"]])
     if width != 1:
         if named and not width:
             raise ValueError(f"{parts['kind']} affects the whole network, not {parts['whom']}")
         return [named] * int(parts["count"] or 1)
     count = int(parts["count"] or len(named) or 1)
-    among = named or tuple(range(scene.hosts))
+    among = named or tuple(range(context.hosts))
     if count > len(among):
         raise ValueError(f"{count} {parts['kind']}: only {len(among)} hosts are available")
     # Choose distinct hosts: `4 drift` means four different clocks.
     return [(number,) for number in (random.sample(among, count) if count < len(among) else among)]
 
 
-def befalls(fault: Fault) -> int:
-    """Return the most hosts, of `_MANY`, that one strike affects; 0 for the whole network."""
+def max_targets(fault: Fault) -> int:
+    """Return the most hosts, of `_MANY`, that one such fault affects; 0 for the network."""
     return max(len(fault.draw(Random(seed), _MANY).hosts) for seed in range(8))

@@ -70,9 +70,9 @@ def load(path: Path) -> dict[str, Any]:
 def save(path: Path, tally: dict[str, Any]) -> None:
     """Replace the file atomically."""
     path.parent.mkdir(exist_ok=True)
-    beside = path.with_suffix(".new")
-    beside.write_text(json.dumps(tally, indent=1, sort_keys=True) + "\n", encoding="utf-8")
-    beside.replace(path)
+    temporary = path.with_suffix(".new")
+    temporary.write_text(json.dumps(tally, indent=1, sort_keys=True) + "\n", encoding="utf-8")
+    temporary.replace(path)
 
 
 def add(tally: dict[str, Any], source: str, plan: Plan, result: Result, cpu_s: float) -> None:
@@ -89,7 +89,7 @@ def add(tally: dict[str, Any], source: str, plan: Plan, result: Result, cpu_s: f
         row["violations"] += 1
         found = {"source": source, "command": command_of(plan), "said": list(result.violations)}
         tally["found"] = [*tally["found"], found][-FOUND_MAX:]
-    _fold_older(tally)
+    _merge_older(tally)
 
 
 def _row() -> dict[str, Any]:
@@ -104,7 +104,7 @@ def _row() -> dict[str, Any]:
     }
 
 
-def _fold_older(tally: dict[str, Any]) -> None:
+def _merge_older(tally: dict[str, Any]) -> None:
     rows = tally["sources"]
     named = sorted((name for name in rows if name != OLDER), key=lambda name: rows[name]["order"])
     for name in named[:-SOURCES_KEPT_MAX]:

@@ -52,11 +52,11 @@ class Watcher:
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
         """These records are on disk, from a normal commit or one that survived a crash."""
 
-    def set_back(self, host: Host, *, is_less: bool = True) -> None:
+    def disk_replaced(self, host: Host, *, lost_data: bool = True) -> None:
         """
         The host's disk was replaced, and the host has not restarted yet.
 
-        With *is_less*, the new disk is an older copy or only the readable part. Otherwise it has
+        With *lost_data*, the new disk is an older copy or only the readable part. Otherwise it has
         everything, although some entries may be set aside.
         """
 
@@ -72,7 +72,7 @@ class Watcher:
     def sent(self, host: Host, end: End, data: bytes) -> None:
         """A message was sent on a link."""
 
-    def befell(self, what: str) -> None:
+    def fault_injected(self, what: str) -> None:
         """A fault took effect."""
 
     def quiesced(self) -> None:
@@ -85,23 +85,23 @@ class Progress(Watcher):
 
     world: World
     minutes: float
-    say: Callable[[str], None]
-    _is_saying: bool = False
+    echo: Callable[[str], None]
+    _is_reporting: bool = False
 
     def started(self, host: Host) -> None:  # noqa: ARG002 - the first host starts the clock
-        if not self._is_saying:
-            self._is_saying = True
-            self._tell()
+        if not self._is_reporting:
+            self._is_reporting = True
+            self._report()
 
-    def _tell(self) -> None:
-        self.say(f"{self.world.now_s / 60:.1f} of {self.minutes:g} virtual minutes")
-        self.world.after(6_000_000, self._tell)
-
-
-_CALLS = tuple(name for name in vars(Watcher) if not name.startswith("_"))
+    def _report(self) -> None:
+        self.echo(f"{self.world.now_s / 60:.1f} of {self.minutes:g} virtual minutes")
+        self.world.after(6_000_000, self._report)
 
 
-def _silence(*_args: object, **_options: object) -> None:
+_HOOKS = tuple(name for name in vars(Watcher) if not name.startswith("_"))
+
+
+def _ignore(*_args: object, **_options: object) -> None:
     """Ignore an event that has no watchers."""
 
 
@@ -111,23 +111,23 @@ class Watch:
 
     faults: Counter[str] = field(factory=Counter)
     watchers: list[Watcher] = field(factory=list)
-    started: Callable[..., None] = _silence
-    died: Callable[..., None] = _silence
-    submitted: Callable[..., None] = _silence
-    stepped: Callable[..., None] = _silence
-    recorded: Callable[..., None] = _silence
-    set_back: Callable[..., None] = _silence
-    committed: Callable[..., None] = _silence
-    answered: Callable[..., None] = _silence
-    emitted: Callable[..., None] = _silence
-    sent: Callable[..., None] = _silence
-    quiesced: Callable[..., None] = _silence
-    _befell: Callable[..., None] = _silence
+    started: Callable[..., None] = _ignore
+    died: Callable[..., None] = _ignore
+    submitted: Callable[..., None] = _ignore
+    stepped: Callable[..., None] = _ignore
+    recorded: Callable[..., None] = _ignore
+    disk_replaced: Callable[..., None] = _ignore
+    committed: Callable[..., None] = _ignore
+    answered: Callable[..., None] = _ignore
+    emitted: Callable[..., None] = _ignore
+    sent: Callable[..., None] = _ignore
+    quiesced: Callable[..., None] = _ignore
+    _fault_injected: Callable[..., None] = _ignore
 
-    def befell(self, what: str) -> None:
+    def fault_injected(self, what: str) -> None:
         """Report that a fault of this kind took effect."""
         self.faults[what] += 1
-        self._befell(what)
+        self._fault_injected(what)
 
     def add(self, watcher: Watcher) -> None:
         """Add a watcher."""
@@ -140,23 +140,25 @@ class Watch:
         self._bind()
 
     def _bind(self) -> None:
-        for name in _CALLS:
-            heard = [
-                getattr(one, name)
-                for one in self.watchers
-                if getattr(type(one), name) is not getattr(Watcher, name)
+        for name in _HOOKS:
+            callbacks = [
+                getattr(watcher, name)
+                for watcher in self.watchers
+                if getattr(type(watcher), name) is not getattr(Watcher, name)
             ]
-            setattr(self, "_befell" if name == "befell" else name, _all(heard))
+            setattr(
+                self, "_fault_injected" if name == "fault_injected" else name, _combine(callbacks)
+            )
 
 
-def _all(heard: Sequence[Callable[..., Any]]) -> Callable[..., None]:
-    if not heard:
-        return _silence
-    if len(heard) == 1:
-        return heard[0]
+def _combine(callbacks: Sequence[Callable[..., Any]]) -> Callable[..., None]:
+    if not callbacks:
+        return _ignore
+    if len(callbacks) == 1:
+        return callbacks[0]
 
-    def tell(*args: object, **options: object) -> None:
-        for call in heard:
+    def dispatch(*args: object, **options: object) -> None:
+        for call in callbacks:
             call(*args, **options)
 
-    return tell
+    return dispatch

@@ -19,12 +19,12 @@ from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.replica.write.writer import Submitted
 from simulations.agents import Agents
 from simulations.checkers.fresh_progress import FreshProgress
+from simulations.delegation import DelegationLoad
 from simulations.files import FileLoad
-from simulations.helping import Helping
 from simulations.intruder import Intruder
-from simulations.lending import Lending
+from simulations.regional_work import WorkSharingLoad
 from simulations.watch import Watcher
-from simulations.writes import Pencil
+from simulations.writes import WriteGenerator
 
 if TYPE_CHECKING:
     from simulations.host import Host
@@ -76,11 +76,11 @@ class Load:
     #: Agents per host that claim and work on the Worknodes, and their mean working time.
     agents: int = 0
     work_s: float = 30.0
-    #: Agents per host that work off each region's tasks; see `simulations.helping`.
-    hands: int = 0
+    #: Agents per host that work off each region's tasks; see `simulations.work_sharing`.
+    regional_agents: int = 0
     tasks: tuple[tuple[str, int], ...] = ()
     stays_home: bool = False
-    #: Whether regions need a grant to work outside their own swarm; see `simulations.lending`.
+    #: Whether regions need a grant to work outside their own swarm; see `simulations.delegation`.
     is_confined: bool = False
     #: Files that hosts fetch from each other; see `simulations.files`.
     files: int = 0
@@ -121,14 +121,14 @@ class Workload(Watcher):
     refused: int = 0
     is_stopped: bool = False
     _known: set[WorknodeId] = field(factory=set)
-    _pencil: Pencil = field(init=False)
+    _generator: WriteGenerator = field(init=False)
     _intruders: list[Intruder] = field(factory=list)
     _agents: Agents | None = None
-    helping: Helping | None = None
+    work_sharing: WorkSharingLoad | None = None
 
     def __attrs_post_init__(self) -> None:
         self.random = Random(self.world.random.getrandbits(64))
-        self._pencil = Pencil(self.random)
+        self._generator = WriteGenerator(self.random)
 
     def start(self) -> None:
         """Start writing, after a random delay."""
@@ -148,19 +148,19 @@ class Workload(Watcher):
             self._agents.start()
             for host in self.world.hosts:
                 self.submit(host, EVENTUAL, "create")
-        if self.load.hands:
+        if self.load.regional_agents:
             load = self.load
-            self.helping = Helping(
-                self.world, load.hands, dict(load.tasks), load.work_s, load.stays_home
+            self.work_sharing = WorkSharingLoad(
+                self.world, load.regional_agents, dict(load.tasks), load.work_s, load.stays_home
             )
-            self.helping.lending = Lending(self.world) if load.is_confined else None
-            self.helping.fresh = FreshProgress(self.world) if load.reports else None
-            self.helping.start()
+            self.work_sharing.delegation = DelegationLoad(self.world) if load.is_confined else None
+            self.work_sharing.progress_checker = FreshProgress(self.world) if load.reports else None
+            self.work_sharing.start()
         if self.load.files:
             FileLoad(self.world, self.load.files).start()
         for host in self.world.hosts:
-            self.later(host, EVENTUAL, self.load.eventual_per_s)
-            self.later(host, LOCAL, self.load.local_per_s)
+            self.schedule(host, EVENTUAL, self.load.eventual_per_s)
+            self.schedule(host, LOCAL, self.load.local_per_s)
 
     def stop(self) -> None:
         """Stop writing."""
@@ -169,10 +169,10 @@ class Workload(Watcher):
             intruder.stop()
         if self._agents is not None:
             self._agents.stop()
-        if self.helping is not None:
-            self.helping.stop()
+        if self.work_sharing is not None:
+            self.work_sharing.stop()
 
-    def later(self, host: Host, level: str, rate: float) -> None:
+    def schedule(self, host: Host, level: str, rate: float) -> None:
         if rate > 0:
             pause_us = int(self.random.expovariate(rate) * 1_000_000)
             self.world.after(pause_us, self._write, host, level, rate)
@@ -184,7 +184,7 @@ class Workload(Watcher):
             self.submit(host, level)
             for _ in range(1, self.load.at_once):
                 self.submit(host, self.random.choice((EVENTUAL, LOCAL)))
-        self.later(host, level, rate)
+        self.schedule(host, level, rate)
 
     def submit(self, host: Host, level: str, kind: str = "") -> None:
         """Submit one write on a running host. The load draws the *kind* unless it is given."""
@@ -196,12 +196,14 @@ class Workload(Watcher):
         store = host.running.replica.store
         # Use the oldest and the newest; the newest may not have reached this host yet.
         near = self.nodes[: _NEAR // 2] + self.nodes[_NEAR // 2 :][-_NEAR // 2 :]
-        writes = self._pencil.write(kind, store.root, [node for node in near if store.exists(node)])
+        writes = self._generator.write(
+            kind, store.root, [node for node in near if store.exists(node)]
+        )
         self.submitted_kinds[kind] = self.submitted_kinds.get(kind, 0) + 1
         session = self.random.choice(SESSIONS)
         self.world.submit(host, *writes, level=level, session=session)
 
-    def answered(self, host: Host, reply: Reply) -> None:  # noqa: ARG002 - told of every host
+    def answered(self, host: Host, reply: Reply) -> None:  # noqa: ARG002 - called for every host
         if reply.error is not None:
             self.refused += 1
         elif isinstance(reply.value, Submitted):

@@ -28,17 +28,17 @@ from mesh.core.inputs import EVENTUAL, Input, Submit
 from mesh.core.writes import Write
 from mesh.storage.memory import MemoryStore
 from simulations import homes
+from simulations.conditions import NetworkConditions
 from simulations.disk import Disk, Store
 from simulations.doctor import Doctor
 from simulations.host import Host
-from simulations.identity import SCHEMES, Reading, seed_of
+from simulations.identity import SCHEMES, SharedDecoder, seed_of
 from simulations.latency import MODELS, Latency
 from simulations.network import Network
 from simulations.overlay import full, sparse
 from simulations.strike import Strike
 from simulations.trace import Trace
 from simulations.watch import Watch, Watcher
-from simulations.weather import Weather
 
 #: Actions at one instant. More indicate a livelock, since in reality each takes some time.
 INSTANT_MAX: Final = 100_000
@@ -74,20 +74,20 @@ class World:
     trace: Trace = field(factory=Trace)
     watch: Watch = field(factory=Watch)
     #: The number of actions executed: deliveries, timers, commits and faults.
-    happened: int = 0
+    actions_run: int = 0
     #: The state that active faults keep until they end.
-    left: dict[Strike, Any] = field(factory=dict)
+    fault_state: dict[Strike, Any] = field(factory=dict)
     random: Random = field(init=False)
     network: Network = field(init=False)
-    reading: Reading = field(init=False)
+    decoder: SharedDecoder = field(init=False)
     doctor: Doctor = field(init=False)
     _heap: list[tuple[int, int, Action, tuple[Any, ...]]] = field(factory=list)
     _numbers: itertools.count[int] = field(factory=itertools.count)
 
     def __attrs_post_init__(self) -> None:
         self.random = Random(self.seed)
-        self.network = Network(self, Weather(self.latency, self.watch.befell))
-        self.reading = Reading(SCHEMES[self.signatures]())
+        self.network = Network(self, NetworkConditions(self.latency, self.watch.fault_injected))
+        self.decoder = SharedDecoder(SCHEMES[self.signatures]())
         self.doctor = Doctor(self)
 
     # -- time -----------------------------------------------------------------------------------
@@ -121,7 +121,7 @@ class World:
             instant += 1
             if instant > INSTANT_MAX:
                 raise Livelock(f"{INSTANT_MAX} actions at {self.now_s} s, the last {action}")
-            self.happened += 1
+            self.actions_run += 1
             action(*args)
         self.now_us = max(self.now_us, end_us)
 
@@ -183,7 +183,7 @@ class World:
         for number in range(count):
             self.add(f"n{number}", regions[number % len(regions)], is_open=is_open)
         founder = self.hosts[0]
-        homes.found(founder.disk, founder.signer, founder.name, self.random.randbytes(16))
+        homes.create_founder(founder.disk, founder.signer, founder.name, self.random.randbytes(16))
         founder.start()
         if is_confined:
             for region in regions:
@@ -198,8 +198,8 @@ class World:
         for host in self.hosts[1:]:
             homes.copy_of(founder, host.disk, host.name)
             host.start()
-        for one, two in _by_default(count, self.random) if edges is None else edges:
-            self.hosts[one].find(self.hosts[two].address)
+        for one, two in _default_edges(count, self.random) if edges is None else edges:
+            self.hosts[one].add_peer(self.hosts[two].address)
         return self.hosts
 
     def join(self, name: str, *, by: Host, region: str = "", is_open: bool = True) -> Host:
@@ -223,16 +223,16 @@ class World:
 
         Nothing happens if *by* is Byzantine, refuses, or dies before it replies.
         """
-        if by.liar is not None:
+        if by.attacker is not None:
             return
         seed = seed_of(self.seed, f"ticket {name}")
         request = homes.invitation(by, SeedSigner(seed), by.next_request())
 
         def enter(ticket: Ticket) -> None:
             host = self.add(name, region, is_open=is_open)
-            homes.enter(host, ticket)
+            homes.create_from_ticket(host, ticket)
             host.start()
-            host.find(by.address)
+            host.add_peer(by.address)
             then(host)
 
         def granted(grant: bytes) -> None:
@@ -241,15 +241,15 @@ class World:
         self.watch.add(_Granted(self.watch, by, request.request, granted))
         by.put(request)
 
-    def double(self, host: Host) -> Host:
+    def clone(self, host: Host) -> Host:
         """Start a copy of a running home on another machine, so that one key runs twice."""
         twin = self.add(f"{host.name}-twin-{len(self.hosts)}", host.region, of=host)
         host.is_honest = twin.is_honest = False
         # Writes that it acknowledged but never sent may be lost with its log.
-        self.watch.set_back(host)
+        self.watch.disk_replaced(host)
         twin.start()
         for address in host.hints:
-            twin.find(address)
+            twin.add_peer(address)
         return twin
 
     def add(
@@ -262,10 +262,10 @@ class World:
         of: Host | None = None,
     ) -> Host:
         """Add a stopped host, with a key from *seed* or as a copy *of* another's home."""
-        signer = of.signer if of else self.reading.scheme.signer(seed or seed_of(self.seed, name))
+        signer = of.signer if of else self.decoder.scheme.signer(seed or seed_of(self.seed, name))
         rng = Random(self.random.getrandbits(64))
         number = len(self.hosts)
-        disk = of.disk.copied() if of else Disk(self.make_store())
+        disk = of.disk.copy() if of else Disk(self.make_store())
         host = Host(self, number, name, region, signer, disk, rng, is_open=is_open)
         self.hosts.append(host)
         self.by_name[name] = host
@@ -278,14 +278,14 @@ class World:
         self, host: Host, *writes: Write, level: str = EVENTUAL, session: str = ""
     ) -> int | None:
         """Submit a local write; return its request number, or None if it is not served."""
-        if not host.is_up or host.liar is not None:
+        if not host.is_up or host.attacker is not None:
             return None
         request = Submit(host.next_request(), writes, level, session)
         self.watch.submitted(host, request)
         host.put(request)
         return request.request
 
-    def tell(self, host: Host, item: Input) -> None:
+    def deliver(self, host: Host, item: Input) -> None:
         """Deliver an input from outside the network."""
         host.put(item)
 
@@ -316,28 +316,28 @@ class World:
             return
         begin_s, end_s = during
         self.at(round(begin_s * SECOND_US), self._cut, pairs)
-        self.at(round(end_s * SECOND_US), self.mend, pairs)
+        self.at(round(end_s * SECOND_US), self.restore, pairs)
 
     def _cut(self, pairs: Collection[tuple[int, int]]) -> None:
-        self.watch.befell("cut")
-        self.network.weather.cut(pairs)
+        self.watch.fault_injected("cut")
+        self.network.conditions.cut(pairs)
         self.network.paths_changed()
 
-    def mend(self, pairs: Collection[tuple[int, int]]) -> None:
+    def restore(self, pairs: Collection[tuple[int, int]]) -> None:
         """Restore the paths of one `cut`."""
-        self.network.weather.mend(pairs)
+        self.network.conditions.restore(pairs)
         self.network.paths_changed()
 
     def heal(self) -> None:
         """Remove all network faults and bring every host back up."""
-        self.left.clear()
-        self.network.weather.clear()
-        self.network.spare()
+        self.fault_state.clear()
+        self.network.conditions.clear()
+        self.network.cancel_truncations()
         self.network.paths_changed()
         for host in self.hosts:
-            if host.liar is not None:
-                host.liar.stop()
-            host.disk.mend()
+            if host.attacker is not None:
+                host.attacker.stop()
+            host.disk.heal()
             host.crash_point = None
             if host.is_paused:
                 host.resume()
@@ -367,5 +367,5 @@ class _Granted(Watcher):
             self.watch.remove(self)
 
 
-def _by_default(count: int, random: Random) -> Iterable[tuple[int, int]]:
+def _default_edges(count: int, random: Random) -> Iterable[tuple[int, int]]:
     return full(count, random) if count <= ALL_PAIRS_MAX else sparse(count, random, degree=DEGREE)

@@ -39,7 +39,7 @@ Writes = tuple[Write, ...]
 
 
 @define(eq=False)
-class Pencil:
+class WriteGenerator:
     """Draws writes on the Worknodes that one host sees."""
 
     random: Random
@@ -128,19 +128,19 @@ class Pencil:
         )
 
 
-_KINDS: Final[dict[str, Callable[[Pencil, WorknodeId, Sequence[WorknodeId]], Writes]]] = {
-    "create": Pencil._create,  # noqa: SLF001 - the table of this class
-    "deep": Pencil._deep,  # noqa: SLF001
-    "register": Pencil._register,  # noqa: SLF001
-    "multi": Pencil._multi,  # noqa: SLF001
-    "add": Pencil._add,  # noqa: SLF001
-    "remove": Pencil._remove,  # noqa: SLF001
-    "increment": Pencil._increment,  # noqa: SLF001
-    "append": Pencil._append,  # noqa: SLF001
-    "move": Pencil._move,  # noqa: SLF001
-    "archive": Pencil._archive,  # noqa: SLF001
-    "bulk": Pencil._bulk,  # noqa: SLF001
-    "mixed": Pencil._mixed,  # noqa: SLF001
+_KINDS: Final[dict[str, Callable[[WriteGenerator, WorknodeId, Sequence[WorknodeId]], Writes]]] = {
+    "create": WriteGenerator._create,  # noqa: SLF001 - the table of this class
+    "deep": WriteGenerator._deep,  # noqa: SLF001
+    "register": WriteGenerator._register,  # noqa: SLF001
+    "multi": WriteGenerator._multi,  # noqa: SLF001
+    "add": WriteGenerator._add,  # noqa: SLF001
+    "remove": WriteGenerator._remove,  # noqa: SLF001
+    "increment": WriteGenerator._increment,  # noqa: SLF001
+    "append": WriteGenerator._append,  # noqa: SLF001
+    "move": WriteGenerator._move,  # noqa: SLF001
+    "archive": WriteGenerator._archive,  # noqa: SLF001
+    "bulk": WriteGenerator._bulk,  # noqa: SLF001
+    "mixed": WriteGenerator._mixed,  # noqa: SLF001
 }
 #: All kinds of submits, and those that can be LOCAL.
 KINDS: Final = tuple(_KINDS)

@@ -42,7 +42,7 @@ settings.load_profile("default")
 #: The first of the seeds that `tests/simulations/test_seeds.py` runs.
 SEED = "MESH_SIM_SEED"
 #: Under this name a test says what is to be printed, in whatever process it runs.
-SAID = "said"
+SAID = "summary"
 
 
 def pytest_configure() -> None:

@@ -8,13 +8,13 @@ from cli import interrupts
 from cli.app import App
 from cli.parsing.options import command
 from simulations import command as simulation
-from simulations.report.figures import as_data
+from simulations.report.report_data import as_data
 from simulations.report.writing import Measured
 from simulations.run import Plan, Result
 from simulations.shrink import command_of
 
 
-@command("sim", epilog=simulation.NAMES)
+@command("sim", epilog=simulation.EPILOG)
 @simulation.options
 @click.pass_context
 def sim(context: click.Context, /, app: App, **options: object) -> None:
@@ -38,7 +38,7 @@ def sim(context: click.Context, /, app: App, **options: object) -> None:
             if len(plans) > 1:
                 app.progress(f"{len(results)} of {len(plans)} runs")
             if not app.is_json:
-                app.line(None, simulation.in_words(result))
+                app.line(None, simulation.format_result(result))
             if result.violations:
                 plan = by_seed[result.seed]
                 smallest[plan.seed] = simulation.explain(plan, result, app.note, app.progress)

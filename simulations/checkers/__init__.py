@@ -11,39 +11,39 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from simulations.checkers.agreement import Agreement
-from simulations.checkers.authority import Unauthorised
+from simulations.checkers.authority import Authority
 from simulations.checkers.bounds import Bounds
 from simulations.checkers.checker import Checker
-from simulations.checkers.course import CLASSES as OF_TASKS
-from simulations.checkers.lanes import NoFork, Order, Stamps
-from simulations.checkers.outlets import Durability
+from simulations.checkers.durability import Durability
+from simulations.checkers.events import Events
+from simulations.checkers.logs import CausalOrder, NoFork, Timestamps
 from simulations.checkers.push import Pushed
-from simulations.checkers.sessions import ReadYourWrites
+from simulations.checkers.read_your_writes import ReadYourWrites
 from simulations.checkers.synced import InSync
-from simulations.checkers.told import Told
+from simulations.checkers.task_state import CLASSES as OF_TASKS
 from simulations.checkers.tree import Tree
-from simulations.checkers.writes import Exact, Kept
+from simulations.checkers.writes import Acknowledged, ExactlyOnce
 
 if TYPE_CHECKING:
     from simulations.world import World
 
 _CLASSES: Final = (
     Agreement,
-    Kept,
-    Exact,
-    Unauthorised,
-    Order,
+    Acknowledged,
+    ExactlyOnce,
+    Authority,
+    CausalOrder,
     NoFork,
-    Stamps,
+    Timestamps,
     Durability,
     InSync,
     Pushed,
     Tree,
     ReadYourWrites,
-    Told,
+    Events,
     Bounds,
     *OF_TASKS,
 )
-CHECKERS: Final[dict[str, Callable[[World], Checker]]] = {one.NAME: one for one in _CLASSES}
+CHECKERS: Final[dict[str, Callable[[World], Checker]]] = {cls.NAME: cls for cls in _CLASSES}
 
 __all__ = ["CHECKERS", "Checker"]

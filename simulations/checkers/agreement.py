@@ -1,9 +1,10 @@
 """
-P1: hosts with the same entries have the same state hash, and at rest all have the same.
+Convergence (P1): hosts with the same entries have the same state hash.
 
-At rest, entries are read from the disks, because the frontier roots are under test too. During the
-run a sample of steps is checked: any host that had the same frontier and the same parked entries
-must have had the same state hash.
+At rest, after the faults are healed, all hosts must be equal. Entries are then read from the disks,
+because the frontier roots (hashes of how much of each log a host has) are under test too. During
+the run a sample of steps is checked: any host that had the same frontier and the same parked
+(future-dated) entries must have had the same state hash.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ SAMPLE_ONE_IN: Final = 509
 STATES_MAX: Final = 4_096
 
 #: Both frontier roots, and the ids of the parked entries.
-Held: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...]]
+EntrySet: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...]]
 
 
 @define(eq=False)
@@ -43,7 +44,7 @@ class Agreement(Checker):
     _steps: int = 0
     #: Each host's entry count when it was last checked.
     _counts: dict[int, int] = field(factory=dict)
-    _states: dict[Held, tuple[bytes, str]] = field(factory=dict)
+    _states: dict[EntrySet, tuple[bytes, str]] = field(factory=dict)
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         self._steps += 1
@@ -59,42 +60,42 @@ class Agreement(Checker):
         replica = host.running.replica
         ids = replica.table.ids
         parked = tuple(sorted(ids[n] for n in replica.table.parked))
-        held = (*replica.port.roots(), parked)
+        entry_set = (*replica.port.roots(), parked)
         state = replica.state_hash()
-        known = self._states.get(held)
+        known = self._states.get(entry_set)
         if known is not None:
             same = known[0] == state
-            self.demand(host, f"same frontier as {known[1]}, but a different state", that=same)
+            self.require(host, f"same frontier as {known[1]}, but a different state", that=same)
             return
-        self._states[held] = (state, host.name)
+        self._states[entry_set] = (state, host.name)
         if len(self._states) > STATES_MAX:
             del self._states[next(iter(self._states))]
 
     def quiesced(self) -> None:
         hosts = self.world.honest
-        strangers = {host.signer.public for host in self.world.hosts if not host.is_honest}
-        # A key admitted by a liar's now invalid grant is not a member. Some hosts stored its
+        excluded = {host.signer.public for host in self.world.hosts if not host.is_honest}
+        # A key admitted by an attacker's now invalid grant is not a member. Some hosts stored its
         # entries while it was one, but none needs them.
-        liars = [host.liar for host in self.world.hosts if host.liar is not None]
-        strangers |= {key for liar in liars for key in liar.accomplices}
+        attackers = [host.attacker for host in self.world.hosts if host.attacker is not None]
+        excluded |= {key for attacker in attackers for key in attacker.accomplices}
         # Not every branch of a forked lane is required; the state hash covers the valid part.
-        strangers |= {author for author, _ in hosts[0].running.replica.forked()}
+        excluded |= {author for author, _ in hosts[0].running.replica.forked()}
         first = hosts[0]
-        logs = _honest_logs(first, strangers)
+        logs = _honest_logs(first, excluded)
         roots = first.running.replica.port.roots()
         # Hosts may park different entries: a non-member's future entries are parked only where the
         # clock was once ahead. Hosts with the same parked entries must have the same state.
         states = {_parked(first): (first.running.replica.state_hash(), first.name)}
         for host in hosts[1:]:
             replica = host.running.replica
-            same = _honest_logs(host, strangers) == logs
-            self.demand(host, f"entries differ from {first.name}", that=same)
+            same = _honest_logs(host, excluded) == logs
+            self.require(host, f"entries differ from {first.name}", that=same)
             same = replica.port.roots() == roots
-            self.demand(host, f"frontier differs from {first.name}", that=same)
+            self.require(host, f"frontier differs from {first.name}", that=same)
             mine = replica.state_hash()
             state, name = states.setdefault(_parked(host), (mine, host.name))
             if name != host.name:
-                self.demand(host, f"same entries as {name}, different state", that=mine == state)
+                self.require(host, f"same entries as {name}, different state", that=mine == state)
 
 
 def _parked(host: Host) -> frozenset[bytes]:
@@ -102,10 +103,10 @@ def _parked(host: Host) -> frozenset[bytes]:
     return frozenset(table.ids[n] for n in table.parked)
 
 
-def _honest_logs(host: Host, strangers: set[NodeKey]) -> set[bytes]:
-    """Return the ids on disk, except entries by *strangers*, which hosts may lack."""
+def _honest_logs(host: Host, excluded: set[NodeKey]) -> set[bytes]:
+    """Return the ids on disk, except entries by *excluded*, which hosts may lack."""
     return {
         stored.entry.id
         for stored in host.disk.store.entries()
-        if stored.entry.header.author not in strangers
+        if stored.entry.header.author not in excluded
     }

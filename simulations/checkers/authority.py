@@ -1,10 +1,10 @@
 """
-P3: no honest host applies an operation that no grant covers.
+Authorization (P3): no honest host applies an operation that no grant covers.
 
 The replicas' own validator is not consulted. Intruders know by construction which of their
-operations are authorized, and the dots of the others must never appear on an honest host. The write
-checkers verify that these change no counter and remove nothing. Authorized operations must be
-present at rest.
+operations are authorized, and the ids (dots) of the others must never appear on an honest host. The
+write checkers verify that these change no counter and remove nothing. Authorized operations must be
+present after the faults are healed.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from crdt.cells import LOG, MULTI, REGISTER, SET, DotCell, RegisterCell, dot
 from mesh.core.records import PutEntry, Record
 from mesh.worknode import reading
 from simulations.checkers.checker import Checker
-from simulations.intruder import Deed, Intruder
+from simulations.intruder import Intruder, IntruderOp
 
 if TYPE_CHECKING:
     from simulations.host import Host
 
 
 @define(eq=False)
-class Unauthorised(Checker):
+class Authority(Checker):
     """Checks intruders' operations when they are stored, and again at rest."""
 
     NAME: ClassVar[str] = "authority"
 
     def intruders(self) -> Iterator[Intruder]:
         """Yield the world's intruders."""
-        return (one for one in self.world.watch.watchers if isinstance(one, Intruder))
+        return (watcher for watcher in self.world.watch.watchers if isinstance(watcher, Intruder))
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
         if not host.is_honest or not host.is_up:
@@ -41,49 +41,53 @@ class Unauthorised(Checker):
         for intruder in self.intruders():
             for record in records:
                 if type(record) is PutEntry:
-                    for deed in intruder.deeds.get(record.entry.id, ()):
-                        self._look(host, deed)
+                    for operation in intruder.operations.get(record.entry.id, ()):
+                        self._check_operation(host, operation)
 
     def quiesced(self) -> None:
         for intruder in self.intruders():
             for host in self.world.honest:
-                for deeds in intruder.deeds.values():
-                    for deed in deeds:
-                        self._look(host, deed)
-                self._look_inside(host, intruder)
+                for operations in intruder.operations.values():
+                    for operation in operations:
+                        self._check_operation(host, operation)
+                self._check_authorized(host, intruder)
 
-    def _look(self, host: Host, deed: Deed) -> None:
-        shows = None if deed.is_covered else _shows(host, deed)
-        if shows is not None:
+    def _check_operation(self, host: Host, operation: IntruderOp) -> None:
+        is_applied = None if operation.is_covered else _is_applied(host, operation)
+        if is_applied is not None:
             self.checks += 1
-            if shows:
-                self.object(host, f"shows {deed.op}, which no grant covers")
+            if is_applied:
+                self.fail(host, f"shows {operation.op}, which no grant covers")
 
-    def _look_inside(self, host: Host, intruder: Intruder) -> None:
-        held = host.running.replica.port.row(intruder.signer.public, 1).seq
-        deeds = (deed for entry in intruder.log[:held] for deed in intruder.deeds[entry.id])
-        covered = [deed for deed in deeds if deed.is_covered]
+    def _check_authorized(self, host: Host, intruder: Intruder) -> None:
+        stored = host.running.replica.port.row(intruder.signer.public, 1).seq
+        operations = (
+            operation
+            for entry in intruder.log[:stored]
+            for operation in intruder.operations[entry.id]
+        )
+        covered = [operation for operation in operations if operation.is_covered]
         if covered:
             payload = covered[-1].op.payload
             assert isinstance(payload, ops.Register), "only register writes are authorized"
-            shown = reading.register(host.running.replica, intruder.yard, payload.ns, payload.name)
-            self.demand(host, f"lacks {payload}, which is covered", that=shown == payload.value)
+            shown = reading.register(host.running.replica, intruder.scope, payload.ns, payload.name)
+            self.require(host, f"lacks {payload}, which is covered", that=shown == payload.value)
 
 
-def _shows(host: Host, deed: Deed) -> bool | None:
+def _is_applied(host: Host, operation: IntruderOp) -> bool | None:
     """Whether the operation took effect; None if it is not stored or leaves no trace."""
-    replica, op = host.running.replica, deed.op
-    n, record = replica.table.number.get(deed.entry), replica.store.worknodes.get(op.node)
+    replica, op = host.running.replica, operation.op
+    n, record = replica.table.number.get(operation.entry), replica.store.worknodes.get(op.node)
     if n is None:
         return None
     if record is None:
         return False
-    at, payload = dot(n, deed.index), op.payload
+    at, payload = dot(n, operation.index), op.payload
     match payload:
         case ops.Create():
             return at in record.creates
         case ops.Move():
-            return any(key[3:] == (deed.entry, deed.index) for key in record.moves)
+            return any(key[3:] == (operation.entry, operation.index) for key in record.moves)
         case ops.Register(ns=ns, name=name):
             cell = record.cells.get((ns, name, REGISTER))
             return isinstance(cell, RegisterCell) and cell.dot == at

@@ -1,5 +1,5 @@
 """
-P4: every queue, buffer and cache stays within its named limit.
+Bounded memory (P4): every queue, buffer and cache stays within its named limit.
 
 A table lists each name, its limit, and how to read it from a running engine. The report shows the
 highest values seen. Private attributes are read deliberately, because internal state is what could
@@ -84,40 +84,40 @@ _ENGINE: Final[tuple[tuple[str, int, _Read], ...]] = (
 
 @define(eq=False)
 class Bounds(Checker):
-    """Checks a sample of steps and messages, and every host at rest."""
+    """Checks queue and cache limits on a sample of steps, and on every host at the end."""
 
     NAME: ClassVar[str] = "bounds"
 
     #: The highest values seen, by name, including those without a limit here (parked, inbox).
-    marks: dict[str, int] = field(factory=dict)
+    high_water: dict[str, int] = field(factory=dict)
     _steps: int = 0
     _sent: int = 0
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         self._steps += 1
         if self._steps % SAMPLE_ONE_IN == 0 and host.is_honest:
-            self._look(host)
+            self._check_host(host)
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
         self._sent += 1
         if self._sent % SENT_ONE_IN == 0:
-            self._mark(host, "outbox bytes", end.backlog, limits.OUTBOX_BYTES_MAX)
+            self._record(host, "outbox bytes", end.backlog, limits.OUTBOX_BYTES_MAX)
 
     def quiesced(self) -> None:
         for host in self.world.honest:
-            self._look(host)
+            self._check_host(host)
 
-    def _look(self, host: Host) -> None:
+    def _check_host(self, host: Host) -> None:
         engine = host.running
-        for name, bound, read in _ENGINE:
-            self._mark(host, name, read(engine), bound)
+        for name, limit, read in _ENGINE:
+            self._record(host, name, read(engine), limit)
         # An author with future timestamps can park any number; a full inbox pauses the links.
-        self._mark(host, "parked", len(engine.replica.table.parked), None)
-        self._mark(host, "inbox", len(host.inbox), None)
+        self._record(host, "parked", len(engine.replica.table.parked), None)
+        self._record(host, "inbox", len(host.inbox), None)
 
-    def _mark(self, host: Host, name: str, value: int, bound: int | None) -> None:
+    def _record(self, host: Host, name: str, value: int, limit: int | None) -> None:
         self.checks += 1
-        if value > self.marks.get(name, -1):
-            self.marks[name] = value
-            if bound is not None and value > bound:
-                self.object(host, f"{value} {name}, at most {bound}")
+        if value > self.high_water.get(name, -1):
+            self.high_water[name] = value
+            if limit is not None and value > limit:
+                self.fail(host, f"{value} {name}, at most {limit}")

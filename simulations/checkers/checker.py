@@ -27,12 +27,12 @@ class Checker(Watcher):
     world: World
     checks: int = 0
 
-    def object(self, host: Host, what: str) -> NoReturn:
+    def fail(self, host: Host, message: str) -> NoReturn:
         """Raise a violation at *host*."""
-        raise Violation(self.NAME, host.name, f"{what} (at {self.world.now_s:.3f} s)")
+        raise Violation(self.NAME, host.name, f"{message} (at {self.world.now_s:.3f} s)")
 
-    def demand(self, host: Host, what: str, *, that: bool) -> None:
-        """Count one check, and report *what* if it fails. Hot paths inline this."""
+    def require(self, host: Host, message: str, *, that: bool) -> None:
+        """Count one check, and raise a violation with *message* unless *that* is true."""
         self.checks += 1
         if not that:
-            self.object(host, what)
+            self.fail(host, message)

@@ -35,22 +35,22 @@ class Files(Checker):
             if type(effect) is StoreRange and effect.data:
                 stored = len(host.blobs.partial.get(effect.digest, b""))
                 what = f"bytes from {effect.offset} were downloaded, and {stored} are stored"
-                self.demand(host, what, that=effect.offset == stored)
+                self.require(host, what, that=effect.offset == stored)
         machine = host.running.machines.files
         is_bounded = (
             len(machine.client.transfers) <= TRANSFERS_MAX
             and len(machine.server.pending) <= READS_MAX
             and len(machine.server.seen) <= SEEN_MAX
         )
-        self.demand(host, "file transfer exceeds a limit", that=is_bounded)
+        self.require(host, "file transfer exceeds a limit", that=is_bounded)
 
     def answered(self, host: Host, reply: Reply) -> None:
         digest = self._fetching.pop((host.number, reply.request), None)
         if digest is not None and reply.error is None:
-            self.demand_intact(host, digest, "a download succeeded")
+            self.require_intact(host, digest, "a download succeeded")
 
-    def demand_intact(self, host: Host, digest: bytes, cause: str) -> None:
+    def require_intact(self, host: Host, digest: bytes, cause: str) -> None:
         """Require that *host* has the file, because of *cause*."""
         content = host.blobs.complete.get(digest)
         is_intact = content is not None and hashlib.sha256(content).digest() == digest
-        self.demand(host, f"{cause}, but {digest.hex()[:8]} is not intact here", that=is_intact)
+        self.require(host, f"{cause}, but {digest.hex()[:8]} is not intact here", that=is_intact)

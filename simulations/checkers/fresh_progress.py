@@ -11,7 +11,7 @@ from crdt.cells import dot_entry
 from mesh.worknode.reading import register
 from mesh.worknode.store import PROGRESS
 from simulations.checkers.checker import Checker
-from simulations.checkers.starts import parts_of
+from simulations.checkers.starts import components_of
 
 if TYPE_CHECKING:
     from simulations.host import Host
@@ -24,30 +24,30 @@ _RECOVERY_S: Final = 100.0
 
 @define(eq=False)
 class FreshProgress(Checker):
-    """Is called before each report of an agent, when the previous one should have arrived."""
+    """Checks, before an agent reports progress, that its previous report reached all hosts."""
 
     NAME: ClassVar[str] = "fresh progress"
 
     _calm_from_s: float = 0.0
-    _turns: int = 0
+    _path_changes: int = 0
 
-    def befell(self, what: str) -> None:
+    def fault_injected(self, what: str) -> None:
         self._calm_from_s = self.world.now_s + _RECOVERY_S
 
     def expect(self, host: Host, task: WorknodeId, percent: int) -> None:
-        """*host* holds the task, and reported *percent* `REPORT_S` ago."""
-        weather = self.world.network.weather
-        if weather.turns != self._turns:
-            self._turns = weather.turns
-            self.befell("a link changed")
+        """Require that connected hosts show the *percent* that *host* reported `REPORT_S` ago."""
+        conditions = self.world.network.conditions
+        if conditions.path_changes != self._path_changes:
+            self._path_changes = conditions.path_changes
+            self.fault_injected("a link changed")
         if self.world.now_s < self._calm_from_s:
             return
-        part = parts_of(self.world)
+        component = components_of(self.world)
         for other in self.world.up:
-            if part.get(other.number) != part[host.number]:
+            if component.get(other.number) != component[host.number]:
                 continue
             replica = other.running.replica
             claim = replica.store.course(task).holder
             if claim and replica.store.order(dot_entry(claim.at))[0] == host.signer.public:
                 shown = register(replica, task, *PROGRESS)
-                self.demand(other, f"shows {shown!r} % for {percent} %", that=shown == percent)
+                self.require(other, f"shows {shown!r} % for {percent} %", that=shown == percent)

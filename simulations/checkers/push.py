@@ -40,8 +40,8 @@ _Lane = tuple[NodeKey, int]
 #: (author, lane), and the highest seq mentioned.
 _Mention = tuple[_Lane, int]
 #: By link and lane: the highest seq that the peer has.
-_Shown = dict[int, dict[_Lane, int]]
-_SPEAKING: Final = frozenset(TAGS[kind] for kind in (Push, Entries, Have, Rows, Graft))
+_PeerHeads = dict[int, dict[_Lane, int]]
+_ENTRY_TAGS: Final = frozenset(TAGS[kind] for kind in (Push, Entries, Have, Rows, Graft))
 
 
 @define
@@ -51,26 +51,26 @@ class _Link:
     peer: NodeKey
     is_blocked: bool = False
     #: The peer's highest seq in each lane, while that is ahead of the host.
-    shown: dict[_Lane, int] = field(factory=dict)
+    peer_heads: dict[_Lane, int] = field(factory=dict)
     #: By lane: the highest seq owed, and its deadline in the host's monotonic ms.
     owed: dict[_Lane, tuple[int, int]] = field(factory=dict)
     #: The authors by their number in announcements, for received and sent messages.
-    heard: list[NodeKey] = field(factory=list)
-    mentioned: list[NodeKey] = field(factory=list)
+    received_authors: list[NodeKey] = field(factory=list)
+    sent_authors: list[NodeKey] = field(factory=list)
 
-    def pay(self, mentioned: Iterable[_Mention]) -> int:
-        """Record that the peer knows these entries; return the number of debts settled."""
-        paid = 0
+    def settle(self, mentioned: Iterable[_Mention]) -> int:
+        """Record that the peer knows these entries; return how many were still to be sent."""
+        settled = 0
         for lane, seq in mentioned if self.owed else ():
             debt = self.owed.get(lane)
             if debt is not None and debt[0] <= seq:
                 del self.owed[lane]
-                paid += 1
-        return paid
+                settled += 1
+        return settled
 
     def owe(self, lane: _Lane, seq: int, due_ms: int) -> None:
-        """Add a debt unless the peer has the entry. An existing debt keeps its deadline."""
-        if seq > self.shown.get(lane, 0):
+        """Record that an entry must be sent by *due_ms*; an earlier deadline is kept."""
+        if seq > self.peer_heads.get(lane, 0):
             self.owed[lane] = (seq, self.owed.get(lane, (0, due_ms))[1])
 
 
@@ -92,7 +92,7 @@ class _Host:
 
 @define(eq=False)
 class Pushed(Checker):
-    """Tracks the debts on each honest host's links, for honest authors, which never fork."""
+    """Checks that each honest host pushes or announces every new entry to its peers on time."""
 
     NAME: ClassVar[str] = "push"
 
@@ -109,104 +109,110 @@ class Pushed(Checker):
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         if not host.is_honest:
             return
-        book, now_ms = self._hosts[host.number], host.now.mono_ms
+        links, now_ms = self._hosts[host.number], host.now.mono_ms
         # By link: the entries mentioned in this step that are stored at its end.
-        shown: _Shown = {}
+        peer_heads: _PeerHeads = {}
         for item in inputs:
             if type(item) is Received:
-                self._hear(host, book, item, now_ms, shown)
+                self._on_received(host, links, item, now_ms, peer_heads)
             elif type(item) is not Tick:
-                _note(book, item, now_ms)
-        announced, places = self._take_note(host, book, effects, shown)
+                _on_link_event(links, item, now_ms)
+        announced, stored = self._on_effects(host, links, effects, peer_heads)
         for item in inputs:
             if type(item) is LinkClosed:
                 # Only now, so that messages sent on the link in this step still count.
-                book.forget(item.link)
-        spread = {lane for lane, count in announced.items() if count >= HAVE_LINKS_MAX}
+                links.forget(item.link)
+        widely_announced = {lane for lane, count in announced.items() if count >= HAVE_LINKS_MAX}
         if any(type(item) is Tick for item in inputs):
-            self._judge(host, book, spread, now_ms)
-        if places:
-            _add_debts(book, places, shown, spread, now_ms + HAVE_DELAY_MS)
-        if book.opened:
-            _look_for_hellos(host, book)
+            self._check_overdue(host, links, widely_announced, now_ms)
+        if stored:
+            _add_debts(links, stored, peer_heads, widely_announced, now_ms + HAVE_DELAY_MS)
+        if links.opened:
+            _promote_ready_links(host, links)
 
-    def _take_note(
-        self, host: Host, book: _Host, effects: Sequence[Effect], shown: _Shown
+    def _on_effects(
+        self, host: Host, links: _Host, effects: Sequence[Effect], peer_heads: _PeerHeads
     ) -> tuple[dict[_Lane, int], list[_Mention]]:
-        """Return the number of links announced to per lane, and the newly stored entries."""
+        """Return the number of links announced to per log, and the newly stored entries."""
         announced: dict[_Lane, int] = {}
-        places: list[_Mention] = []
+        stored: list[_Mention] = []
         for effect in effects:
             if type(effect) is Send:
-                self._tell(book, effect, announced, shown)
+                self._on_sent(links, effect, announced, peer_heads)
             elif type(effect) is Persist:
-                places += self._held(host, effect)
+                stored += self._stored(host, effect)
             elif type(effect) is Disconnect:
-                book.forget(effect.link)
-        return announced, places
+                links.forget(effect.link)
+        return announced, stored
 
-    def _hear(self, host: Host, book: _Host, item: Received, now_ms: int, shown: _Shown) -> None:
-        link = book.link(item.link)
+    def _on_received(
+        self, host: Host, links: _Host, item: Received, now_ms: int, peer_heads: _PeerHeads
+    ) -> None:
+        link = links.link(item.link)
         message = self._read(item.data) if link is not None else None
         if link is None or message is None:
             return
         row = host.running.replica.port.row
         if type(message) is Graft:
-            for missed in message.missed if item.link in book.ready else ():
+            for missed in message.missed if item.link in links.ready else ():
                 lane = (missed.author, missed.lane)
-                link.shown.pop(lane, None)
+                link.peer_heads.pop(lane, None)
                 if missed.author in self._honest and row(*lane).seq > missed.after:
                     # Entries newer than the request are owed anyway.
                     link.owe(lane, row(*lane).seq, now_ms + HAVE_DELAY_MS)
             return
-        mentioned = list(self._said(message, link.heard))
-        self.checks += link.pay(mentioned)
-        _show(shown, item.link, mentioned)
+        mentioned = list(self._mentions(message, link.received_authors))
+        self.checks += link.settle(mentioned)
+        _update_heads(peer_heads, item.link, mentioned)
         for lane, seq in mentioned:
             if lane[0] in self._honest and seq > row(*lane).seq:
-                link.shown[lane] = max(seq, link.shown.get(lane, 0))
+                link.peer_heads[lane] = max(seq, link.peer_heads.get(lane, 0))
 
-    def _tell(self, book: _Host, effect: Send, announced: dict[_Lane, int], shown: _Shown) -> None:
+    def _on_sent(
+        self, links: _Host, effect: Send, announced: dict[_Lane, int], peer_heads: _PeerHeads
+    ) -> None:
         """Record an outgoing message, and count the links announced to per lane."""
-        link = book.link(effect.link)
+        link = links.link(effect.link)
         message = self._read(effect.data) if link is not None else None
         if link is not None and message is not None:
-            mentioned = list(self._said(message, link.mentioned))
+            mentioned = list(self._mentions(message, link.sent_authors))
             if type(message) is Have:
                 for lane, _ in mentioned:
                     announced[lane] = announced.get(lane, 0) + 1
-            self.checks += link.pay(mentioned)
-            _show(shown, effect.link, mentioned)
+            self.checks += link.settle(mentioned)
+            _update_heads(peer_heads, effect.link, mentioned)
 
-    def _judge(self, host: Host, book: _Host, spread: set[_Lane], now_ms: int) -> None:
-        for number, link in book.ready.items():
+    def _check_overdue(
+        self, host: Host, links: _Host, widely_announced: set[_Lane], now_ms: int
+    ) -> None:
+        for number, link in links.ready.items():
             if link.is_blocked or not link.owed:
                 continue
-            for lane in spread & link.owed.keys():
+            for lane in widely_announced & link.owed.keys():
                 del link.owed[lane]
             for (author, lane_number), (seq, due_ms) in link.owed.items():
                 if due_ms <= now_ms:
                     name = f"{author.hex()[:8]}/{lane_number}/{seq}"
-                    self.object(
+                    self.fail(
                         host, f"entry {name} was neither pushed nor announced on link {number}"
                     )
 
-    def _held(self, host: Host, effect: Persist) -> Iterator[_Mention]:
+    def _stored(self, host: Host, effect: Persist) -> Iterator[_Mention]:
         for record in effect.records:
             if type(record) is not PutEntry:
                 continue
             header = record.entry.header
             # A home whose writer is blocked sends its entries later, if at all.
-            is_kept_back = record.own and host.running.replica.writer.blocked
-            if header.author in self._honest and not is_kept_back:
+            is_withheld = record.own and host.running.replica.writer.blocked
+            if header.author in self._honest and not is_withheld:
                 yield (header.author, header.lane), header.seq
 
-    def _said(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Mention]:
+    def _mentions(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Mention]:
         """Return the entries that a message mentions."""
         if isinstance(message, Push | Entries):
             for data in message.entries:
                 try:
-                    header = self.world.reading.entry(data).header
+                    header = self.world.decoder.entry(data).header
                 except FormError:
                     # The rows before the invalid one still count.
                     return
@@ -224,47 +230,50 @@ class Pushed(Checker):
 
     def _read(self, data: bytes) -> Message | Unknown | None:
         """Decode a message that mentions entries; None for other or malformed messages."""
-        if tag_of(data) not in _SPEAKING:
+        if tag_of(data) not in _ENTRY_TAGS:
             return None
         try:
-            return self.world.reading.message(data, size_max=MESSAGE_BYTES_MAX)
+            return self.world.decoder.message(data, size_max=MESSAGE_BYTES_MAX)
         except ProtocolViolation:
             return None
 
 
-def _note(book: _Host, item: Input, now_ms: int) -> None:
+def _on_link_event(links: _Host, item: Input, now_ms: int) -> None:
     if isinstance(item, LinkOpened):
-        book.opened[item.link] = _Link(item.peer)
-    elif isinstance(item, OutboxFull | OutboxDrained) and (link := book.link(item.link)):
+        links.opened[item.link] = _Link(item.peer)
+    elif isinstance(item, OutboxFull | OutboxDrained) and (link := links.link(item.link)):
         link.is_blocked = isinstance(item, OutboxFull)
         if not link.is_blocked:
             due_ms = now_ms + HAVE_DELAY_MS
             link.owed = {lane: (seq, due_ms) for lane, (seq, _) in link.owed.items()}
 
 
-def _show(shown: _Shown, link: int, mentioned: Iterable[_Mention]) -> None:
-    now_shown = shown.setdefault(link, {})
+def _update_heads(peer_heads: _PeerHeads, link: int, mentioned: Iterable[_Mention]) -> None:
+    link_heads = peer_heads.setdefault(link, {})
     for lane, seq in mentioned:
-        now_shown[lane] = max(seq, now_shown.get(lane, 0))
+        link_heads[lane] = max(seq, link_heads.get(lane, 0))
 
 
 def _add_debts(
-    book: _Host, places: Sequence[_Mention], shown: _Shown, spread: set[_Lane], due_ms: int
+    links: _Host,
+    stored: Sequence[_Mention],
+    peer_heads: _PeerHeads,
+    widely_announced: set[_Lane],
+    due_ms: int,
 ) -> None:
-    """Owe this step's unannounced entries on each link that was ready."""
-    for number, link in book.ready.items():
-        now_shown = shown.get(number, {})
-        for lane, seq in places:
-            is_told = lane in spread or seq <= now_shown.get(lane, 0)
-            if lane[0] != link.peer and not is_told:
+    """Record that this step's unannounced entries must still be sent on each ready link."""
+    for number, link in links.ready.items():
+        link_heads = peer_heads.get(number, {})
+        for lane, seq in stored:
+            is_notified = lane in widely_announced or seq <= link_heads.get(lane, 0)
+            if lane[0] != link.peer and not is_notified:
                 link.owe(lane, seq, due_ms)
-            if link.shown.get(lane, seq + 1) <= seq:
-                del link.shown[lane]
+            if link.peer_heads.get(lane, seq + 1) <= seq:
+                del link.peer_heads[lane]
 
 
-def _look_for_hellos(host: Host, book: _Host) -> None:
-    links = host.running.links
-    for number in list(book.opened):
-        state = links.get(number)
+def _promote_ready_links(host: Host, links: _Host) -> None:
+    for number in list(links.opened):
+        state = host.running.links.get(number)
         if state is not None and state.hello is not None:
-            book.ready[number] = book.opened.pop(number)
+            links.ready[number] = links.opened.pop(number)

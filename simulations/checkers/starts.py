@@ -24,25 +24,25 @@ if TYPE_CHECKING:
 LOST_SHARE_MAX: Final = 0.1
 
 
-def parts_of(world: World) -> dict[int, int]:
+def components_of(world: World) -> dict[int, int]:
     """Map each running host to the lowest host number that it reaches, even indirectly."""
-    reaches = world.network.weather.reaches
-    part: dict[int, int] = {}
+    reaches = world.network.conditions.reaches
+    component: dict[int, int] = {}
     up = [host.number for host in world.up if not host.is_paused]
     for first in up:
         todo = [first]
         while todo:
             here = todo.pop()
-            if here in part:
+            if here in component:
                 continue
-            part[here] = first
-            todo += [n for n in up if n not in part and reaches(here, n) and reaches(n, here)]
-    return part
+            component[here] = first
+            todo += [n for n in up if n not in component and reaches(here, n) and reaches(n, here)]
+    return component
 
 
 @define(eq=False)
-class Starts(Checker):
-    """Counts the task starts that `simulations.helping` reports."""
+class StartedOnce(Checker):
+    """Counts the task starts that `simulations.regional_work` reports."""
 
     NAME: ClassVar[str] = "begun once"
 
@@ -51,32 +51,32 @@ class Starts(Checker):
     #: For measurements, which run to the end and check the count after reporting their metrics.
     only_counts: bool = False
     #: The extra starts per task that the faults so far allow.
-    _more: int = 0
-    _turns: int = 0
+    _excused: int = 0
+    _path_changes: int = 0
 
-    def befell(self, what: str) -> None:
-        self._more += 1
+    def fault_injected(self, what: str) -> None:
+        self._excused += 1
 
     def begin(self, host: Host, task: WorknodeId) -> None:
         """Record that an agent of *host* starts *task*."""
-        turns = self.world.network.weather.turns
-        if turns != self._turns:
-            self._turns = turns
+        path_changes = self.world.network.conditions.path_changes
+        if path_changes != self._path_changes:
+            self._path_changes = path_changes
             # The fault itself accounts for two components.
-            self._more += max(0, len(set(parts_of(self.world).values())) - 2)
+            self._excused += max(0, len(set(components_of(self.world).values())) - 2)
         self.count[task] += 1
-        what = f"{task.hex()[:8]} was started {self.count[task]} times, {self._more} excused"
-        is_fine = self.only_counts or self.count[task] <= 1 + self._more
-        self.demand(host, f"{what} strikes", that=is_fine)
+        what = f"{task.hex()[:8]} was started {self.count[task]} times, {self._excused} excused"
+        is_fine = self.only_counts or self.count[task] <= 1 + self._excused
+        self.require(host, f"{what} strikes", that=is_fine)
 
     @property
-    def doubles(self) -> int:
+    def restarts(self) -> int:
         """The number of starts beyond each task's first."""
         return self.count.total() - len(self.count)
 
 
 @define(eq=False)
-class FewLost(Checker):
+class FewLostClaims(Checker):
     """Counts the claims that were written but lost before work began."""
 
     NAME: ClassVar[str] = "few lost claims"
@@ -85,15 +85,15 @@ class FewLost(Checker):
     agents: int = 0
     count: int = 0
     #: Those lost while there were enough tasks.
-    needless: int = 0
+    avoidable: int = 0
 
     def lose(self, *, left: int) -> None:
         """Count one lost claim, with *left* tasks unfinished."""
         self.count += 1
-        self.needless += left > self.agents
+        self.avoidable += left > self.agents
 
     def quiesced(self) -> None:
         if self.tasks > self.agents:
-            what = f"{self.needless} claims were lost for {self.tasks} tasks"
-            is_few = self.needless <= LOST_SHARE_MAX * self.tasks
-            self.demand(self.world.hosts[0], what, that=is_few)
+            what = f"{self.avoidable} claims were lost for {self.tasks} tasks"
+            is_few = self.avoidable <= LOST_SHARE_MAX * self.tasks
+            self.require(self.world.hosts[0], what, that=is_few)

@@ -1,12 +1,13 @@
 """
-P6: a link is reported as in sync only for roots that the peer actually sent on it.
+Honest sync status (P6): a link is in sync only for log hashes that the peer really sent.
 
-Whenever a host reports a link as in sync, its frontier roots equal roots that the peer sent on that
-link in `Roots` or `RootsReply`. An honest peer sends only its current roots. So a link is never
-reported as in sync after either side has changed, unless the host cannot know that yet.
+Whenever a host reports a link as in sync, its frontier roots (the hashes of its logs' heads) equal
+roots that the peer sent on that link in `Roots` or `RootsReply`. An honest peer sends only its
+current roots. So a link is never reported as in sync after either side has changed, unless the host
+cannot know that yet.
 """
 
-# ruff: noqa: SLF001 - a watcher reads what it is not told
+# ruff: noqa: SLF001 - a checker inspects private state
 
 from __future__ import annotations
 
@@ -34,18 +35,18 @@ if TYPE_CHECKING:
 
 _Pair: TypeAlias = tuple[bytes, bytes]
 #: Roots remembered per link. A reply is in flight for a few comparisons at most.
-TOLD_MAX: Final = 64
+ROOTS_MAX: Final = 64
 _ROOTS_TAGS: Final = frozenset({TAGS[Roots], TAGS[RootsReply]})
 
 
 @define(eq=False)
 class InSync(Checker):
-    """Checks whenever roots arrive, since only then can a link become in sync."""
+    """Checks a link's sync status whenever log hashes (roots) arrive, which alone can set it."""
 
     NAME: ClassVar[str] = "in sync"
 
     #: By the receiver's link: the roots that arrived on it.
-    _told: dict[int, deque[_Pair]] = field(factory=dict)
+    _received: dict[int, deque[_Pair]] = field(factory=dict)
     #: Hosts whose last batch was one message and stored nothing after sending roots, so the roots
     #: sent must match the final state. (A tick sends roots before it seals rows, and a recovering
     #: home sends them to the last awaited peer before it admits the entries that it set aside.)
@@ -57,57 +58,57 @@ class InSync(Checker):
             return
         roots = (message.auth_root, message.data_root)
         if end.far is not None:
-            received = self._told.setdefault(end.far.link, deque(maxlen=TOLD_MAX))
+            received = self._received.setdefault(end.far.link, deque(maxlen=ROOTS_MAX))
             received.append(roots)
         if host.is_honest and self._plain.get(host.number):
             self.checks += 1
             if roots != host.running.replica.port.roots():
-                self.object(host, "sends roots that are not its own")
+                self.fail(host, "sends roots that are not its own")
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         if not host.is_honest:
             return
         is_plain = len(inputs) == 1 and type(inputs[0]) is Received
-        self._plain[host.number] = is_plain and not _moves_after_speaking(effects)
+        self._plain[host.number] = is_plain and not _stores_after_sending_roots(effects)
         for item in inputs:
             if type(item) is Received and self._read(item.data) is not None:
-                self._look(host, item.link)
+                self._check_link(host, item.link)
 
     def _read(self, data: bytes) -> Roots | RootsReply | None:
         """Decode a message with roots; None for other or malformed messages."""
         if tag_of(data) not in _ROOTS_TAGS:
             return None
         try:
-            found = self.world.reading.message(data, size_max=MESSAGE_BYTES_MAX)
+            found = self.world.decoder.message(data, size_max=MESSAGE_BYTES_MAX)
         except ProtocolViolation:
             return None
         return found if isinstance(found, Roots | RootsReply) else None
 
-    def _look(self, host: Host, link: int) -> None:
+    def _check_link(self, host: Host, link: int) -> None:
         replica, session = host.running.replica, host.running.reconcile._sessions.get(link)
         # Query only this link: the status of all links would cost as much as the step.
         if session is None or not session.status(replica.port.version).in_sync:
             return
         self.checks += 1
-        if replica.port.roots() not in self._told.get(link, ()):
-            self.object(host, f"reports link {link} as in sync, but the roots differ")
+        if replica.port.roots() not in self._received.get(link, ()):
+            self.fail(host, f"reports link {link} as in sync, but the roots differ")
 
     def quiesced(self) -> None:
         for host in self.world.honest:
             for sync in host.running.reconcile.status():
-                self._look(host, sync.link)
+                self._check_link(host, sync.link)
 
 
-def _moves_after_speaking(effects: Sequence[Effect]) -> bool:
-    """Whether an entry or proof is stored after the first message with roots."""
-    has_spoken = False
+def _stores_after_sending_roots(effects: Sequence[Effect]) -> bool:
+    """Whether an entry or fork proof is stored after the first message with log hashes."""
+    has_sent = False
     for effect in effects:
         if type(effect) is Send:
-            has_spoken = has_spoken or tag_of(effect.data) in _ROOTS_TAGS
-        elif has_spoken and type(effect) is Persist and any(map(_is_held, effect.records)):
+            has_sent = has_sent or tag_of(effect.data) in _ROOTS_TAGS
+        elif has_sent and type(effect) is Persist and any(map(_changes_roots, effect.records)):
             return True
     return False
 
 
-def _is_held(record: Record) -> bool:
+def _changes_roots(record: Record) -> bool:
     return isinstance(record, PutEntry | PutProof)

@@ -28,7 +28,7 @@ SAMPLE_ONE_IN: Final = 7
 
 @define(eq=False)
 class Tree(Checker):
-    """Follows Worknodes up to the root."""
+    """Checks for cycles and misplaced children by following Worknodes up to the root."""
 
     NAME: ClassVar[str] = "tree"
 
@@ -37,7 +37,7 @@ class Tree(Checker):
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
         if not host.is_honest or not host.is_up:
             return
-        operations = self.world.reading.operations
+        operations = self.world.decoder.operations
         for record in records:
             if type(record) is PutEntry:
                 for op in operations(record.entry):
@@ -56,18 +56,24 @@ class Tree(Checker):
                 parent = store.tree.parent(node)
                 assert parent is not None, "a created Worknode has a parent"
                 if node not in store.tree.family(parent):
-                    self.object(host, f"{node.hex()[:8]} is not listed under its parent")
+                    self.fail(host, f"{node.hex()[:8]} is not listed under its parent")
             parents = {store.tree.parent(node) for node in store.births}
-            children = sum(len(store.tree.family(one)) for one in parents if one is not None)
+            children = sum(
+                len(store.tree.family(parent_id)) for parent_id in parents if parent_id is not None
+            )
             self.checks += 1
             if children != len(store.births):
-                self.object(host, f"{len(store.births)} Worknodes have {children} positions")
-            for one in parents:
-                # The store caches the order from the last read, such as by the `sessions` checker.
-                places = [_place(store, node) for node in store.siblings(one)] if one else []
+                self.fail(host, f"{len(store.births)} Worknodes have {children} positions")
+            for parent_id in parents:
+                # The store caches the order from the last read, such as by `ReadYourWrites`.
+                sort_keys = (
+                    [_sort_key(store, node) for node in store.siblings(parent_id)]
+                    if parent_id
+                    else []
+                )
                 self.checks += 1
-                if places != sorted(places):
-                    self.object(host, "siblings are not sorted by position")
+                if sort_keys != sorted(sort_keys):
+                    self.fail(host, "siblings are not sorted by position")
 
     def _follow(self, host: Host, node: WorknodeId, done: dict[WorknodeId, None]) -> None:
         """Walk up to the root, the trash, or a parent whose creation is still unknown."""
@@ -77,13 +83,13 @@ class Tree(Checker):
         at: WorknodeId | None = node
         while at is not None and at not in done and at not in (store.root, TRASH):
             if at in path:
-                self.object(host, f"{node.hex()[:8]} is its own ancestor")
+                self.fail(host, f"{node.hex()[:8]} is its own ancestor")
             path[at] = None
             at = store.tree.parent(at)
         done.update(path)
 
 
-def _place(store: Store, node: WorknodeId) -> tuple[bytes, int]:
+def _sort_key(store: Store, node: WorknodeId) -> tuple[bytes, int]:
     """Return the sort key among siblings: position, then creation time."""
     creation = store.creation(node)
     return store.position(node), creation[1].hlc if creation is not None else 0

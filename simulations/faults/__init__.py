@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from simulations.faults import clocks, disks, liars, links, members, paths, processes, quality
+from simulations.faults import byzantine, clocks, disks, links, members, paths, processes, quality
 from simulations.strike import Fault
 
 GROUPS: Final[dict[str, dict[str, Fault]]] = {
@@ -43,7 +43,7 @@ GROUPS: Final[dict[str, dict[str, Fault]]] = {
         "damage": disks.Damage(),
         "snapshot": disks.Snapshot(is_damaged=False),
         "snapshot_damage": disks.Snapshot(is_damaged=True),
-        "put_back": disks.PutBack(),
+        "put_back": disks.RestoreBackup(),
     },
     "clocks": {
         "drift": clocks.Drift(),
@@ -61,7 +61,7 @@ GROUPS: Final[dict[str, dict[str, Fault]]] = {
         "join": members.Join(),
         "double": members.Double(),
     },
-    "byzantine": dict(liars.LIES),
+    "byzantine": dict(byzantine.ATTACK_FAULTS),
 }
 FAULTS: Final[dict[str, Fault]] = {
     name: fault for group in GROUPS.values() for name, fault in group.items()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import frozen
 
-from simulations.faults.drawing import duration_us, evenly, some
+from simulations.faults.sampling import draw_hosts, duration_us, log_uniform
 from simulations.strike import Strike
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ STEP_MS: Final = (100, 3 * 3_600_000)
 
 
 def _signed(random: Random, low: float, high: float) -> int:
-    amount = round(evenly(random, low, high))
+    amount = round(log_uniform(random, low, high))
     return amount if random.random() < 0.5 else -amount
 
 
@@ -30,16 +30,16 @@ class Drift:
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = _signed(random, *DRIFT_PPM)
-        return Strike(0, duration_us(random), "", some(random, hosts, 1), amount)
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1), amount)
 
     def begin(self, world: World, strike: Strike) -> None:
-        world.watch.befell(strike.kind)
-        host = world.left[strike] = world.hosts[strike.hosts[0]]
+        world.watch.fault_injected(strike.kind)
+        host = world.fault_state[strike] = world.hosts[strike.hosts[0]]
         host.clock.drift(host.clock.drift_ppm + strike.amount, world.now_us)
         host.clock_changed()
 
     def end(self, world: World, strike: Strike) -> None:
-        host = world.left.pop(strike, None)
+        host = world.fault_state.pop(strike, None)
         if host is not None:
             host.clock.drift(host.clock.drift_ppm - strike.amount, world.now_us)
             host.clock_changed()
@@ -51,16 +51,16 @@ class Step:
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = _signed(random, *STEP_MS)
-        return Strike(0, duration_us(random), "", some(random, hosts, 1), amount)
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1), amount)
 
     def begin(self, world: World, strike: Strike) -> None:
-        world.watch.befell(strike.kind)
-        host = world.left[strike] = world.hosts[strike.hosts[0]]
+        world.watch.fault_injected(strike.kind)
+        host = world.fault_state[strike] = world.hosts[strike.hosts[0]]
         host.clock.step(strike.amount, world.now_us)
         host.clock_changed()
 
     def end(self, world: World, strike: Strike) -> None:
-        host = world.left.pop(strike, None)
+        host = world.fault_state.pop(strike, None)
         if host is not None:
             host.clock.step(-strike.amount, world.now_us)
             host.clock_changed()
@@ -71,19 +71,19 @@ class Freeze:
     """A wall clock stops, and is later corrected."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, 1))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         host = world.hosts[strike.hosts[0]]
         if host.clock.is_frozen:
             return
-        world.watch.befell(strike.kind)
-        world.left[strike] = host
+        world.watch.fault_injected(strike.kind)
+        world.fault_state[strike] = host
         host.clock.freeze(world.now_us)
         host.clock_changed()
 
     def end(self, world: World, strike: Strike) -> None:
-        host = world.left.pop(strike, None)
+        host = world.fault_state.pop(strike, None)
         if host is not None:
             host.clock.thaw(world.now_us)
             host.clock.step(strike.for_us // 1000, world.now_us)

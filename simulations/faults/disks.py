@@ -10,13 +10,13 @@ from attrs import frozen
 
 from mesh.core.effects import Effect, Persist
 from mesh.core.records import PutSnapshot
-from simulations.faults.drawing import (
-    can_be_missed,
+from simulations.faults.sampling import (
+    draw_hosts,
     duration_us,
-    evenly,
+    is_expendable,
     knows_its_log,
+    log_uniform,
     running,
-    some,
 )
 from simulations.host import RESTART_US, CrashPoint
 from simulations.strike import Strike
@@ -32,8 +32,8 @@ UNREADABLE_MAX: Final = 8
 #: The age of a backup when it is restored, in seconds.
 BACKUP_S: Final = (1.0, 60.0)
 #: The duration of a restore, in µs.
-PUT_BACK_US: Final = 20_000_000
-_DRAWN: Final = 1 << 32
+RESTORE_US: Final = 20_000_000
+_SEEDS: Final = 1 << 32
 
 
 @frozen
@@ -41,18 +41,18 @@ class Full:
     """Every commit fails, and so do the requests that wait for one."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, 1))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         host = world.hosts[strike.hosts[0]]
         # The host counts each failed commit as one occurrence.
-        host.disk.fillings += 1
-        world.left[strike] = host
+        host.disk.full_faults += 1
+        world.fault_state[strike] = host
 
     def end(self, world: World, strike: Strike) -> None:
-        host = world.left.pop(strike, None)
+        host = world.fault_state.pop(strike, None)
         if host is not None:
-            host.disk.fillings = max(0, host.disk.fillings - 1)
+            host.disk.full_faults = max(0, host.disk.full_faults - 1)
 
 
 @frozen
@@ -60,16 +60,16 @@ class Slow:
     """Each commit takes `amount` µs longer."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        amount = round(evenly(random, *SLOW_US))
-        return Strike(0, duration_us(random), "", some(random, hosts, 1), amount)
+        amount = round(log_uniform(random, *SLOW_US))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1), amount)
 
     def begin(self, world: World, strike: Strike) -> None:
         disk = world.hosts[strike.hosts[0]].disk
         disk.slow_us += strike.amount
-        world.left[strike] = disk
+        world.fault_state[strike] = disk
 
     def end(self, world: World, strike: Strike) -> None:
-        disk = world.left.pop(strike, None)
+        disk = world.fault_state.pop(strike, None)
         if disk is not None:
             disk.slow_us = max(0, disk.slow_us - strike.amount)
 
@@ -87,7 +87,7 @@ class CrashInCommit:
     keeps: bool | None
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, 0, "", some(random, hosts, 1))
+        return Strike(0, 0, "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
@@ -108,15 +108,15 @@ class Damage:
     """
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, 0, "", some(random, hosts, 1), random.randrange(_DRAWN))
+        return Strike(0, 0, "", draw_hosts(random, hosts, 1), random.randrange(_SEEDS))
 
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
             last = host.disk.store.last_n()
             if last < 2 or not (knows_its_log(host) and _may_lose(world, host)):
                 continue
-            world.watch.befell(strike.kind)
-            host.has_to_learn = True
+            world.watch.fault_injected(strike.kind)
+            host.may_lack_own_entries = True
             host.die(is_power_loss=True)
             random = Random(strike.amount)
             first = random.randint(2, last)
@@ -139,7 +139,7 @@ class Snapshot:
     is_damaged: bool
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, 0, "", some(random, hosts, 1))
+        return Strike(0, 0, "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
@@ -149,9 +149,9 @@ class Snapshot:
             effects = host.running.replica.snapshot(least=1)
             host.die()
             for snapshot in _snapshots(effects):
-                world.watch.befell(strike.kind)
-                left = PutSnapshot(0, b"") if self.is_damaged else snapshot
-                host.disk.store.commit((left,))
+                world.watch.fault_injected(strike.kind)
+                stored = PutSnapshot(0, b"") if self.is_damaged else snapshot
+                host.disk.store.commit((stored,))
             world.after(RESTART_US, host.restart, host.incarnation)
 
     def end(self, world: World, strike: Strike) -> None:
@@ -164,7 +164,7 @@ def _snapshots(effects: Sequence[Effect]) -> list[PutSnapshot]:
 
 
 @frozen
-class PutBack:
+class RestoreBackup:
     """
     A backup is taken, and replaces the disk when the strike ends.
 
@@ -174,29 +174,29 @@ class PutBack:
     """
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random, *BACKUP_S), "", some(random, hosts, 1))
+        return Strike(0, duration_us(random, *BACKUP_S), "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
-            world.left[strike] = (host, host.disk.copied())
+            world.fault_state[strike] = (host, host.disk.copy())
 
     def end(self, world: World, strike: Strike) -> None:
-        host, backup = world.left.pop(strike, (None, None))
+        host, backup = world.fault_state.pop(strike, (None, None))
         if host is None or host.disk.unreadable:
             return
         if host.disk.store.last_n() == backup.store.last_n() or not _may_lose(world, host):
             return
-        if host.is_honest and not _has_spread(world, host):
-            if not can_be_missed(world, host):
+        if host.is_honest and not _is_replicated(world, host):
+            if not is_expendable(world, host):
                 return
             host.is_honest = False
-        world.watch.befell(strike.kind)
-        host.was_put_back = host.has_to_learn = True
+        world.watch.fault_injected(strike.kind)
+        host.was_restored = host.may_lack_own_entries = True
         host.die(is_power_loss=True)
         host.disk.replace(backup.store)
-        world.watch.set_back(host)
+        world.watch.disk_replaced(host)
         world.doctor.call()
-        world.after(PUT_BACK_US, host.restart, host.incarnation)
+        world.after(RESTORE_US, host.restart, host.incarnation)
 
 
 def _may_lose(world: World, host: Host) -> bool:
@@ -204,7 +204,7 @@ def _may_lose(world: World, host: Host) -> bool:
     return all(knows_its_log(other) for other in world.honest if other is not host)
 
 
-def _has_spread(world: World, host: Host) -> bool:
+def _is_replicated(world: World, host: Host) -> bool:
     """Whether all other hosts are intact and store everything that it has written."""
     author = host.signer.public
     own = {s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author}

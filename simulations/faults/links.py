@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import frozen
 
-from simulations.faults.drawing import some
+from simulations.faults.sampling import draw_hosts
 from simulations.pipe import End
 from simulations.strike import Strike
 
@@ -29,14 +29,14 @@ class _OnLinks:
     """An instantaneous fault on links, after which both hosts redial."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, 0, "", some(random, hosts, 2))
+        return Strike(0, 0, "", draw_hosts(random, hosts, 2))
 
     def begin(self, world: World, strike: Strike) -> None:
         for end in _links(world, strike):
             if not end.is_closed and not end.peer.is_closed:
-                self.befall(world, strike, end)
+                self.apply(world, strike, end)
 
-    def befall(self, world: World, strike: Strike, end: End) -> None:
+    def apply(self, world: World, strike: Strike, end: End) -> None:
         """Apply the fault to one link."""
         raise NotImplementedError
 
@@ -48,8 +48,8 @@ class _OnLinks:
 class Reset(_OnLinks):
     """A middlebox resets the connection."""
 
-    def befall(self, world: World, strike: Strike, end: End) -> None:
-        world.watch.befell(strike.kind)
+    def apply(self, world: World, strike: Strike, end: End) -> None:
+        world.watch.fault_injected(strike.kind)
         world.network.reset(end)
 
 
@@ -57,8 +57,8 @@ class Reset(_OnLinks):
 class HalfOpen(_OnLinks):
     """Only the first host learns that the connection has ended."""
 
-    def befall(self, world: World, strike: Strike, end: End) -> None:
-        world.watch.befell(strike.kind)
+    def apply(self, world: World, strike: Strike, end: End) -> None:
+        world.watch.fault_injected(strike.kind)
         world.network.half_open(end)
 
 
@@ -67,9 +67,9 @@ class Truncate(_OnLinks):
     """The connection breaks in the middle of a message, after `amount` more are delivered."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, 0, "", some(random, hosts, 2), random.randrange(MESSAGES_MAX))
+        return Strike(0, 0, "", draw_hosts(random, hosts, 2), random.randrange(MESSAGES_MAX))
 
-    def befall(self, world: World, strike: Strike, end: End) -> None:  # noqa: ARG002 - as declared
+    def apply(self, world: World, strike: Strike, end: End) -> None:  # noqa: ARG002 - as declared
         # The network counts the fault when it truncates a message.
-        if end.doom is None:
-            end.doom = strike.amount
+        if end.truncate_after is None:
+            end.truncate_after = strike.amount

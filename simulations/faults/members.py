@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING, Final
 from attrs import frozen
 
 from mesh.core.writes import Create
-from simulations.faults.drawing import can_be_missed, duration_us, knows_its_log, running, some
+from simulations.faults.sampling import (
+    draw_hosts,
+    duration_us,
+    is_expendable,
+    knows_its_log,
+    running,
+)
 from simulations.strike import SECOND_US, Strike
 from simulations.world import ALL_PAIRS_MAX
 
@@ -27,7 +33,7 @@ class Join:
     """A new member joins with a ticket from the first host."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, 0, "", some(random, hosts, 1))
+        return Strike(0, 0, "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         late = sum(host.name.startswith("late") for host in world.hosts)
@@ -42,7 +48,7 @@ class Join:
                 by=host,
                 region=host.region,
                 is_open=len(world.hosts) < ALL_PAIRS_MAX,
-                then=lambda _: world.watch.befell(strike.kind),
+                then=lambda _: world.watch.fault_injected(strike.kind),
             )
 
     def end(self, world: World, strike: Strike) -> None:
@@ -54,18 +60,18 @@ class Double:
     """A copied home runs on a second machine, which is later stopped permanently."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random, 5, 60), "", some(random, hosts, 1))
+        return Strike(0, duration_us(random, 5, 60), "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
-            if not host.is_honest or host.liar is not None or not can_be_missed(world, host):
+            if not host.is_honest or host.attacker is not None or not is_expendable(world, host):
                 continue
-            world.watch.befell(strike.kind)
-            twin = world.left[strike] = world.double(host)
+            world.watch.fault_injected(strike.kind)
+            twin = world.fault_state[strike] = world.clone(host)
             self._write(world, strike, twin)
 
     def _write(self, world: World, strike: Strike, twin: Host) -> None:
-        if strike not in world.left:
+        if strike not in world.fault_state:
             return
         if twin.is_up:
             root = twin.running.replica.store.root
@@ -73,7 +79,7 @@ class Double:
         world.after(WRITE_US, self._write, world, strike, twin)
 
     def end(self, world: World, strike: Strike) -> None:
-        twin = world.left.pop(strike, None)
+        twin = world.fault_state.pop(strike, None)
         if twin is not None:
             twin.die()
             twin.is_gone = True

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import frozen
 
-from simulations.faults.drawing import (
+from simulations.faults.sampling import (
     Pairs,
+    any_path_up,
     between,
+    draw_hosts,
     duration_us,
-    evenly,
     link_of,
-    links_anew,
-    region_or,
-    some,
+    log_uniform,
+    region_hosts,
 )
 from simulations.strike import Strike
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 #: The period of a flapping link, in seconds: from below the link timeout to above it.
-TURN_S: Final = (0.5, 30.0)
+PERIOD_S: Final = (0.5, 30.0)
 _REGIONS_DRAWN: Final = 1 << 16
 
 
@@ -33,14 +33,14 @@ class _Partition:
 
     def begin(self, world: World, strike: Strike) -> None:
         pairs = self.pairs(world, strike)
-        if links_anew(pairs, world):
-            world.watch.befell(strike.kind)
-        world.left[strike] = pairs
-        world.network.weather.cut(pairs)
+        if any_path_up(pairs, world):
+            world.watch.fault_injected(strike.kind)
+        world.fault_state[strike] = pairs
+        world.network.conditions.cut(pairs)
         world.network.paths_changed()
 
     def end(self, world: World, strike: Strike) -> None:
-        world.mend(world.left.pop(strike, ()))
+        world.restore(world.fault_state.pop(strike, ()))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:
         """Return the paths to cut; by default, between `strike.hosts` and all others."""
@@ -53,7 +53,7 @@ class Halves(_Partition):
     """Two sides of about the same size."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, hosts // 2))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts // 2))
 
 
 @frozen
@@ -62,7 +62,7 @@ class Minority(_Partition):
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(1, max(1, (hosts - 1) // 2))
-        return Strike(0, duration_us(random), "", some(random, hosts, count))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, count))
 
 
 @frozen
@@ -70,7 +70,7 @@ class Isolated(_Partition):
     """One host is cut off from all others."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, 1))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
 
 
 @frozen
@@ -78,7 +78,7 @@ class Ring(_Partition):
     """Each host reaches only its two neighbours, in the order of `strike.hosts`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, hosts))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:  # noqa: ARG002 - as declared
         ring = strike.hosts
@@ -97,7 +97,7 @@ class Bridge(_Partition):
     """Two halves are connected only through the first of `strike.hosts`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, hosts))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:  # noqa: ARG002 - as declared
         rest = strike.hosts[1:]
@@ -110,7 +110,7 @@ class OneWay(_Partition):
     """One host can only send, or only receive (`amount` 1)."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, 1), random.randrange(2))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1), random.randrange(2))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:
         pairs = super().pairs(world, strike)
@@ -123,7 +123,7 @@ class OneWayHalves(OneWay):
     """Traffic between two halves flows in only one direction."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, hosts // 2))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts // 2))
 
 
 @frozen
@@ -131,7 +131,7 @@ class PairCut(_Partition):
     """Two hosts or regions cannot reach each other, but all others reach both."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, 2))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 2))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:
         return link_of(world, strike)
@@ -142,11 +142,11 @@ class RegionLoss(_Partition):
     """A region loses all networking, even internally; with one region, a third of the hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        whom = some(random, hosts, hosts // 3)
-        return Strike(0, duration_us(random), "", whom, random.randrange(_REGIONS_DRAWN))
+        targets = draw_hosts(random, hosts, hosts // 3)
+        return Strike(0, duration_us(random), "", targets, random.randrange(_REGIONS_DRAWN))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:
-        lost = region_or(world, strike)
+        lost = region_hosts(world, strike)
         return list(dict.fromkeys(between(lost, range(len(world.hosts)))))
 
 
@@ -155,29 +155,29 @@ class Flapping:
     """The link between two hosts or regions goes down and up every `amount` ms."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        turn_ms = round(evenly(random, *TURN_S) * 1000)
-        turns = random.randint(2, 8)
-        return Strike(0, turns * turn_ms * 1000, "", some(random, hosts, 2), turn_ms)
+        period_ms = round(log_uniform(random, *PERIOD_S) * 1000)
+        flaps = random.randint(2, 8)
+        return Strike(0, flaps * period_ms * 1000, "", draw_hosts(random, hosts, 2), period_ms)
 
     def begin(self, world: World, strike: Strike) -> None:
-        world.left[strike] = ()
-        self._turn(world, strike)
+        world.fault_state[strike] = ()
+        self._toggle(world, strike)
 
-    def _turn(self, world: World, strike: Strike) -> None:
-        cut = world.left.get(strike)
+    def _toggle(self, world: World, strike: Strike) -> None:
+        cut = world.fault_state.get(strike)
         if cut is None:
             return
         if cut:
-            world.left[strike] = ()
-            world.mend(cut)
+            world.fault_state[strike] = ()
+            world.restore(cut)
         else:
             pairs = link_of(world, strike)
-            if links_anew(pairs, world):
-                world.watch.befell(strike.kind)
-            world.left[strike] = pairs
-            world.network.weather.cut(pairs)
+            if any_path_up(pairs, world):
+                world.watch.fault_injected(strike.kind)
+            world.fault_state[strike] = pairs
+            world.network.conditions.cut(pairs)
             world.network.paths_changed()
-        world.after(strike.amount * 1000, self._turn, world, strike)
+        world.after(strike.amount * 1000, self._toggle, world, strike)
 
     def end(self, world: World, strike: Strike) -> None:
-        world.mend(world.left.pop(strike, ()))
+        world.restore(world.fault_state.pop(strike, ()))

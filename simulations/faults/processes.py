@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from attrs import frozen
 
 from mesh.core.inputs import Leave, Seal
-from simulations.faults.drawing import duration_us, evenly, region_or, running, some
+from simulations.faults.sampling import draw_hosts, duration_us, log_uniform, region_hosts, running
 from simulations.host import RESTART_US, Host
 from simulations.strike import Strike
 
@@ -20,7 +20,7 @@ PAUSE_S: Final = (0.1, 300.0)
 #: The uptime of a process in a crash loop, in ms.
 UP_MS: Final = (100, 10_000)
 #: The time that a departing host gets to seal its pending writes.
-FAREWELL_US: Final = 500_000
+SHUTDOWN_US: Final = 500_000
 _REGIONS_DRAWN: Final = 1 << 16
 
 
@@ -29,72 +29,72 @@ class Pause:
     """SIGSTOP, and later SIGCONT."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random, *PAUSE_S), "", some(random, hosts, 1))
+        return Strike(0, duration_us(random, *PAUSE_S), "", draw_hosts(random, hosts, 1))
 
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
-            world.watch.befell(strike.kind)
-            world.left[strike] = (host, host.incarnation)
+            world.watch.fault_injected(strike.kind)
+            world.fault_state[strike] = (host, host.incarnation)
             host.pause()
 
     def end(self, world: World, strike: Strike) -> None:
-        host, incarnation = world.left.pop(strike, (None, 0))
+        host, incarnation = world.fault_state.pop(strike, (None, 0))
         if host is not None and host.incarnation == incarnation and host.is_paused:
             host.resume()
 
 
 @frozen
-class _Deaths:
+class _KillFault:
     """Kills hosts when it begins, and restarts those still down when it ends."""
 
     is_power_loss: bool = False
 
     def begin(self, world: World, strike: Strike) -> None:
         dead: list[tuple[Host, int]] = []
-        for number in self.whom(world, strike):
+        for number in self.targets(world, strike):
             host = world.hosts[number]
             if host.is_up:
-                world.watch.befell(strike.kind)
+                world.watch.fault_injected(strike.kind)
                 host.die(is_power_loss=self.is_power_loss)
                 dead.append((host, host.incarnation))
-        world.left[strike] = dead
+        world.fault_state[strike] = dead
 
     def end(self, world: World, strike: Strike) -> None:
-        for host, incarnation in world.left.pop(strike, ()):
+        for host, incarnation in world.fault_state.pop(strike, ()):
             host.restart(incarnation)
 
-    def whom(self, world: World, strike: Strike) -> tuple[int, ...]:  # noqa: ARG002 - as declared
+    def targets(self, world: World, strike: Strike) -> tuple[int, ...]:  # noqa: ARG002 - as declared
         """Return the hosts to kill; by default, those that the strike names."""
         return strike.hosts
 
 
 @frozen
-class Kill(_Deaths):
+class Kill(_KillFault):
     """One process is killed with SIGKILL, or one machine loses power."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        return Strike(0, duration_us(random), "", some(random, hosts, 1))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
 
 
 @frozen
-class CrashStorm(_Deaths):
+class CrashStorm(_KillFault):
     """Several hosts die at the same instant."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(min(2, hosts), max(2, hosts - 1))
-        return Strike(0, duration_us(random), "", some(random, hosts, count))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, count))
 
 
 @frozen
-class RegionPowerLoss(_Deaths):
+class RegionPowerLoss(_KillFault):
     """All machines in a region lose power; with one region, a third of the hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        whom = some(random, hosts, hosts // 3)
-        return Strike(0, duration_us(random), "", whom, random.randrange(_REGIONS_DRAWN))
+        targets = draw_hosts(random, hosts, hosts // 3)
+        return Strike(0, duration_us(random), "", targets, random.randrange(_REGIONS_DRAWN))
 
-    def whom(self, world: World, strike: Strike) -> tuple[int, ...]:
-        return region_or(world, strike)
+    def targets(self, world: World, strike: Strike) -> tuple[int, ...]:
+        return region_hosts(world, strike)
 
 
 @frozen
@@ -102,26 +102,26 @@ class RestartLoop:
     """A process dies `amount` ms after each start."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        up_ms = round(evenly(random, *UP_MS))
-        return Strike(0, duration_us(random, 5, 60), "", some(random, hosts, 1), up_ms)
+        up_ms = round(log_uniform(random, *UP_MS))
+        return Strike(0, duration_us(random, 5, 60), "", draw_hosts(random, hosts, 1), up_ms)
 
     def begin(self, world: World, strike: Strike) -> None:
-        world.left[strike] = True
-        self._again(world, strike)
+        world.fault_state[strike] = True
+        self._kill_again(world, strike)
 
-    def _again(self, world: World, strike: Strike) -> None:
-        if strike not in world.left:
+    def _kill_again(self, world: World, strike: Strike) -> None:
+        if strike not in world.fault_state:
             return
         host = world.hosts[strike.hosts[0]]
         if host.is_up:
-            world.watch.befell(strike.kind)
+            world.watch.fault_injected(strike.kind)
             host.die()
             world.after(RESTART_US, host.restart, host.incarnation)
-        world.after(RESTART_US + strike.amount * 1000, self._again, world, strike)
+        world.after(RESTART_US + strike.amount * 1000, self._kill_again, world, strike)
 
     def end(self, world: World, strike: Strike) -> None:
         # Its last restart is in progress or done.
-        world.left.pop(strike, None)
+        world.fault_state.pop(strike, None)
 
 
 @frozen
@@ -130,23 +130,23 @@ class Churn:
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(max(1, hosts // 3), max(1, hosts - 1))
-        return Strike(0, duration_us(random, 2, 60), "", some(random, hosts, count))
+        return Strike(0, duration_us(random, 2, 60), "", draw_hosts(random, hosts, count))
 
     def begin(self, world: World, strike: Strike) -> None:
-        world.left[strike] = []
+        world.fault_state[strike] = []
         for host in running(world, strike.hosts):
             host.put(Seal(host.next_request()))
             host.put(Leave(host.next_request()))
-            world.after(FAREWELL_US, self._leave, world, strike, host, host.incarnation)
+            world.after(SHUTDOWN_US, self._leave, world, strike, host, host.incarnation)
 
     def _leave(self, world: World, strike: Strike, host: Host, incarnation: int) -> None:
-        if strike in world.left and host.incarnation == incarnation:
-            world.watch.befell(strike.kind)
+        if strike in world.fault_state and host.incarnation == incarnation:
+            world.watch.fault_injected(strike.kind)
             host.die()
-            world.left[strike].append((host, host.incarnation))
+            world.fault_state[strike].append((host, host.incarnation))
 
     def end(self, world: World, strike: Strike) -> None:
-        for host, incarnation in world.left.pop(strike, ()):
+        for host, incarnation in world.fault_state.pop(strike, ()):
             host.restart(incarnation)
 
 

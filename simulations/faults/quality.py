@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import frozen
 
-from simulations.faults.drawing import duration_us, evenly, link_of, some
+from simulations.faults.sampling import draw_hosts, duration_us, link_of, log_uniform
 from simulations.strike import Strike
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ BANDWIDTH: Final = (8_000, 500_000)
 
 
 @frozen
-class Overlay:
+class Degradation:
     """Temporarily degrades one property of the whole network by `amount` / *parts*."""
 
     condition: str
@@ -37,21 +37,21 @@ class Overlay:
     high: int
     parts: int = 1
 
-    def draw(self, random: Random, hosts: int) -> Strike:  # noqa: ARG002 - it strikes all
-        amount = round(evenly(random, self.low, self.high))
+    def draw(self, random: Random, hosts: int) -> Strike:  # noqa: ARG002 - it affects all hosts
+        amount = round(log_uniform(random, self.low, self.high))
         return Strike(0, duration_us(random), "", (), amount)
 
     def begin(self, world: World, strike: Strike) -> None:
         # The network counts each affected message.
         value = strike.amount / self.parts
-        world.left[strike] = value
-        world.network.weather.worsen(self.condition, value)
+        world.fault_state[strike] = value
+        world.network.conditions.degrade(self.condition, value)
         world.network.rates_changed()
 
     def end(self, world: World, strike: Strike) -> None:
-        value = world.left.pop(strike, None)
+        value = world.fault_state.pop(strike, None)
         if value is not None:
-            world.network.weather.better(self.condition, value)
+            world.network.conditions.undo_degrade(self.condition, value)
             world.network.rates_changed()
 
 
@@ -60,22 +60,22 @@ class SlowLink:
     """Messages between two hosts, or two regions, take `amount` µs longer."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        amount = round(evenly(random, *SLOW_US))
-        return Strike(0, duration_us(random), "", some(random, hosts, 2), amount)
+        amount = round(log_uniform(random, *SLOW_US))
+        return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 2), amount)
 
     def begin(self, world: World, strike: Strike) -> None:
         pairs = link_of(world, strike)
-        world.left[strike] = pairs
-        world.network.weather.slow_down(pairs, strike.amount)
+        world.fault_state[strike] = pairs
+        world.network.conditions.slow_down(pairs, strike.amount)
 
     def end(self, world: World, strike: Strike) -> None:
-        world.network.weather.speed_up(world.left.pop(strike, ()), strike.amount)
+        world.network.conditions.speed_up(world.fault_state.pop(strike, ()), strike.amount)
 
 
-LOSS_RATE: Final = Overlay("loss", *LOSS, _PARTS)
-DROP: Final = Overlay("drop", *BROKEN, _PARTS)
-DUPLICATE: Final = Overlay("duplicate", *BROKEN, _PARTS)
-REORDER: Final = Overlay("reorder", *BROKEN, _PARTS)
-FLIP: Final = Overlay("flip", *BROKEN, _PARTS)
-HEAVY_TAIL: Final = Overlay("heavy_tail", *TAIL_US)
-NARROW: Final = Overlay("bandwidth", *BANDWIDTH)
+LOSS_RATE: Final = Degradation("loss", *LOSS, _PARTS)
+DROP: Final = Degradation("drop", *BROKEN, _PARTS)
+DUPLICATE: Final = Degradation("duplicate", *BROKEN, _PARTS)
+REORDER: Final = Degradation("reorder", *BROKEN, _PARTS)
+FLIP: Final = Degradation("flip", *BROKEN, _PARTS)
+HEAVY_TAIL: Final = Degradation("heavy_tail", *TAIL_US)
+NARROW: Final = Degradation("bandwidth", *BANDWIDTH)

@@ -12,7 +12,7 @@ from simulations.literature.workloads import WORKLOADS
 ALGORITHMS = (*LITERATURE, OURS, CHURNED)
 
 
-def _parsed(arguments: list[str]) -> argparse.Namespace:
+def _parse_args(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m simulations.literature",
         description="Payload, bytes and memory of replication algorithms on 15 nodes.",
@@ -25,16 +25,16 @@ def _parsed(arguments: list[str]) -> argparse.Namespace:
     return parser.parse_args(arguments)
 
 
-def _tell(row: Row) -> None:
+def _print_row(row: Row) -> None:
     plan = row.plan
     name = f"{plan.workload} {plan.topology} {plan.algorithm}"
-    print(f"{name}: {row.figures.ratio:.3f}", file=sys.stderr, flush=True)
+    print(f"{name}: {row.metrics.ratio:.3f}", file=sys.stderr, flush=True)
 
 
 def main(arguments: list[str]) -> None:
-    options = _parsed(arguments)
+    options = _parse_args(arguments)
     wanted = plans(options.workloads, options.algorithms, seed=options.seed)
-    rows = perform(wanted, jobs=options.jobs, tell=_tell)
+    rows = perform(wanted, jobs=options.jobs, on_row=_print_row)
     options.json.parent.mkdir(parents=True, exist_ok=True)
     found = [value_of(row) for row in rows]
     options.json.write_text(json.dumps(found, indent=1) + "\n", encoding="utf-8")

@@ -35,7 +35,7 @@ from simulations.literature.replication import (
 from simulations.literature.topology import Topology
 from simulations.literature.workloads import EVENTS, Event, State, Workload
 
-__all__ = ["INTERVAL_MS", "LATENCY_MS", "Figures", "run"]
+__all__ = ["INTERVAL_MS", "LATENCY_MS", "Metrics", "run"]
 
 INTERVAL_MS: Final = 1_000
 CHECK_MS: Final = 2_000
@@ -47,7 +47,7 @@ RUN_MS_MAX: Final = 10 * EVENTS * INTERVAL_MS
 
 
 @frozen
-class Figures:
+class Metrics:
     """The costs of a run. Elements and bytes are counted when they are sent."""
 
     payload: int
@@ -102,7 +102,7 @@ class _Run:
     random: list[Random]
     now_ms: int = 0
     order: "count[int]" = field(factory=count)
-    agenda: list[tuple[int, int, _Due]] = field(factory=list)
+    queue: list[tuple[int, int, _Due]] = field(factory=list)
     last_ms: dict[tuple[int, int], int] = field(factory=dict)
     complete: State = field(init=False)
     waiting: set[int] = field(init=False)
@@ -117,11 +117,11 @@ class _Run:
         self.waiting = set(range(len(self.replicas)))
 
     def at(self, due_ms: int, due: _Due) -> None:
-        heappush(self.agenda, (due_ms, next(self.order), due))
+        heappush(self.queue, (due_ms, next(self.order), due))
 
     def until_done(self) -> None:
         while self.waiting:
-            self.now_ms, _, due = heappop(self.agenda)
+            self.now_ms, _, due = heappop(self.queue)
             assert self.now_ms < RUN_MS_MAX, f"nodes {sorted(self.waiting)} lack events"
             match due:
                 case _Write(node, number):
@@ -156,7 +156,7 @@ class _Run:
     def send(self, sender: int, sends: list[Send]) -> None:
         # A message sent to several neighbours is measured once.
         distinct = {id(message): message for _, message in sends}
-        sizes = {at: (payload(each), message_bytes(each)) for at, each in distinct.items()}
+        sizes = {at: (payload(message), message_bytes(message)) for at, message in distinct.items()}
         for receiver, message in sends:
             elements_sent, bytes_sent = sizes[id(message)]
             self.messages += 1
@@ -168,7 +168,7 @@ class _Run:
             self.at(due_ms, _Arrival(sender, receiver, message))
 
 
-def run(workload: Workload, topology: Topology, algorithm: str, *, seed: int) -> Figures:
+def run(workload: Workload, topology: Topology, algorithm: str, *, seed: int) -> Metrics:
     """Perform one run of the experiment. Cost: seconds for gmap, less for the others."""
     nodes = len(topology)
     make = ALGORITHMS[algorithm]
@@ -184,7 +184,7 @@ def run(workload: Workload, topology: Topology, algorithm: str, *, seed: int) ->
         world.at(INTERVAL_MS + phases.randint(0, GO_MS_MAX), _Write(node, 1))
         world.at(phases.randrange(INTERVAL_MS), _Interval(node))
     world.until_done()
-    return Figures(
+    return Metrics(
         payload=world.payload,
         minimum=world.minimum,
         messages=world.messages,

@@ -51,7 +51,7 @@ from simulations.world import SECOND_US, World
 if TYPE_CHECKING:
     from simulations.pipe import End
 
-__all__ = ["CHURN_EVENTS", "CHURN_PERIOD_S", "OwnFigures", "run_own"]
+__all__ = ["CHURN_EVENTS", "CHURN_PERIOD_S", "OwnMetrics", "run_own"]
 
 CHURN_PERIOD_S: Final = 80
 CHURN_EVENTS: Final = 200
@@ -62,8 +62,8 @@ _MS_US: Final = 1_000
 
 
 @frozen
-class OwnFigures:
-    """The costs of a run; see `simulations.literature.experiment.Figures`."""
+class OwnMetrics:
+    """The costs of a run; see `simulations.literature.experiment.Metrics`."""
 
     payload: int
     #: The payload if each op were sent to every other host exactly once.
@@ -101,7 +101,7 @@ class _Meter(Watcher):
     ops: dict[bytes, int] = field(factory=dict)
 
     def sent(self, host: Host, end: "End", data: bytes) -> None:  # noqa: ARG002 - of every host
-        message = self.world.reading.message(data, size_max=len(data))
+        message = self.world.decoder.message(data, size_max=len(data))
         kind = type(message).__name__
         self.messages[kind] += 1
         self.octets[kind] += len(data)
@@ -111,7 +111,7 @@ class _Meter(Watcher):
                 self.payload += self._ops(encoded)
 
     def _ops(self, encoded: bytes) -> int:
-        entry = self.world.reading.entry(encoded)
+        entry = self.world.decoder.entry(encoded)
         if entry.header.kind != KIND_DATA:
             return 0
         if entry.id not in self.ops:
@@ -125,7 +125,7 @@ class _Created(Watcher):
 
     node: WorknodeId = field(default=WorknodeId(b""))
 
-    def answered(self, host: Host, reply: Reply) -> None:  # noqa: ARG002 - told of every host
+    def answered(self, host: Host, reply: Reply) -> None:  # noqa: ARG002 - called for every host
         if isinstance(reply.value, Submitted) and reply.value.created:
             (self.node,) = reply.value.created
 
@@ -143,7 +143,7 @@ def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write
 
 
 @define(eq=False)
-class _Course:
+class _Schedule:
     """Schedules the events and restarts of one run."""
 
     world: World
@@ -162,7 +162,7 @@ class _Course:
         self.world.after(RESTART_US, host.start)
 
 
-def _agreed(world: World) -> bool:
+def _has_converged(world: World) -> bool:
     """Whether all hosts are up and store the same entries."""
     if len(world.up) < len(world.hosts):
         return False
@@ -170,7 +170,7 @@ def _agreed(world: World) -> bool:
     return all(roots == first for roots in rest)
 
 
-def _prepared(topology: Topology, seed: int) -> tuple[World, WorknodeId]:
+def _prepare_world(topology: Topology, seed: int) -> tuple[World, WorknodeId]:
     """Return a world with this topology and one shared Worknode, and that Worknode's id."""
     world = World(seed)
     world.spawn(len(topology), edges=links(topology))
@@ -180,7 +180,9 @@ def _prepared(topology: Topology, seed: int) -> tuple[World, WorknodeId]:
     founder = world.hosts[0]
     root = founder.running.replica.store.root
     world.submit(founder, Create(root, "shared", nonce=bytes(16)))
-    assert world.run_until(lambda: created.node != b"" and _agreed(world), within_s=CONVERGE_S)
+    assert world.run_until(
+        lambda: created.node != b"" and _has_converged(world), within_s=CONVERGE_S
+    )
     world.watch.remove(created)
     world.run(until_s=world.now_s + SETTLE_S)
     return world, created.node
@@ -193,7 +195,7 @@ def run_own(
     seed: int,
     events: int = EVENTS,
     is_churned: bool = False,
-) -> OwnFigures:
+) -> OwnMetrics:
     """
     Perform one run. Cost: ten seconds for a hundred events.
 
@@ -204,8 +206,8 @@ def run_own(
         events: Writes per host.
         is_churned: Whether hosts are killed during the run.
     """
-    world, node = _prepared(topology, seed)
-    course = _Course(
+    world, node = _prepare_world(topology, seed)
+    schedule = _Schedule(
         world, workload, node, [Random(f"{seed} keys {at}") for at in range(len(topology))]
     )
     phases, victims = Random(f"{seed} phases"), Random(f"{seed} churn")
@@ -216,21 +218,23 @@ def run_own(
         go_ms = INTERVAL_MS + phases.randint(0, GO_MS_MAX)
         for number in range(1, events + 1):
             due_ms = go_ms + (number - 1) * INTERVAL_MS
-            world.at(begin_us + due_ms * _MS_US, course.write, host, number)
+            world.at(begin_us + due_ms * _MS_US, schedule.write, host, number)
     if is_churned:
         for at_s in range(CHURN_PERIOD_S // 2, events, CHURN_PERIOD_S):
             victim = world.hosts[victims.randrange(len(world.hosts))]
-            world.at(begin_us + at_s * SECOND_US, course.kill, victim)
+            world.at(begin_us + at_s * SECOND_US, schedule.kill, victim)
     last_us = begin_us + (events * INTERVAL_MS + GO_MS_MAX) * _MS_US
     world.run(until_s=(last_us + CHECK_MS * _MS_US) / SECOND_US)
-    assert world.run_until(lambda: _agreed(world), within_s=CONVERGE_S, step_s=CHECK_MS / 1_000)
-    return OwnFigures(
+    assert world.run_until(
+        lambda: _has_converged(world), within_s=CONVERGE_S, step_s=CHECK_MS / 1_000
+    )
+    return OwnMetrics(
         payload=meter.payload,
         minimum=sum(meter.ops.values()) * (len(topology) - 1),
         messages=meter.messages.total(),
         sent_bytes=meter.octets.total(),
         entries=meter.entries,
-        restarts=course.restarts,
+        restarts=schedule.restarts,
         duration_ms=(world.now_us - begin_us) // _MS_US,
         kinds={kind: (count, meter.octets[kind]) for kind, count in sorted(meter.messages.items())},
     )

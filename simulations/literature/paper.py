@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 __all__ = ["BYTES", "LITERATURE", "MEMORY", "PAYLOAD", "TOLERANCE"]
 
-Place: TypeAlias = tuple[str, str]
+Setup: TypeAlias = tuple[str, str]
 """Workload, topology."""
 
 LITERATURE: Final = ("state", "delta", "BP", "RR", "BP+RR", "scuttlebutt")
@@ -22,8 +22,8 @@ TOLERANCE: Final = 0.05
 """The tolerated difference between our payload and theirs."""
 
 
-def _by_name(rows: dict[Place, tuple[float, ...]]) -> dict[Place, dict[str, float]]:
-    return {place: dict(zip(LITERATURE, row, strict=True)) for place, row in rows.items()}
+def _by_name(rows: dict[Setup, tuple[float, ...]]) -> dict[Setup, dict[str, float]]:
+    return {setup: dict(zip(LITERATURE, row, strict=True)) for setup, row in rows.items()}
 
 
 PAYLOAD: Final = _by_name(

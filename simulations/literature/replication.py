@@ -232,8 +232,8 @@ class DeltaGroups:
                 return [(sender, Ack(sequence))]
             case Ack(sequence):
                 self.acked[sender] = max(self.acked[sender], sequence)
-                everybody = min(self.acked.values())
-                for old in [old for old in self.buffer if old < everybody]:
+                known_to_all = min(self.acked.values())
+                for old in [old for old in self.buffer if old < known_to_all]:
                     del self.buffer[old]
                 return []
             case _:
@@ -298,26 +298,26 @@ class Scuttlebutt:
                 raise TypeError(f"{type(message).__name__} from {sender}")
 
     def _prune(self) -> None:
-        everybody = [min(column) for column in zip(*self.rows, strict=True)]
-        for dot in [dot for dot in self.deltas if dot[1] <= everybody[dot[0]]]:
+        known_to_all = [min(column) for column in zip(*self.rows, strict=True)]
+        for dot in [dot for dot in self.deltas if dot[1] <= known_to_all[dot[0]]]:
             del self.deltas[dot]
 
     def overhead(self) -> int:
-        held = sum(1 + elements(delta) for delta in self.deltas.values())
-        return held + sum(1 + sum(n > 0 for n in row) for row in self.rows if any(row))
+        buffered = sum(1 + elements(delta) for delta in self.deltas.values())
+        return buffered + sum(1 + sum(n > 0 for n in row) for row in self.rows if any(row))
 
 
-Make: TypeAlias = Callable[[int, Sequence[int], State, int], Replica]
+Factory: TypeAlias = Callable[[int, Sequence[int], State, int], Replica]
 """Node, its neighbours, bottom, number of nodes."""
 
 
-def _groups(*, back_propagation: bool, redundant: bool) -> Make:
+def _groups(*, back_propagation: bool, redundant: bool) -> Factory:
     return lambda node, neighbours, bottom, _: DeltaGroups(
         node, neighbours, bottom, not back_propagation, not redundant
     )
 
 
-ALGORITHMS: Final[dict[str, Make]] = {
+ALGORITHMS: Final[dict[str, Factory]] = {
     "state": lambda node, neighbours, bottom, _: WholeStates(node, neighbours, bottom),
     "delta": _groups(back_propagation=True, redundant=True),
     "BP": _groups(back_propagation=False, redundant=True),

@@ -7,8 +7,8 @@ from typing import Final, TypeAlias
 
 from attrs import asdict, frozen
 
-from simulations.literature.experiment import Figures, run
-from simulations.literature.own import CHURN_EVENTS, OwnFigures, run_own
+from simulations.literature.experiment import Metrics, run
+from simulations.literature.own import CHURN_EVENTS, OwnMetrics, run_own
 from simulations.literature.paper import BYTES, LITERATURE, MEMORY, PAYLOAD
 from simulations.literature.topology import TOPOLOGIES
 from simulations.literature.workloads import WORKLOADS
@@ -18,7 +18,7 @@ __all__ = ["CHURNED", "OURS", "Plan", "Row", "perform", "plans", "tables", "valu
 OURS: Final = "ours"
 CHURNED: Final = "ours, churn"
 # Our entries are sent whole, so a workload changes their size but not how often they are sent.
-CHURNED_PLACES: Final = (("gset", "mesh"), ("gmap10", "mesh"))
+CHURNED_SETUPS: Final = (("gset", "mesh"), ("gmap10", "mesh"))
 
 
 @frozen
@@ -36,20 +36,20 @@ class Row:
     """A run and its costs."""
 
     plan: Plan
-    figures: Figures | OwnFigures
+    metrics: Metrics | OwnMetrics
 
 
-Found: TypeAlias = dict[tuple[str, str, str], Figures | OwnFigures]
+Results: TypeAlias = dict[tuple[str, str, str], Metrics | OwnMetrics]
 
 
 def plans(workloads: Iterable[str], algorithms: Sequence[str], *, seed: int) -> list[Plan]:
-    """Return the requested runs in table order. Churn is measured in `CHURNED_PLACES`."""
+    """Return the requested runs in table order. Churn is measured in `CHURNED_SETUPS`."""
     return [
         Plan(workload, topology, algorithm, seed)
         for workload in workloads
         for topology in TOPOLOGIES
         for algorithm in algorithms
-        if algorithm != CHURNED or (workload, topology) in CHURNED_PLACES
+        if algorithm != CHURNED or (workload, topology) in CHURNED_SETUPS
     ]
 
 
@@ -64,22 +64,22 @@ def perform_one(plan: Plan) -> Row:
     return Row(plan, run(workload, topology, plan.algorithm, seed=plan.seed))
 
 
-def perform(wanted: Sequence[Plan], *, jobs: int, tell: Callable[[Row], None]) -> list[Row]:
+def perform(wanted: Sequence[Plan], *, jobs: int, on_row: Callable[[Row], None]) -> list[Row]:
     """Perform the runs, *jobs* at a time. They are independent, so order does not matter."""
     rows = []
     with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
         for row in pool.map(perform_one, wanted):
-            tell(row)
+            on_row(row)
             rows.append(row)
     return rows
 
 
 def value_of(row: Row) -> dict[str, object]:
     """Return a row as JSON, including its derived metrics."""
-    plan, figures = row.plan, row.figures
-    value: dict[str, object] = {**asdict(plan), **asdict(figures), "ratio": figures.ratio}
-    if isinstance(figures, OwnFigures):
-        value["unsigned_bytes"] = figures.unsigned_bytes
+    plan, metrics = row.plan, row.metrics
+    value: dict[str, object] = {**asdict(plan), **asdict(metrics), "ratio": metrics.ratio}
+    if isinstance(metrics, OwnMetrics):
+        value["unsigned_bytes"] = metrics.unsigned_bytes
     else:
         value["paper_ratio"] = PAYLOAD[plan.workload, plan.topology][plan.algorithm]
     return value
@@ -100,38 +100,38 @@ def _table(title: str, heads: Sequence[str], lines: Iterable[Sequence[str]]) -> 
     return "\n".join([f"**{title}**", "", *rows, ""])
 
 
-def _places(found: Found) -> list[tuple[str, str]]:
-    return list(dict.fromkeys((workload, topology) for workload, topology, _ in found))
+def _setups(results: Results) -> list[tuple[str, str]]:
+    return list(dict.fromkeys((workload, topology) for workload, topology, _ in results))
 
 
-def _payload(found: Found) -> str:
+def _payload(results: Results) -> str:
     lines = []
-    for place in _places(found):
-        cells = [" ".join(place)]
+    for setup in _setups(results):
+        cells = [" ".join(setup)]
         for algorithm in LITERATURE:
-            figures = found.get((*place, algorithm))
-            ratio = None if figures is None else figures.ratio
-            cells.append(_pair(ratio, PAYLOAD[place][algorithm]))
+            metrics = results.get((*setup, algorithm))
+            ratio = None if metrics is None else metrics.ratio
+            cells.append(_pair(ratio, PAYLOAD[setup][algorithm]))
         for algorithm in (OURS, CHURNED):
-            figures = found.get((*place, algorithm))
-            cells.append("–" if figures is None else f"{figures.ratio:.3f}")
+            metrics = results.get((*setup, algorithm))
+            cells.append("–" if metrics is None else f"{metrics.ratio:.3f}")
         lines.append(cells)
     return _table("Payload, × minimum (theirs)", ("", *LITERATURE, OURS, CHURNED), lines)
 
 
-def _bytes(found: Found) -> str:
+def _bytes(results: Results) -> str:
     lines = []
-    for place in _places(found):
-        base = found.get((*place, "BP+RR"))
+    for setup in _setups(results):
+        base = results.get((*setup, "BP+RR"))
         if base is None:
             continue
-        cells = [" ".join(place), f"{base.sent_bytes / 1_000:,.0f}"]
+        cells = [" ".join(setup), f"{base.sent_bytes / 1_000:,.0f}"]
         for algorithm in LITERATURE:
-            figures = found.get((*place, algorithm))
-            ratio = None if figures is None else figures.sent_bytes / base.sent_bytes
-            cells.append(_pair(ratio, BYTES.get(place, {}).get(algorithm)))
-        own = found.get((*place, OURS))
-        if isinstance(own, OwnFigures):
+            metrics = results.get((*setup, algorithm))
+            ratio = None if metrics is None else metrics.sent_bytes / base.sent_bytes
+            cells.append(_pair(ratio, BYTES.get(setup, {}).get(algorithm)))
+        own = results.get((*setup, OURS))
+        if isinstance(own, OwnMetrics):
             cells += [
                 _number(own.sent_bytes / base.sent_bytes),
                 _number(own.unsigned_bytes / base.sent_bytes),
@@ -143,17 +143,17 @@ def _bytes(found: Found) -> str:
     return _table("Bytes, × those of BP+RR (theirs)", heads, lines)
 
 
-def _memory(found: Found) -> str:
+def _memory(results: Results) -> str:
     lines = []
-    for place in _places(found):
-        base = found.get((*place, "BP+RR"))
-        if not isinstance(base, Figures):
+    for setup in _setups(results):
+        base = results.get((*setup, "BP+RR"))
+        if not isinstance(base, Metrics):
             continue
-        cells = [" ".join(place), f"{base.memory:,.0f}"]
+        cells = [" ".join(setup), f"{base.memory:,.0f}"]
         for algorithm in LITERATURE:
-            figures = found.get((*place, algorithm))
-            ratio = figures.memory / base.memory if isinstance(figures, Figures) else None
-            cells.append(_pair(ratio, MEMORY.get(place, {}).get(algorithm)))
+            metrics = results.get((*setup, algorithm))
+            ratio = metrics.memory / base.memory if isinstance(metrics, Metrics) else None
+            cells.append(_pair(ratio, MEMORY.get(setup, {}).get(algorithm)))
         lines.append(cells)
     heads = ("", "BP+RR, elements", *LITERATURE)
     return _table("Memory, × that of BP+RR (theirs)", heads, lines)
@@ -161,7 +161,7 @@ def _memory(found: Found) -> str:
 
 def tables(rows: Iterable[Row]) -> str:
     """Return Markdown tables of payload, bytes and memory, with the paper's in brackets."""
-    found: Found = {
-        (row.plan.workload, row.plan.topology, row.plan.algorithm): row.figures for row in rows
+    results: Results = {
+        (row.plan.workload, row.plan.topology, row.plan.algorithm): row.metrics for row in rows
     }
-    return "\n".join((_payload(found), _bytes(found), _memory(found)))
+    return "\n".join((_payload(results), _bytes(results), _memory(results)))

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import Any, Final
 
-from simulations.report import drawing
+from simulations.report import charts
 
 _STYLE: Final = """
 body { font: 15px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem;
@@ -31,10 +31,10 @@ _STATES: Final = (
     "may still differ: an entry with a future timestamp is not applied until that time.</p>"
 )
 
-Figures = dict[str, Any]
+ReportData = dict[str, Any]
 
 
-def page(run: Figures, total: Figures, machine: Figures) -> str:
+def page(run: ReportData, total: ReportData, machine: ReportData) -> str:
     """Render one run in full, a summary of all runs, and the resources used."""
     parts = [_head(run, total), *_run(run)]
     if total["runs"] > 1:
@@ -49,7 +49,7 @@ def page(run: Figures, total: Figures, machine: Figures) -> str:
     )
 
 
-def _head(run: Figures, total: Figures) -> str:
+def _head(run: ReportData, total: ReportData) -> str:
     result = run["result"]
     took = result["converged_after_s"]
     # The page may cover many runs, although it shows only one in full.
@@ -65,7 +65,7 @@ def _head(run: Figures, total: Figures) -> str:
         ("hosts", f"{len(run['hosts'])}"),
         ("virtual time", f"{result['virtual_s'] / 60:.1f} minutes"),
         ("entries written", f"{result['entries']:,}"),
-        ("diverged under faults", _apart(result)),
+        ("diverged under faults", _divergence(result)),
         ("converged after healing", healed),
         ("messages, bytes", f"{result['messages']:,}, {result['bytes'] / 1e6:.2f} MB"),
         ("sent by one host: messages", _spread([item["messages"] for item in run["sent"]], 1, "")),
@@ -81,7 +81,7 @@ def _head(run: Figures, total: Figures) -> str:
     )
 
 
-def _machine(machine: Figures) -> str:
+def _machine(machine: ReportData) -> str:
     # The only line that differs between runs of the same seed.
     return (
         f'<p class="note" id="machine">On this machine: {machine["cpu_s"]} s of CPU, '
@@ -95,17 +95,17 @@ def _spread(values: Sequence[int], scale: int, unit: str) -> str:
     return f"min {shown[0]}, median {shown[1]}, max {shown[2]}"
 
 
-def _apart(result: Figures) -> str:
+def _divergence(result: ReportData) -> str:
     return f"{result['apart_s']:,} s, {result['apart_longest_s']:,} s at the longest"
 
 
-def _carried(run: Figures) -> str:
+def _carried(run: ReportData) -> str:
     if run["redundancy"] is None:
         return "none"
     return f"{run['entries_carried']:,}, {run['redundancy']:.2f} × the minimum"
 
 
-def _run(run: Figures) -> list[str]:
+def _run(run: ReportData) -> list[str]:
     if not run["samples"]["at_s"]:
         return ['<p class="note">It ended before there was anything to draw.</p>']
     kinds = [
@@ -116,37 +116,37 @@ def _run(run: Figures) -> list[str]:
     return [
         *_work(run["result"]),
         "<h2>Faults</h2>",
-        drawing.strikes(run),
+        charts.strikes(run),
         _BARS,
         "<h2>The network</h2>",
-        drawing.reach(run),
+        charts.reach(run),
         f'<p class="note">Hosts of one colour reach each other. {_worst(run)}</p>',
         "<h2>Divergence</h2>",
-        drawing.divergence(run),
+        charts.divergence(run),
         _STATES,
         "<h2>Messages and bytes</h2>",
-        drawing.traffic(run),
+        charts.traffic(run),
         _table(kinds, head=("message", "sent", "kB")),
         "<h2>Queues</h2>",
-        drawing.queues(run),
+        charts.queues(run),
         _table(marks, head=("queue", "maximum over all hosts")),
     ]
 
 
-def _work(result: Figures) -> list[str]:
+def _work(result: ReportData) -> list[str]:
     """Render which regions did whose tasks, if the scenario has regional work."""
     if not result["worked"]:
         return []
     pairs = {tuple(name.split(" for ")): count for name, count in result["worked"].items()}
-    places = sorted({name for pair in pairs for name in pair})
-    rows = [(at, *(f"{pairs.get((at, where), 0):,}" for where in places)) for at in places]
+    regions = sorted({name for pair in pairs for name in pair})
+    rows = [(at, *(f"{pairs.get((at, where), 0):,}" for where in regions)) for at in regions]
     times = [
         ("all tasks done", _done(result["makespan_s"])),
         ("without help between regions", _done(result["at_home_s"])),
         ("tasks restarted", f"{result['begun_again']:,}"),
         ("claims lost to a race", f"{result['lost_claims']:,}"),
     ]
-    head = ("agents of", *(f"tasks of {where}" for where in places))
+    head = ("agents of", *(f"tasks of {where}" for where in regions))
     return ["<h2>Work by region</h2>", _table(rows, head=head), _table(times)]
 
 
@@ -154,20 +154,20 @@ def _done(seconds: float | None) -> str:
     return "not known" if seconds is None else f"{seconds:,.1f} virtual seconds"
 
 
-def _worst(run: Figures) -> str:
+def _worst(run: ReportData) -> str:
     times = run["samples"]["at_s"]
     if len(times) < 2:
         return ""
     return f"Each column is the worst moment of {times[1] - times[0]:.1f} s."
 
 
-def _all(total: Figures) -> list[str]:
+def _all(total: ReportData) -> list[str]:
     minutes = f"{total['virtual_s'] / 60:,.0f} virtual minutes"
     return [
         f"<h2>All {total['runs']:,} runs</h2>",
         f"<p>{total['violations']} with a violation; {minutes}.</p>",
-        drawing.convergence(total),
-        drawing.faults(total),
+        charts.convergence(total),
+        charts.faults(total),
     ]
 
 

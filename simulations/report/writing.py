@@ -13,16 +13,16 @@ from typing import Any, Final
 from attrs import frozen
 
 from simulations.meters import SAMPLES_MAX, Meters
-from simulations.report import figures
+from simulations.report import report_data
 from simulations.run import Plan, Result, attempt
 from simulations.watch import Watcher
 from simulations.world import SECOND_US, World
 
 #: The virtual seconds that a run needs beyond its minutes, for connecting and healing.
-_AROUND_S: Final = 60.0
+_OVERHEAD_S: Final = 60.0
 
 
-class PicturesMissing(Exception):
+class MatplotlibMissing(Exception):
     """matplotlib is not installed."""
 
     def __init__(self) -> None:
@@ -45,18 +45,18 @@ class Measured:
 
 def measure(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) -> Measured:
     """Run *plan* with meters and other read-only *watchers*."""
-    made: list[Meters] = []
+    created: list[Meters] = []
     began_s = time.process_time()
-    every_us = round((plan.minutes * 60 + _AROUND_S) * SECOND_US / SAMPLES_MAX)
+    every_us = round((plan.minutes * 60 + _OVERHEAD_S) * SECOND_US / SAMPLES_MAX)
 
     def meters(world: World) -> Meters:
-        made.append(Meters(world, every_us))
-        return made[0]
+        created.append(Meters(world, every_us))
+        return created[0]
 
     result = attempt(plan, watchers=[meters, *watchers])
     cpu_s = round(time.process_time() - began_s, 1)
     memory_mb = round(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024)
-    return Measured(plan, result, made[0], cpu_s, memory_mb)
+    return Measured(plan, result, created[0], cpu_s, memory_mb)
 
 
 def write(folder: Path, shown: Measured, results: Sequence[Result]) -> Path:
@@ -75,11 +75,11 @@ def write(folder: Path, shown: Measured, results: Sequence[Result]) -> Path:
     try:
         from simulations.report.page import page  # noqa: PLC0415 - an extra, and heavy
     except ImportError as error:
-        raise PicturesMissing from error
+        raise MatplotlibMissing from error
     data: dict[str, Any] = {
-        "schema_version": figures.SCHEMA_VERSION,
-        "run": figures.of_run(shown.plan, shown.result, shown.meters),
-        "all": figures.of_all(results),
+        "schema_version": report_data.SCHEMA_VERSION,
+        "run": report_data.of_run(shown.plan, shown.result, shown.meters),
+        "all": report_data.of_all(results),
         "machine": {
             "cpu_s": shown.cpu_s,
             "memory_mb": shown.memory_mb,

@@ -178,7 +178,7 @@ def test_validation_of_a_random_history_depends_only_on_the_set_of_entries(
 ) -> None:
     # Both names are those of tests/conftest.py, which draws the first seed and prints what is said.
     seed = int(os.environ["MESH_SIM_SEED"]) + number
-    record_property("said", f"history {seed}")
+    record_property("summary", f"history {seed}")
     follows_from_the_set(seed, steps=20 + number * 5, is_calm=number % 2 == 0)
 
 

@@ -15,10 +15,10 @@ from mesh.gossip.messages import Have, Held, Prune, Push, Roots
 from mesh.replica.write.pending import Row
 from mesh.worknode import reading
 from simulations.checkers import writes
-from simulations.checkers.lanes import Stamps
+from simulations.checkers.events import Events
+from simulations.checkers.logs import Timestamps
 from simulations.checkers.push import Pushed
 from simulations.checkers.synced import InSync
-from simulations.checkers.told import Told
 from simulations.run import Plan, simulate
 from simulations.strike import Strike
 from simulations.watch import Violation
@@ -32,36 +32,36 @@ def test_sending_outdated_roots_is_a_violation() -> None:
     end = world.network.links(host)[0]
     checker = InSync(world)
     old = encode_message(Roots(bytes(32), bytes(32), 1))
-    heard = Received(end.link, encode_message(Prune((host.signer.public,), rest=False)))
-    told: list[Effect] = [Send(end.link, old)]
-    checker.stepped(host, [heard], told)
+    received = Received(end.link, encode_message(Prune((host.signer.public,), rest=False)))
+    effects: list[Effect] = [Send(end.link, old)]
+    checker.stepped(host, [received], effects)
     with pytest.raises(Violation, match="not its own"):
         checker.sent(host, end, old)
-    # They were when it spoke, and in the same step it let in what it had set aside.
+    # The roots were current when sent; later in the step, set-aside entries were admitted.
     entry = next(iter(host.disk.store.entries())).entry
-    told.append(Persist((PutEntry(1, entry, (), own=True),)))
-    checker.stepped(host, [heard], told)
+    effects.append(Persist((PutEntry(1, entry, (), own=True),)))
+    checker.stepped(host, [received], effects)
     checker.sent(host, end, old)
 
 
-@pytest.mark.parametrize("told", [HAVE_LINKS_MAX, HAVE_LINKS_MAX - 1])
-def test_an_entry_arriving_when_announcements_are_due_is_fully_announced(told: int) -> None:
+@pytest.mark.parametrize("notified", [HAVE_LINKS_MAX, HAVE_LINKS_MAX - 1])
+def test_an_entry_arriving_when_announcements_are_due_is_fully_announced(notified: int) -> None:
     world = World(seed=1)
     author, host, *_ = world.spawn(HAVE_LINKS_MAX + 4)
     world.run(until_s=5.0)
     links = {state.peer: link for link, state in host.running.links.items()}
     checker = Pushed(world)
-    for each in world.hosts:
-        checker.started(each)
+    for other in world.hosts:
+        checker.started(other)
     opened = [
         LinkOpened(n, key, outbound=True, address=None, handshake_hash=b"")
         for key, n in links.items()
     ]
     checker.stepped(host, opened, [])
     entry = next(
-        each.entry
-        for each in author.disk.store.entries()
-        if each.entry.header.author == author.signer.public
+        entry.entry
+        for entry in author.disk.store.entries()
+        if entry.entry.header.author == author.signer.public
     )
     header = entry.header
     source = links.pop(header.author)
@@ -71,11 +71,11 @@ def test_an_entry_arriving_when_announcements_are_due_is_fully_announced(told: i
         [Received(source, encode_message(Push((entry.encode(),), 1))), Tick()],
         [
             Persist((PutEntry(9, entry, (), own=False),)),
-            *(Send(n, have) for n in sorted(links.values())[:told]),
+            *(Send(n, have) for n in sorted(links.values())[:notified]),
         ],
     )
     world.run(until_s=5.0 + 2 * HAVE_DELAY_MS / 1_000)
-    if told == HAVE_LINKS_MAX:
+    if notified == HAVE_LINKS_MAX:
         checker.stepped(host, [Tick()], [])
         return
     with pytest.raises(Violation, match="neither pushed nor announced"):
@@ -91,7 +91,7 @@ def test_timestamps_do_not_repeat_after_a_restart() -> None:
     def row(of: int) -> PutPending:
         return PutPending(1, Row("", of, Increment(bytes(16), 0, "progress", 1)).encode())
 
-    checker = Stamps(world)
+    checker = Timestamps(world)
     checker.stepped(host, [], [])
     checker.recorded(host, [row(hlc + 5)])
     # The group was opened before the row was written.
@@ -108,7 +108,7 @@ def test_timestamps_do_not_repeat_after_a_restart() -> None:
 def test_an_unobserved_timestamp_is_a_violation() -> None:
     world = World(seed=1)
     author, host = world.spawn(2)
-    checker = Stamps(world)
+    checker = Timestamps(world)
     checker.stepped(host, [], [])
     checker.started(host)
     world.submit(author, Create(author.running.replica.store.root, "task", nonce=bytes(16)))
@@ -124,20 +124,20 @@ def test_an_unobserved_timestamp_is_a_violation() -> None:
 def test_each_change_is_reported_after_its_commit_and_a_creation_only_once() -> None:
     world = World(seed=1)
     host = world.spawn(1)[0]
-    checker, deaf = Told(world), Told(world)
+    checker, unnotified = Events(world), Events(world)
     world.watch.add(checker)
-    for each in (checker, deaf):
-        each.started(host)
+    for watcher in (checker, unnotified):
+        watcher.started(host)
     for number in range(16):
         create = Create(host.running.replica.store.root, "task", nonce=bytes((number,)) * 16)
         world.submit(host, create)
     assert host.is_committing
-    deaf.quiesced()
+    unnotified.quiesced()
     world.run(until_s=5.0)
     checker.quiesced()
     assert checker.checks > 0
     with pytest.raises(Violation, match="no event for a change"):
-        deaf.quiesced()
+        unnotified.quiesced()
     events = host.disk.store.events(0, 1)
     with pytest.raises(Violation, match="reported twice"):
         checker.emitted(host, events)
@@ -148,8 +148,8 @@ def test_registers_are_compared_among_hosts_that_kept_their_disks(
 ) -> None:
     strikes = (Strike(20_000_000, 10_000_000, "put_back", (3,)),)
     plan = Plan(nodes=4, minutes=0.7, strikes=strikes)
-    sound = simulate(plan)
-    assert (sound.violations, sound.faults["put_back"]) == ((), 1)
+    correct = simulate(plan)
+    assert (correct.violations, correct.faults["put_back"]) == ((), 1)
     wrong = {name: getattr(reading, name) for name in ("log", "read_fields", "members")}
     wrong["register"] = lambda *_: "nobody wrote this"
     monkeypatch.setattr(writes, "reading", SimpleNamespace(**wrong))

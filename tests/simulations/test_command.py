@@ -20,7 +20,7 @@ from simulations.checkers.checker import Checker
 from simulations.faults import FAULTS
 from simulations.run import Plan, strikes_of
 from simulations.scenarios import SCENARIOS, plan_of
-from simulations.shrink import command_of, fails, promise_of, shrink
+from simulations.shrink import command_of, fails, invariant_of, shrink
 from simulations.strike import Strike
 
 KEYS = {
@@ -41,13 +41,13 @@ def run(capsys: pytest.CaptureFixture[str], *arguments: str) -> tuple[int, str]:
     return int(ended.value.code or 0), capsys.readouterr().out
 
 
-class Grumbler(Checker):
-    """Objects to everything."""
+class AlwaysFails(Checker):
+    """A checker that always reports a violation."""
 
-    NAME = "grumbler"
+    NAME = "failing"
 
     def quiesced(self) -> None:
-        self.object(self.world.hosts[0], "it is too quiet")
+        self.fail(self.world.hosts[0], "it is too quiet")
 
 
 def test_single_run_has_the_stable_json_keys(capsys: pytest.CaptureFixture[str]) -> None:
@@ -60,34 +60,34 @@ def test_single_run_has_the_stable_json_keys(capsys: pytest.CaptureFixture[str])
 
 
 def test_many_runs_are_a_list_by_seed(capsys: pytest.CaptureFixture[str]) -> None:
-    given = ("calm", "--nodes", "2", "--minutes", "0.1", "--runs", "3", "--seed", "5", "--json")
-    data = json.loads(run(capsys, *given)[1])["data"]
+    args = ("calm", "--nodes", "2", "--minutes", "0.1", "--runs", "3", "--seed", "5", "--json")
+    data = json.loads(run(capsys, *args)[1])["data"]
     assert [item["seed"] for item in data] == [5, 6, 7]
 
 
 def test_violation_exits_1_and_prints_the_reproduction_command(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(CHECKERS, "grumbler", Grumbler)
+    monkeypatch.setitem(CHECKERS, "failing", AlwaysFails)
     with pytest.raises(SystemExit) as ended:
         main(["sim", "split_brain", "--nodes", "2", "--minutes", "0.2"])
-    told = capsys.readouterr()
+    output = capsys.readouterr()
     assert ended.value.code == 1
-    assert "VIOLATION grumbler: n0: it is too quiet (at " in told.out
-    assert "python -m simulations split_brain --seed 0 --nodes 2 --minutes 0.2" in told.err
-    assert "--only none" in told.err
+    assert "VIOLATION failing: n0: it is too quiet (at " in output.out
+    assert "python -m simulations split_brain --seed 0 --nodes 2 --minutes 0.2" in output.err
+    assert "--only none" in output.err
 
 
 def test_json_includes_the_reproduction_commands(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    given = ("split_brain", "--nodes", "2", "--minutes", "0.2", "--json")
-    sound = json.loads(run(capsys, *given)[1])["data"]
-    monkeypatch.setitem(CHECKERS, "grumbler", Grumbler)
-    broken = json.loads(run(capsys, *given)[1])["data"]
-    again = "python -m simulations split_brain --seed 0 --nodes 2 --minutes 0.2"
-    assert (sound["command"], broken["command"]) == (again, again)
-    assert "smallest" not in sound and broken["smallest"] == f"{again} --only none"
+    args = ("split_brain", "--nodes", "2", "--minutes", "0.2", "--json")
+    passing = json.loads(run(capsys, *args)[1])["data"]
+    monkeypatch.setitem(CHECKERS, "failing", AlwaysFails)
+    broken = json.loads(run(capsys, *args)[1])["data"]
+    reproduction = "python -m simulations split_brain --seed 0 --nodes 2 --minutes 0.2"
+    assert (passing["command"], broken["command"]) == (reproduction, reproduction)
+    assert "smallest" not in passing and broken["smallest"] == f"{reproduction} --only none"
 
 
 @pytest.mark.parametrize("report", [False, True])
@@ -103,9 +103,9 @@ def test_a_crash_is_a_violation_with_a_reproduction_command(
     if report:
         pytest.importorskip("matplotlib")
     monkeypatch.setattr("simulations.run.recover", recover)
-    given = ("--report", str(tmp_path)) if report else ()
+    args = ("--report", str(tmp_path)) if report else ()
     with pytest.raises(SystemExit) as ended:
-        main(["sim", "calm", "--nodes", "2", "--minutes", "0.1", "--runs", "2", *given])
+        main(["sim", "calm", "--nodes", "2", "--minutes", "0.1", "--runs", "2", *args])
     out, err = capsys.readouterr()
     assert ended.value.code == 1
     assert out.count("VIOLATION crash: AssertionError at test_command.py:") == 2
@@ -113,29 +113,29 @@ def test_a_crash_is_a_violation_with_a_reproduction_command(
 
 
 @pytest.mark.parametrize(
-    "given",
+    "args",
     [("--faults", "gremlins"), ("--only", "x"), ("split_brain", "--only", "7"), ("nosuch",)],
 )
 def test_invalid_argument_is_reported(
-    given: tuple[str, ...], capsys: pytest.CaptureFixture[str]
+    args: tuple[str, ...], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
-        main(["sim", *given])
+        main(["sim", *args])
     assert ended.value.code == 2
-    assert given[-1] in capsys.readouterr().err
+    assert args[-1] in capsys.readouterr().err
 
 
 def test_a_long_run_reports_progress(monkeypatch: pytest.MonkeyPatch) -> None:
-    told: list[str] = []
+    messages: list[str] = []
     request = command.Request(*([None] * 12), report="")  # type: ignore[arg-type]
     plan = plan_of("calm", nodes=2, minutes=0.5)
-    (result,) = command.run_all(request, [plan], progress=told.append)
-    assert told[:2] == ["0.0 of 0.5 virtual minutes", "0.1 of 0.5 virtual minutes"]
+    (result,) = command.run_all(request, [plan], progress=messages.append)
+    assert messages[:2] == ["0.0 of 0.5 virtual minutes", "0.1 of 0.5 virtual minutes"]
     monkeypatch.setattr("simulations.shrink.attempt", lambda _plan: result)
-    told.clear()
+    messages.clear()
     broken = evolve(result, violations=("tree: n1: a cycle",))
-    command.explain(plan_of("split_brain", nodes=2), broken, print, told.append)
-    assert told == ["looking for the fewest faults: run 1 of at most 60"]
+    command.explain(plan_of("split_brain", nodes=2), broken, print, messages.append)
+    assert messages == ["looking for the fewest faults: run 1 of at most 60"]
 
 
 def test_shrinking_keeps_only_the_relevant_faults() -> None:
@@ -145,27 +145,27 @@ def test_shrinking_keeps_only_the_relevant_faults() -> None:
     assert small.only == (3, 17)
 
 
-def parsed(words: Sequence[str]) -> list[Plan]:
+def parsed(args: Sequence[str]) -> list[Plan]:
     @click.command()
     @command.options
-    def parse(**given: object) -> command.Request:
-        return command.Request(**given)  # type: ignore[arg-type]
+    def parse(**options: object) -> command.Request:
+        return command.Request(**options)  # type: ignore[arg-type]
 
-    return command.plans_of(parse.main(list(words), standalone_mode=False))
+    return command.plans_of(parse.main(list(args), standalone_mode=False))
 
 
 def test_shrinking_preserves_the_violated_invariant(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Strike 1 breaks "tree"; without it the last strike befalls nobody, which is another failure.
+    # Faults 1 and 2 break "tree"; without them no fault takes effect, which is another failure.
     def attempt(plan: Plan) -> SimpleNamespace:
         only = set(plan.only or ())
-        said = "tree: n1: a cycle" if {1, 2} <= only else "coverage: all: none took effect"
-        return SimpleNamespace(violations=(said,) if only else ())
+        violation = "tree: n1: a cycle" if {1, 2} <= only else "coverage: all: none took effect"
+        return SimpleNamespace(violations=(violation,) if only else ())
 
     monkeypatch.setattr("simulations.shrink.attempt", attempt)
     plan = Plan(strikes=tuple(Strike(at, 0, "kill", (0,)) for at in range(8)))
-    promises = [promise_of("tree: n1: a cycle")]
-    assert promises == ["tree"]
-    small = shrink(plan, is_failing=partial(fails, promises=promises))
+    invariants = [invariant_of("tree: n1: a cycle")]
+    assert invariants == ["tree"]
+    small = shrink(plan, is_failing=partial(fails, invariants=invariants))
     assert small.only == (1, 2)
 
 
@@ -177,14 +177,14 @@ def test_plan_round_trips_through_its_command(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["everything", "split_brain", "calm"])
 @pytest.mark.parametrize(
-    "given",
+    "args",
     ["", "--faults none", "--overlay full", "--overlay tree", "--minutes 1.2345678", "--only none"],
 )
-def test_the_reproduction_command_includes_overridden_defaults(name: str, given: str) -> None:
-    plans = parsed([name, *given.split()])
-    again = parsed(command_of(plans[0]).split()[3:])
-    assert [evolve(plan, faults=()) for plan in again] == [evolve(plans[0], faults=())]
-    assert strikes_of(again[0]) == strikes_of(plans[0])
+def test_the_reproduction_command_includes_overridden_defaults(name: str, args: str) -> None:
+    plans = parsed([name, *args.split()])
+    reproduced = parsed(command_of(plans[0]).split()[3:])
+    assert [evolve(plan, faults=()) for plan in reproduced] == [evolve(plans[0], faults=())]
+    assert strikes_of(reproduced[0]) == strikes_of(plans[0])
 
 
 def test_each_of_many_runs_is_the_plan_of_its_own_seed() -> None:

@@ -11,30 +11,30 @@ from simulations.world import World
 
 
 @define(eq=False)
-class Looks(Checker):
-    NAME = "looks"
+class Counting(Checker):
+    NAME = "counting"
 
 
 def test_fault_is_covered_by_a_checker_that_runs_afterwards() -> None:
-    looks = Looks(World(seed=1))
-    coverage = Coverage([looks])
-    looks.checks += 1
-    coverage.befell("kill")
+    checker = Counting(World(seed=1))
+    coverage = Coverage([checker])
+    checker.checks += 1
+    coverage.fault_injected("kill")
     assert coverage.tally() == {}
-    looks.checks += 5
-    assert coverage.tally() == {"kill × looks": 1}
-    coverage.befell("kill")
-    coverage.befell("kill")
-    assert coverage.tally() == {"kill × looks": 1}
-    looks.checks += 1
-    assert coverage.tally() == {"kill × looks": 2}
+    checker.checks += 5
+    assert coverage.tally() == {"kill × counting": 1}
+    coverage.fault_injected("kill")
+    coverage.fault_injected("kill")
+    assert coverage.tally() == {"kill × counting": 1}
+    checker.checks += 1
+    assert coverage.tally() == {"kill × counting": 2}
 
 
 def test_tallies_are_summed_and_low_coverage_is_reported() -> None:
-    total = merged([{"kill × looks": 2}, {"kill × looks": 3, "cut × looks": 1}])
-    assert total == {"cut × looks": 1, "kill × looks": 5}
-    found = lacking(total, faults=["kill", "cut", "step"], checkers=["looks"], least=5)
-    assert found == {"cut × looks": 1, "step × looks": 0}
+    total = merged([{"kill × counting": 2}, {"kill × counting": 3, "cut × counting": 1}])
+    assert total == {"cut × counting": 1, "kill × counting": 5}
+    found = lacking(total, faults=["kill", "cut", "step"], checkers=["counting"], least=5)
+    assert found == {"cut × counting": 1, "step × counting": 0}
 
 
 def test_every_checker_runs_after_a_kill() -> None:
@@ -46,7 +46,7 @@ def test_every_checker_runs_after_a_kill() -> None:
 
 
 def test_run_with_only_ineffective_faults_fails() -> None:
-    # It names nobody.
+    # The fault names no host.
     strike = Strike(SECOND_US, SECOND_US, "kill", ())
     result = simulate(Plan(seed=4, nodes=3, minutes=0.1, strikes=(strike,)))
     assert result.violations == ("coverage: all: 1 strikes, and none took effect",)

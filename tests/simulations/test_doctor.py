@@ -24,8 +24,8 @@ def test_repaired_home_writes_again_although_some_members_never_return(intruders
     workload = Workload(world, Load(intruders=intruders))
     workload.start()
     world.run(until_s=30.0)
-    for one in world.watch.watchers:
-        assert not isinstance(one, Intruder) or one.grant, "it is a member"
+    for watcher in world.watch.watchers:
+        assert not isinstance(watcher, Intruder) or watcher.grant, "it is a member"
     FAULTS["damage"].begin(world, Strike(0, 0, "damage", (1,), Random(5).getrandbits(32)))
     world.run(until_s=world.now_s + 30.0)
     workload.stop()
@@ -50,7 +50,7 @@ def test_a_session_write_stays_valid_although_its_grant_is_lost(which: int) -> N
     world.submit(host, Increment(node, 0, "spent", 4))
     world.run(until_s=world.now_s + 1.0)
     world.partition({0, 1, 2} - {which}, {which})
-    # Until its links are known to be dead, what it sends into them may have left.
+    # Wait until the links are closed; until then, a message counts as possibly sent.
     world.run(until_s=world.now_s + 60.0)
     world.submit(host, Increment(node, 0, "spent", 3), session="agent")
     world.run(until_s=world.now_s + 1.0)
@@ -61,5 +61,5 @@ def test_a_session_write_stays_valid_although_its_grant_is_lost(which: int) -> N
     repair(host)
     host.start()
     recover(world)
-    for one in world.hosts:
-        assert reading.read_fields(one.running.replica, node).total(0, "spent") == 7
+    for other in world.hosts:
+        assert reading.read_fields(other.running.replica, node).total(0, "spent") == 7

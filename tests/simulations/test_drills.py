@@ -10,13 +10,13 @@ from simulations.checkers import CHECKERS
 from simulations.drills import DRILLS, Finding, hunt
 from simulations.run import simulate
 
-#: A planted mistake is to be found in so much time, on one core.
+#: The time limit for finding a seeded bug, on one core.
 FOUND_WITHIN_S = 300.0
 
 
 @lru_cache(maxsize=len(DRILLS))
-def found(name: str) -> Finding:
-    """What the drill's own seed finds."""
+def finding_of(name: str) -> Finding:
+    """Return the violation that a seeded bug causes with its own seed."""
     drill = DRILLS[name]
     finding = hunt(drill, [drill.seed])
     assert finding is not None
@@ -25,11 +25,11 @@ def found(name: str) -> Finding:
 
 @pytest.mark.parametrize("name", DRILLS)
 def test_a_seeded_bug_is_found(name: str) -> None:
-    assert found(name).checker in DRILLS[name].found_by
+    assert finding_of(name).checker in DRILLS[name].found_by
 
 
 def test_every_checker_is_the_first_to_find_some_bug() -> None:
-    assert {found(name).checker for name in DRILLS} >= set(CHECKERS)
+    assert {finding_of(name).checker for name in DRILLS} >= set(CHECKERS)
 
 
 @pytest.mark.parametrize("name", DRILLS)

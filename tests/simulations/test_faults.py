@@ -8,7 +8,7 @@ import pytest
 
 from mesh.core.writes import Create
 from simulations.faults import FAULTS, GROUPS, kinds
-from simulations.faults.drawing import can_be_missed, knows_its_log
+from simulations.faults.sampling import is_expendable, knows_its_log
 from simulations.run import Plan, simulate, strikes_of
 from simulations.strike import Strike
 from simulations.world import World
@@ -59,33 +59,33 @@ def test_fault_can_be_generated_for_any_number_of_hosts(kind: str, hosts: int) -
 def test_a_host_that_others_depend_on_stays_honest() -> None:
     world = World(1)
     hosts = world.spawn(4, edges=[(0, 1), (1, 2), (2, 3)])
-    assert [can_be_missed(world, host) for host in hosts] == [True, False, False, True]
+    assert [is_expendable(world, host) for host in hosts] == [True, False, False, True]
     FAULTS["double"].begin(world, Strike(0, 0, "double", (1,)))
     assert world.honest == hosts
     FAULTS["double"].begin(world, Strike(0, 0, "double", (3,)))
     assert world.honest == hosts[:3]
-    assert not can_be_missed(world, hosts[1])
-    whole = World(1)
-    assert all(can_be_missed(whole, host) for host in whole.spawn(3))
+    assert not is_expendable(world, hosts[1])
+    full_mesh = World(1)
+    assert all(is_expendable(full_mesh, host) for host in full_mesh.spawn(3))
 
 
 def test_no_host_loses_entries_that_a_restored_host_needs() -> None:
     world = World(1)
     hosts = world.spawn(3)
     world.run(until_s=5.0)
-    back_up, damage = Strike(0, 1, "put_back", (0,)), Strike(0, 0, "damage", (1,), amount=3)
-    FAULTS["put_back"].begin(world, back_up)
+    restore, damage = Strike(0, 1, "put_back", (0,)), Strike(0, 0, "damage", (1,), amount=3)
+    FAULTS["put_back"].begin(world, restore)
     root = hosts[0].running.replica.store.root
     world.submit(hosts[0], Create(root, "task", nonce=bytes(16)))
     world.run(until_s=8.0)
-    FAULTS["put_back"].end(world, back_up)
+    FAULTS["put_back"].end(world, restore)
     assert not hosts[0].is_up
     FAULTS["damage"].begin(world, damage)
     FAULTS["join"].begin(world, Strike(1, 0, "join", (1,)))
     world.run(until_s=9.0)
     assert hosts[1].is_up
     assert len(world.hosts) == 3
-    # It has met the others, and learnt how far its log had gone.
+    # The restored host has reached the others and recovered its log.
     world.run(until_s=60.0)
     assert knows_its_log(hosts[0])
     FAULTS["damage"].begin(world, damage)

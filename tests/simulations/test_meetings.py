@@ -8,7 +8,15 @@ from simulations import meetings
 from simulations.checkers import CHECKERS
 from simulations.coverage import key
 from simulations.faults import FAULTS
-from simulations.meetings import DEFAULT_FILE, LEAST, gather, lacks, load, plan_of_seed, table
+from simulations.meetings import (
+    COVERAGE_MIN,
+    DEFAULT_FILE,
+    gather,
+    load,
+    plan_of_seed,
+    table,
+    uncovered,
+)
 from simulations.tally import source_digest
 
 
@@ -36,8 +44,8 @@ def test_run_ends_at_full_coverage_or_on_a_violation(tmp_path: Path) -> None:
     path = tmp_path / "meetings.json"
     tally = load(path, source_digest())
     tally["met"] = {key(fault, name): 3 for fault in FAULTS for name in CHECKERS}
-    assert lacks(tally, 3) == {}
-    assert len(lacks(tally, 4)) == len(FAULTS) * len(CHECKERS)
+    assert uncovered(tally, 3) == {}
+    assert len(uncovered(tally, 4)) == len(FAULTS) * len(CHECKERS)
     meetings.save(path, tally)
     assert gather(path, least=3) == tally
     tally["found"].append("seed 1: tree: n1: above itself")
@@ -55,4 +63,4 @@ def test_each_fault_kind_is_covered_often_by_each_checker(
     with capsys.disabled():
         print(f"\n{table(tally)}")
     assert tally["found"] == []
-    assert lacks(tally, LEAST) == {}
+    assert uncovered(tally, COVERAGE_MIN) == {}

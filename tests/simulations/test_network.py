@@ -27,17 +27,17 @@ from simulations.run import is_settled
 from simulations.watch import Watcher
 from simulations.world import World
 
-LOST = SILENCE_MS_MAX / 1000, (SILENCE_MS_MAX + HEARTBEAT_MS) / 1000
+TIMEOUT_S = SILENCE_MS_MAX / 1000, (SILENCE_MS_MAX + HEARTBEAT_MS) / 1000
 
 
 @define(eq=False)
-class Record(Watcher):
-    """What was sent and what came, per link of the receiver, and everything else by time."""
+class Recorder(Watcher):
+    """Records sent and received messages by the receiver's link, and other inputs by time."""
 
     world: World
     sent_on: dict[int, list[bytes]] = field(factory=lambda: defaultdict(list))
-    came_on: dict[int, list[bytes]] = field(factory=lambda: defaultdict(list))
-    told: list[tuple[float, int, Input]] = field(factory=list)
+    received_on: dict[int, list[bytes]] = field(factory=lambda: defaultdict(list))
+    inputs: list[tuple[float, int, Input]] = field(factory=list)
     created: list[bytes] = field(factory=list)
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
@@ -46,22 +46,22 @@ class Record(Watcher):
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         for item in inputs:
             if isinstance(item, Received):
-                self.came_on[item.link].append(item.data)
+                self.received_on[item.link].append(item.data)
             else:
-                self.told.append((self.world.now_s, host.number, item))
+                self.inputs.append((self.world.now_s, host.number, item))
 
     def answered(self, host: Host, reply: Reply) -> None:
         if isinstance(reply.value, Submitted):
             self.created += reply.value.created
 
     def times(self, kind: type[Input]) -> list[float]:
-        return [at_s for at_s, _, item in self.told if isinstance(item, kind)]
+        return [at_s for at_s, _, item in self.inputs if isinstance(item, kind)]
 
 
-def pair(latency: Latency | None = None) -> tuple[World, Record]:
-    """Two hosts in sync after ten seconds, and the id of one Worknode."""
+def pair(latency: Latency | None = None) -> tuple[World, Recorder]:
+    """Return two hosts that are in sync and share one Worknode, and their recorder."""
     world = World(seed=4) if latency is None else World(seed=4, latency=latency)
-    record = Record(world)
+    record = Recorder(world)
     world.watch.add(record)
     world.spawn(2)
     world.run(until_s=10)
@@ -69,11 +69,11 @@ def pair(latency: Latency | None = None) -> tuple[World, Record]:
     root = world.hosts[0].running.replica.store.root
     world.submit(world.hosts[0], Create(root, "task", nonce=bytes(16)))
     world.run(until_s=12)
-    record.told.clear()
+    record.inputs.clear()
     return world, record
 
 
-def write(world: World, record: Record, number: int, value: object) -> None:
+def write(world: World, record: Recorder, number: int, value: object) -> None:
     assert world.submit(world.hosts[number], SetRegister(record.created[0], 0, "notes", value))
 
 
@@ -83,8 +83,8 @@ def test_messages_come_in_the_order_in_which_they_were_sent() -> None:
         write(world, record, value % 2, value)
         world.run(until_s=world.now_s + 0.02)
     world.run(until_s=100)
-    assert sum(map(len, record.came_on.values())) > 200
-    assert {k: v for k, v in record.came_on.items() if v} == record.sent_on
+    assert sum(map(len, record.received_on.values())) > 200
+    assert {k: v for k, v in record.received_on.items() if v} == record.sent_on
 
 
 def test_messages_stalled_by_a_brief_cut_arrive_on_the_same_link() -> None:
@@ -106,7 +106,7 @@ def test_an_unresponsive_peer_is_dropped_when_the_keepalive_times_out() -> None:
     world.run(until_s=29)
     closed = record.times(LinkClosed)
     assert len(closed) == 2
-    assert all(LOST[0] <= at_s - 13 <= LOST[1] for at_s in closed)
+    assert all(TIMEOUT_S[0] <= at_s - 13 <= TIMEOUT_S[1] for at_s in closed)
     world.run(until_s=45)
     assert is_settled(world)
 
@@ -116,15 +116,15 @@ def test_one_way_partition_drops_the_link() -> None:
     world.cut([(0, 1)], during=(13, 30))
     world.run(until_s=29)
     first, second = record.times(LinkClosed)
-    assert LOST[0] <= first - 13 <= LOST[1]
-    assert second - first < 0.1, "the way back is open: the other side is told"
+    assert TIMEOUT_S[0] <= first - 13 <= TIMEOUT_S[1]
+    assert second - first < 0.1, "the reverse path is up, so the peer is notified"
     world.run(until_s=45)
     assert is_settled(world)
 
 
 def test_a_full_send_buffer_refuses_and_repair_brings_the_rest() -> None:
     world, record = pair()
-    world.network.weather.worsen("bandwidth", 50_000)
+    world.network.conditions.degrade("bandwidth", 50_000)
     for _ in range(OUTBOX_BYTES_MAX // 60_000 + 20):
         write(world, record, 0, "x" * 60_000)
     world.run(until_s=30)
@@ -140,7 +140,7 @@ def test_a_full_send_buffer_refuses_and_repair_brings_the_rest() -> None:
 
 def test_more_bandwidth_speeds_up_queued_messages() -> None:
     world, record = pair()
-    world.network.weather.worsen("bandwidth", 1_000)
+    world.network.conditions.degrade("bandwidth", 1_000)
     write(world, record, 0, "x" * 60_000)
     world.run(until_s=20)
     assert not is_settled(world)
@@ -162,14 +162,14 @@ def test_half_open_link_is_detected_by_timeout() -> None:
 def test_truncated_link_delivers_only_a_prefix() -> None:
     world, record = pair()
     end = world.network.links(world.hosts[0])[0]
-    end.doom = 1
-    before = len(record.came_on[end.peer.link])
+    end.truncate_after = 1
+    before = len(record.received_on[end.peer.link])
     for value in range(5):
         write(world, record, 0, value)
         world.run(until_s=world.now_s + 0.001)
     world.run(until_s=13)
     assert end.is_closed
-    assert len(record.came_on[end.peer.link]) == before + 1
+    assert len(record.received_on[end.peer.link]) == before + 1
     assert len(record.sent_on[end.peer.link]) > before + 1
     assert world.watch.faults["truncate"] == 1
     world.run(until_s=25)
@@ -179,7 +179,7 @@ def test_truncated_link_delivers_only_a_prefix() -> None:
 def test_heal_cancels_a_pending_link_truncation() -> None:
     world, record = pair()
     end = world.network.links(world.hosts[0])[0]
-    end.doom = 1
+    end.truncate_after = 1
     world.heal()
     for value in range(5):
         write(world, record, 0, value)
@@ -190,13 +190,13 @@ def test_heal_cancels_a_pending_link_truncation() -> None:
 
 def test_a_link_without_a_hello_is_closed() -> None:
     world, record = pair()
-    world.network.weather.worsen("drop", 1.0)
+    world.network.conditions.degrade("drop", 1.0)
     world.network.reset(world.network.links(world.hosts[0])[0])
     world.run(until_s=world.now_s + 2)
     opened_s = world.now_s
     world.run(until_s=opened_s + FIRST_MESSAGE_US_MAX / 1_000_000 + 1)
-    # By the link, on which nothing came, or by the engine, which waits for a hello just as long.
-    reasons = {item.reason for _, _, item in record.told if isinstance(item, LinkClosed)}
+    # Closed either by the link's own timeout or by the engine's equally long hello timeout.
+    reasons = {item.reason for _, _, item in record.inputs if isinstance(item, LinkClosed)}
     assert reasons & {"no message came", NO_HELLO}
     world.heal()
     world.run(until_s=world.now_s + 30)

@@ -12,7 +12,7 @@ from mesh.node.recorder import INPUTS, frames
 from tests.acceptance.conftest import Networks, network  # noqa: F401 - a fixture
 from tests.acceptance.machine import wait_equal, wait_until
 from tests.acceptance.netns import Host
-from tests.simulations.real import played
+from tests.simulations.recordings import play_recording
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(180)]
 
@@ -23,7 +23,7 @@ def connected(host: Host) -> int:
     return sum(1 for peer in host.status()["peers"] if peer["state"] == "connected")
 
 
-def form(hosts: Sequence[Host]) -> None:
+def form_mesh(hosts: Sequence[Host]) -> None:
     first = hosts[0]
     first.mesh("init", "--name", "acme")
     first.up("--record", str(record_of(first)))
@@ -55,7 +55,7 @@ def test_a_partition_of_real_nodes_replays_in_the_simulator(
     tmp_path: Path,
 ) -> None:
     hosts, numbers = network("abc"), count()
-    form(hosts)
+    form_mesh(hosts)
     shared = hosts[0].call("create", title="shared")["id"]
     wait_equal(hosts, within_s=10.0)
     for host in hosts:
@@ -78,7 +78,7 @@ def test_a_partition_of_real_nodes_replays_in_the_simulator(
     for host in hosts:
         host.down()
     for host in hosts:
-        playback = played(host.path, record_of(host), scratch=tmp_path)
+        playback = play_recording(host.path, record_of(host), scratch=tmp_path)
         assert playback.mismatch is None, f"{host.name}: {playback.mismatch}"
-        told = [frame for frame in frames(record_of(host) / INPUTS) if frame[0] == "input"]
-        assert playback.inputs == len(told) > 3 * WRITES
+        inputs = [frame for frame in frames(record_of(host) / INPUTS) if frame[0] == "input"]
+        assert playback.inputs == len(inputs) > 3 * WRITES

@@ -19,8 +19,8 @@ for regression in REGRESSIONS:
 
 
 @pytest.fixture(scope="module")
-def elsewhere() -> list[str]:
-    """Trace hashes of all plans in another process, under another order of hashes."""
+def other_process_hashes() -> list[str]:
+    """Return the trace hashes of all plans, run in a process with a different hash seed."""
     done = subprocess.run(
         [sys.executable, "-c", SCRIPT],
         cwd=ROOT,
@@ -33,8 +33,8 @@ def elsewhere() -> list[str]:
 
 
 @pytest.mark.parametrize("number", range(len(REGRESSIONS)))
-def test_regression_plan_finds_no_violation(number: int, elsewhere: list[str]) -> None:
+def test_regression_plan_finds_no_violation(number: int, other_process_hashes: list[str]) -> None:
     regression: Regression = REGRESSIONS[number]
     result = simulate(regression.plan)
     assert result.violations == (), regression.found
-    assert result.trace_hash == elsewhere[number]
+    assert result.trace_hash == other_process_hashes[number]

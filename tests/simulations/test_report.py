@@ -47,9 +47,9 @@ def test_the_metrics_match_the_run(written: tuple[Path, list[Result]]) -> None:
     run = json.loads((written[0] / "report.json").read_text())["run"]
     samples = run["samples"]
     seen = dict(zip(samples["at_s"], samples["reach"], strict=True))
-    # Members take a second to be admitted and ten to be linked; the strikes count from there.
-    apart = next(reach for at_s, reach in seen.items() if at_s > 30)
-    assert apart == [0, 0, DOWN, 3]
+    # Members take a second to be admitted and ten to connect; fault times count from there.
+    partitioned = next(reach for at_s, reach in seen.items() if at_s > 30)
+    assert partitioned == [0, 0, DOWN, 3]
     assert samples["reach"][-1] == [0, 0, 0, 0]
     assert samples["states"][-1] == 1
     assert max(samples["states"]) > 1
@@ -70,7 +70,7 @@ def test_the_same_run_gives_the_same_page(
 def test_initial_entries_are_not_counted_as_transmitted() -> None:
     run = measure(Plan(nodes=6, minutes=0.3, strikes=()))
     entries, founding = run.result.entries, 1 + 5
-    # The founder's grants are there from the start; all else five take in.
+    # The founder's grants are there from the start; five hosts receive each other entry.
     assert run.meters.received == pytest.approx((entries - founding) * 5, abs=12)
     assert run.meters.carried >= run.meters.received
 
@@ -86,18 +86,18 @@ def test_page_shows_traffic_per_host(written: tuple[Path, list[Result]]) -> None
 def test_single_run_is_measured_while_it_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made: list[Plan] = []
+    calls: list[Plan] = []
     monkeypatch.setattr(
         command,
         "measure",
-        lambda plan, **_: made.append(plan) or measure(plan),  # type: ignore[func-returns-value]
+        lambda plan, **_: calls.append(plan) or measure(plan),  # type: ignore[func-returns-value]
     )
     plan = Plan(nodes=2, minutes=0.1, strikes=())
     request = command.Request(*([None] * 12), report=str(tmp_path))  # type: ignore[arg-type]
     measured: list[Measured] = []
     results = list(command.run_all(request, [plan], measured))
     assert command.write_report(request, [plan], results, measured).exists()
-    assert made == [plan]
+    assert calls == [plan]
 
 
 def test_text_from_a_run_is_escaped(tmp_path: Path) -> None:
@@ -111,10 +111,10 @@ def test_text_from_a_run_is_escaped(tmp_path: Path) -> None:
 def test_a_run_that_ends_at_once_has_a_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def found(*_: object) -> None:
+    def fail(*_: object) -> None:
         raise AssertionError("no genesis")
 
-    monkeypatch.setattr("simulations.homes.found", found)
+    monkeypatch.setattr("simulations.homes.create_founder", fail)
     run = measure(Plan(nodes=2, minutes=0.1, strikes=()))
     write(tmp_path, run, [run.result])
     assert "no genesis" in (tmp_path / "report.html").read_text()
@@ -123,8 +123,8 @@ def test_a_run_that_ends_at_once_has_a_page(
 def test_link_flapping_between_samples_is_not_shown_as_healthy() -> None:
     strike = Strike(SECOND_US, 50 * SECOND_US, "flapping", (0, 1), 20)
     run = measure(Plan(nodes=2, minutes=1, strikes=(strike,)))
-    apart = [s for s in run.meters.samples if 13 < s.at_s < 61]
-    assert len(apart) > 100 and all(sample.reach == [0, 1] for sample in apart)
+    partitioned = [s for s in run.meters.samples if 13 < s.at_s < 61]
+    assert len(partitioned) > 100 and all(sample.reach == [0, 1] for sample in partitioned)
     assert run.meters.samples[-1].reach == [0, 0]
 
 
@@ -164,5 +164,5 @@ def test_run_reports_how_long_hosts_diverged() -> None:
     assert 25 <= result.apart_longest_s <= 31
     assert result.apart_longest_s <= result.apart_s <= 45
     assert (result.began_s, result.healed_s) == (11.0, 71.0)
-    words = f"diverged for {result.apart_s} s, at most {result.apart_longest_s} s in a row"
-    assert words in command.in_words(result)
+    expected = f"diverged for {result.apart_s} s, at most {result.apart_longest_s} s in a row"
+    assert expected in command.format_result(result)

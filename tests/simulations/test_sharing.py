@@ -7,7 +7,14 @@ from random import Random
 import pytest
 
 from simulations.checkers.starts import LOST_SHARE_MAX
-from simulations.sharing import REGIONS, Shared, apart, check_end, settled, share
+from simulations.sharing import (
+    REGIONS,
+    SharingResult,
+    check_end,
+    region_latency,
+    settled_world,
+    share,
+)
 
 
 @pytest.mark.parametrize("work_s", [3.0, 30.0])
@@ -19,24 +26,27 @@ def test_eight_regions_finish_the_tasks_of_one_within_the_limit(work_s: float) -
 
 
 def test_a_run_reports_progress() -> None:
-    said: list[str] = []
-    share(nodes=2, agents=2, tasks=4, work_s=3.0, say=said.append)
-    assert said[0].startswith("0 s: 0 tasks begun")
-    assert said[-1].startswith("2 nodes, 4 agents, 4 tasks of 3 s")
+    lines: list[str] = []
+    share(nodes=2, agents=2, tasks=4, work_s=3.0, echo=lines.append)
+    assert lines[0].startswith("0 s: 0 tasks begun")
+    assert lines[-1].startswith("2 nodes, 4 agents, 4 tasks of 3 s")
 
 
 def test_a_task_that_is_not_done_fails_the_run() -> None:
     with pytest.raises(AssertionError, match="0 of 1 tasks done"):
-        check_end(settled(2, seed=0), 1)
+        check_end(settled_world(2, seed=0), 1)
 
 
 def test_chart_includes_each_run() -> None:
-    drawing = pytest.importorskip("simulations.report.drawing")
-    runs = [Shared(8, 64, 64 * each, 3.0, 4.0 * each, 5, 5, 0, 1.0, 1.0, 1.0, 1) for each in (1, 2)]
-    assert drawing.sharing(runs).count("<use") >= 4
+    charts = pytest.importorskip("simulations.report.charts")
+    runs = [
+        SharingResult(8, 64, 64 * per_agent, 3.0, 4.0 * per_agent, 5, 5, 0, 1.0, 1.0, 1.0, 1)
+        for per_agent in (1, 2)
+    ]
+    assert charts.sharing(runs).count("<use") >= 4
 
 
 def test_latency_is_high_between_regions_and_low_within_one() -> None:
     random = Random(1)
-    assert 40_000 < apart("a", "b", random) < 60_000
-    assert apart("a", "a", random) < 40_000
+    assert 40_000 < region_latency("a", "b", random) < 60_000
+    assert region_latency("a", "a", random) < 40_000

@@ -16,7 +16,7 @@ HOSTS = st.integers(0, 2)
 
 
 class Histories(RuleBasedStateMachine):
-    """Acts one by one, so that a history that breaks a promise is made small."""
+    """One rule per action, so that hypothesis can shrink a history that violates an invariant."""
 
     @initialize(seed=st.integers(0, 1 << 20), hosts=st.integers(2, 3), forks=st.booleans())
     def begin(self, seed: int, hosts: int, forks: bool) -> None:
@@ -52,8 +52,8 @@ class Histories(RuleBasedStateMachine):
             self.world.cut([pair])
 
     @rule()
-    def mend(self) -> None:
-        self.world.network.weather.clear()
+    def heal_network(self) -> None:
+        self.world.network.conditions.clear()
         self.world.network.paths_changed()
 
     @rule(number=HOSTS, is_power_loss=st.booleans())
@@ -81,11 +81,11 @@ class Histories(RuleBasedStateMachine):
 
     @rule(number=HOSTS)
     def fill_the_disk(self, number: int) -> None:
-        self.host(number).disk.fillings = 1
+        self.host(number).disk.full_faults = 1
 
     @rule(number=HOSTS)
     def make_room(self, number: int) -> None:
-        self.host(number).disk.mend()
+        self.host(number).disk.heal()
 
     @rule(number=HOSTS, by_ms=st.sampled_from((-5_000, -50, 50, 5_000)))
     def set_the_clock(self, number: int, by_ms: int) -> None:

@@ -12,51 +12,51 @@ from simulations.faults import FAULTS
 from simulations.run import Plan, simulate, strikes_of
 from simulations.shrink import command_of
 from simulations.strike import SECOND_US, Strike
-from simulations.strike_syntax import Scene, befalls, strikes_asked
+from simulations.strike_syntax import StrikeContext, max_targets, parse_strikes
 
-HOUR = Scene(seed=7, hosts=6, regions=("eu", "us-west"), minutes=60)
+HOUR = StrikeContext(seed=7, hosts=6, regions=("eu", "us-west"), minutes=60)
 
 
-def planned(words: str) -> Plan:
+def planned(command_line: str) -> Plan:
     @click.command()
     @command.options
-    def parse(**given: object) -> command.Request:
-        return command.Request(**given)  # type: ignore[arg-type]
+    def parse(**options: object) -> command.Request:
+        return command.Request(**options)  # type: ignore[arg-type]
 
-    return command.plans_of(parse.main(shlex.split(words), standalone_mode=False))[0]
+    return command.plans_of(parse.main(shlex.split(command_line), standalone_mode=False))[0]
 
 
 def test_specified_parts_are_kept() -> None:
-    (strike,) = strikes_asked(["flapping (5000) at eu,us-west from 5m for 50m"], HOUR)
+    (strike,) = parse_strikes(["flapping (5000) at eu,us-west from 5m for 50m"], HOUR)
     hosts = (0, 2, 4, 1, 3, 5)
     assert strike == Strike(300 * SECOND_US, 3_000 * SECOND_US, "flapping", hosts, 5_000)
 
 
 def test_omitted_parts_are_drawn_within_the_run() -> None:
-    strikes = strikes_asked(["4 drift", "2 power_loss for 10m"], HOUR)
+    strikes = parse_strikes(["4 drift", "2 power_loss for 10m"], HOUR)
     assert [strike.kind for strike in strikes] == ["drift"] * 4 + ["power_loss"] * 2
     assert len({strike.hosts for strike in strikes[:4]}) == 4
-    assert all(0 <= strike.at_us <= HOUR.whole_us - strike.for_us for strike in strikes)
-    assert strikes == strikes_asked(["4 drift", "2 power_loss for 10m"], HOUR)
-    assert strikes[4:] == strikes_asked(["drift", "2 power_loss for 10m"], HOUR)[1:]
+    assert all(0 <= strike.at_us <= HOUR.duration_us - strike.for_us for strike in strikes)
+    assert strikes == parse_strikes(["4 drift", "2 power_loss for 10m"], HOUR)
+    assert strikes[4:] == parse_strikes(["drift", "2 power_loss for 10m"], HOUR)[1:]
 
 
 def test_a_single_host_kind_gets_one_strike_per_named_host() -> None:
-    assert [s.hosts for s in strikes_asked(["kill at us-west"], HOUR)] == [(1,), (3,), (5,)]
-    assert {s.hosts for s in strikes_asked(["2 kill at us-west"], HOUR)} < {(1,), (3,), (5,)}
-    assert [s.hosts for s in strikes_asked(["crash_storm at us-west"], HOUR)] == [(1, 3, 5)]
+    assert [s.hosts for s in parse_strikes(["kill at us-west"], HOUR)] == [(1,), (3,), (5,)]
+    assert {s.hosts for s in parse_strikes(["2 kill at us-west"], HOUR)} < {(1,), (3,), (5,)}
+    assert [s.hosts for s in parse_strikes(["crash_storm at us-west"], HOUR)] == [(1, 3, 5)]
 
 
 @pytest.mark.parametrize("kind", FAULTS)
 def test_every_kind_can_be_requested(kind: str) -> None:
-    width = befalls(FAULTS[kind])
-    words = [kind, f"{kind} at eu"] if width else [f"{kind} (3000) for 25s"]
-    plan = Plan(seed=1, nodes=4, minutes=0.5, asked=tuple(words), regions=("eu", "us-west"))
+    width = max_targets(FAULTS[kind])
+    specs = [kind, f"{kind} at eu"] if width else [f"{kind} (3000) for 25s"]
+    plan = Plan(seed=1, nodes=4, minutes=0.5, strike_specs=tuple(specs), regions=("eu", "us-west"))
     assert simulate(plan).violations == ()
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("spec", "message"),
     [
         ("kill the founder", "is invalid; example: '2 kill at eu from 5m for 90s'"),
         ("gremlin", "unknown fault kind 'gremlin'; choose from halves"),
@@ -68,9 +68,9 @@ def test_every_kind_can_be_requested(kind: str) -> None:
         ("2000 halves", "2000 strikes; the limit is 1000"),
     ],
 )
-def test_invalid_strikes_are_explained(words: str, why: str) -> None:
-    with pytest.raises(ValueError, match=why):
-        strikes_asked([words], HOUR)
+def test_invalid_strikes_are_explained(spec: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        parse_strikes([spec], HOUR)
 
 
 def test_scenario_is_one_command_line_that_round_trips() -> None:
@@ -91,10 +91,10 @@ def test_faults_are_random_or_explicit() -> None:
 
 def test_region_link_expands_to_all_links_between_the_regions() -> None:
     plan = Plan(seed=1, nodes=4, minutes=0.5, regions=("eu", "us-west"))
-    apart = simulate(_cut(plan, (0, 1, 2, 3)))
-    assert apart.violations == () and apart.faults == {"pair": 1}
-    # Of hosts in one region the first is one end.
-    assert simulate(_cut(plan, (0, 2))).trace_hash != apart.trace_hash
+    partitioned = simulate(_cut(plan, (0, 1, 2, 3)))
+    assert partitioned.violations == () and partitioned.faults == {"pair": 1}
+    # If all hosts are in one region, the first host is one end of the link.
+    assert simulate(_cut(plan, (0, 2))).trace_hash != partitioned.trace_hash
 
 
 def _cut(plan: Plan, hosts: tuple[int, ...]) -> Plan:

@@ -14,8 +14,8 @@ from simulations.world import World
 
 
 def run(path: Path, most: int) -> Result:
-    words = ["--file", str(path), "--most", str(most), "--nodes", "3", "--minutes", "0.1"]
-    return CliRunner().invoke(tally.main, [*words, "--jobs", "1"])
+    args = ["--file", str(path), "--most", str(most), "--nodes", "3", "--minutes", "0.1"]
+    return CliRunner().invoke(tally.main, [*args, "--jobs", "1"])
 
 
 def test_tally_resumes_where_it_stopped(tmp_path: Path) -> None:
@@ -23,9 +23,9 @@ def test_tally_resumes_where_it_stopped(tmp_path: Path) -> None:
     for most, seeds in ((1, 1), (2, 3)):
         done = run(path, most)
         assert done.exit_code == 0, done.output
-        kept = json.loads(path.read_text())
-        assert kept["next_seed"] == seeds and kept["found"] == []
-        assert tally.runs(kept) == tally.runs(kept, tally.source_digest()) == seeds
+        saved = json.loads(path.read_text())
+        assert saved["next_seed"] == seeds and saved["found"] == []
+        assert tally.runs(saved) == tally.runs(saved, tally.source_digest()) == seeds
 
 
 def test_a_crash_is_recorded_with_its_seed_and_stops_no_other_run(
@@ -44,16 +44,16 @@ def test_a_crash_is_recorded_with_its_seed_and_stops_no_other_run(
     done = run(path, 2)
     assert done.exit_code == 1
     assert "VIOLATION crash: AssertionError at test_tally.py:" in done.output
-    kept = json.loads(path.read_text())
-    assert kept["next_seed"] == 2 and tally.runs(kept) == 2
-    (found,) = kept["found"]
+    saved = json.loads(path.read_text())
+    assert saved["next_seed"] == 2 and tally.runs(saved) == 2
+    (found,) = saved["found"]
     assert "--seed 0 " in found["command"] and "not this one" in found["said"][0]
 
 
 def test_a_file_that_is_not_a_tally_is_left_alone(tmp_path: Path) -> None:
     path = tmp_path / "seeds.json"
-    for text, why in (("{", "not a tally"), ('{"schema_version": 99}', "another version")):
+    for text, message in (("{", "not a tally"), ('{"schema_version": 99}', "another version")):
         path.write_text(text)
         done = run(path, 1)
-        assert done.exit_code == 1 and why in done.output and str(path) in done.output
+        assert done.exit_code == 1 and message in done.output and str(path) in done.output
         assert path.read_text() == text

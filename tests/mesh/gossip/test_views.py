@@ -20,7 +20,7 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.views import Views, gateways
-from simulations.spread import large, links_of, lose_half, measure
+from simulations.spread import large_world, links_of, lose_half, measure
 from simulations.world import World
 
 #: Two hundred nodes with seven links each are five hops wide; a tree among them is deeper.
@@ -125,12 +125,12 @@ def survives(world: World) -> None:
 
 
 def test_nodes_of_a_large_region_keep_some_links_each() -> None:
-    world = large(2 * (ALL_PAIRS_MAX + 2), 2)
+    world = large_world(2 * (ALL_PAIRS_MAX + 2), 2)
     survives(world)
 
 
 def test_partitioned_sides_reconnect() -> None:
-    world = large(ALL_PAIRS_MAX + 4, 1)
+    world = large_world(ALL_PAIRS_MAX + 4, 1)
     numbers = range(len(world.hosts))
     sides = set(numbers[::2]), set(numbers[1::2])
     world.partition(*sides, during=(world.now_s, world.now_s + 60))
@@ -142,4 +142,4 @@ def test_partitioned_sides_reconnect() -> None:
 
 @pytest.mark.slow
 def test_two_hundred_nodes_in_eight_regions_keep_a_dozen_links_each() -> None:
-    survives(large(200, 8))
+    survives(large_world(200, 8))

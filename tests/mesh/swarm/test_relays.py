@@ -29,7 +29,7 @@ class Said(Watcher):
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
         del host, end
-        self.count[type(self.world.reading.message(data, size_max=len(data)))] += 1
+        self.count[type(self.world.decoder.message(data, size_max=len(data)))] += 1
 
 
 def beating(nodes: int, edges: Edges | None = None) -> World:

@@ -32,6 +32,6 @@ def test_the_order_is_strict_while_no_other_node_has_workers() -> None:
 def test_nodes_with_idle_workers_pick_disjoint_tasks() -> None:
     scene = Scene.of(3, latency_ms=1, tasks=200)
     for host in scene.world.hosts:
-        scene.world.tell(host, Idle(33))
+        scene.world.deliver(host, Idle(33))
     scene.run(2)
     assert len({task for host in scene.world.hosts for task in picks(host, 33)}) == 99

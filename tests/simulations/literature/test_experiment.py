@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.literature.experiment import Figures, run
+from simulations.literature.experiment import Metrics, run
 from simulations.literature.own import CHURN_EVENTS, run_own
 from simulations.literature.paper import LITERATURE, PAYLOAD, TOLERANCE
 from simulations.literature.report import plans
@@ -14,7 +14,7 @@ from simulations.literature.topology import MESH, NODES, TOPOLOGIES, TREE
 from simulations.literature.workloads import EVENTS, WORKLOADS
 
 SEED = 1
-# What the design promises: payload on the mesh, × minimum, at rest and when 5 % restart a minute.
+# Design targets: payload on the mesh, × minimum, without faults and with 5 % restarts a minute.
 OURS_MAX = 1.10
 CHURNED_MAX = 1.5
 ROOT = Path(__file__).parents[3]
@@ -23,21 +23,23 @@ QUICK = ("gset", "gcounter")
 QUICK_ALGORITHMS = ("state", "delta", "BP", "RR", "BP+RR")
 
 
-def measured(workload: str, topology: str, algorithm: str) -> Figures:
+def measured(workload: str, topology: str, algorithm: str) -> Metrics:
     return run(WORKLOADS[workload], TOPOLOGIES[topology], algorithm, seed=SEED)
 
 
 def check(workload: str, topology: str, algorithms: Sequence[str]) -> None:
-    """What a row says of these algorithms is within tolerance of the paper, and as measured."""
+    """Check these algorithms' payloads against the paper and against the table in the docs."""
     page = (ROOT / "docs/internals/literature.md").read_text(encoding="utf-8")
     line = re.search(rf"^\| {workload} {topology} \|(.*)$", page, re.MULTILINE)
     assert line is not None
     documented = dict(zip(LITERATURE, line[1].split("|"), strict=False))
     for algorithm in algorithms:
-        shown = float(documented[algorithm].split()[0])
+        documented_ratio = float(documented[algorithm].split()[0])
         ratio = measured(workload, topology, algorithm).ratio
         assert ratio == pytest.approx(PAYLOAD[workload, topology][algorithm], rel=TOLERANCE)
-        assert ratio == pytest.approx(shown, abs=0.051 if shown >= 10 else 0.0051)
+        assert ratio == pytest.approx(
+            documented_ratio, abs=0.051 if documented_ratio >= 10 else 0.0051
+        )
 
 
 @pytest.mark.parametrize("topology", TOPOLOGIES)
@@ -69,12 +71,12 @@ def test_every_algorithm_runs_every_workload() -> None:
 
 
 def test_our_protocol_delivers_every_write_to_every_host() -> None:
-    figures = run_own(WORKLOADS["gmap10"], MESH, seed=SEED, events=3)
+    metrics = run_own(WORKLOADS["gmap10"], MESH, seed=SEED, events=3)
     # Seven keys of each host, three times, to fourteen others.
-    assert figures.minimum == 15 * 7 * 3 * 14
-    assert figures.payload >= figures.minimum
-    assert figures.restarts == 0
-    assert figures.unsigned_bytes == figures.sent_bytes - 64 * figures.entries
+    assert metrics.minimum == 15 * 7 * 3 * 14
+    assert metrics.payload >= metrics.minimum
+    assert metrics.restarts == 0
+    assert metrics.unsigned_bytes == metrics.sent_bytes - 64 * metrics.entries
 
 
 @pytest.mark.slow
@@ -84,11 +86,11 @@ def test_our_protocol_sends_few_duplicates_on_the_mesh() -> None:
 
 @pytest.mark.slow
 def test_our_protocol_sends_few_duplicates_when_hosts_are_killed() -> None:
-    figures = run_own(WORKLOADS["gset"], MESH, seed=SEED, events=CHURN_EVENTS, is_churned=True)
-    assert figures.restarts == 2
-    assert figures.ratio <= CHURNED_MAX
+    metrics = run_own(WORKLOADS["gset"], MESH, seed=SEED, events=CHURN_EVENTS, is_churned=True)
+    assert metrics.restarts == 2
+    assert metrics.ratio <= CHURNED_MAX
 
 
 def test_our_protocol_sends_no_duplicates_over_a_single_path() -> None:
-    figures = run_own(WORKLOADS["gcounter"], TREE, seed=SEED, events=3)
-    assert figures.ratio == 1.0
+    metrics = run_own(WORKLOADS["gcounter"], TREE, seed=SEED, events=3)
+    assert metrics.ratio == 1.0

@@ -35,7 +35,7 @@ def value_of(state: State) -> object:
         case PNCounter(totals):
             return tuple((replica, up) for replica, (up, _) in totals.items())
         case GMap():
-            cells = [(key, state.get(key)) for key in state.keys()]  # noqa: SIM118 - no dict
+            cells = [(key, state.get(key)) for key in state.keys()]  # noqa: SIM118 - not a dict
             assert all(isinstance(cell, LWWRegister) for _, cell in cells)
             return tuple((key, cell.stamp, cell.value) for key, cell in cells)
         case _:

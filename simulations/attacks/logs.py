@@ -1,0 +1,254 @@
+"""Attacks on logs: forks, forged signatures, and timestamps years in the future."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from attrs import evolve, frozen
+
+from capability import ops, permissions
+from capability.bodies import MEMBER, Grant, Scope
+from capability.data_body import build_data, encode_data
+from capability.entry import (
+    KIND_DATA,
+    KIND_GRANT,
+    LANE_AUTHORITY,
+    LANE_DATA,
+    Entry,
+    make_entry,
+)
+from capability.ids import CLASS_OWN, NodeKey, own_key, root_worknode, worknode_id
+from capability.keys import SIGNATURE_BYTES, Signer
+from capability.limits import NEVER_MS
+from capability.ops import Op
+from crdt.hlc import COUNTER_BITS
+from mesh.gossip.messages import ForkProof, Push
+from simulations.identity import seed_of
+
+if TYPE_CHECKING:
+    from simulations.byzantine import Attacker
+
+#: Entries of one branch.
+BRANCH_MAX: Final = 16
+#: Grants per branch of an authority log. An accomplice writes under the first.
+GRANTS_MAX: Final = 3
+#: How far in the future the timestamps are, in ms: ten years.
+AHEAD_MS: Final = 10 * 365 * 24 * 3_600_000
+#: Future entries per attack; each stays parked on every host until the run ends.
+AHEAD_MAX: Final = 64
+#: An accomplice's permissions: those of a member, without DELEGATE.
+PERMS: Final = permissions.MEMBER & ~permissions.DELEGATE
+
+
+def _create(attacker: Attacker, signer: Signer) -> Op:
+    """Create a Worknode of the signer's own, which cannot disturb any acknowledged write."""
+    parent = root_worknode(attacker.mesh_id)
+    key = own_key(signer.public, attacker.random.randbytes(16))
+    node = worknode_id(parent, CLASS_OWN, key)
+    attacker.created[node] = None
+    payload = ops.Create(parent, CLASS_OWN, key, "task", 1, ops.MODE_AP, b"")
+    return Op(ops.OP_CREATE, 0, node, (), payload)
+
+
+def _data(
+    attacker: Attacker, signer: Signer, leaf: bytes, after: Entry | None, *, ahead_ms: int = 0
+) -> Entry:
+    """Return a well-formed, signed data entry that creates a Worknode."""
+    return make_entry(
+        signer,
+        mesh_id=attacker.mesh_id,
+        lane=LANE_DATA,
+        seq=after.header.seq + 1 if after else 1,
+        prev=after.id if after else attacker.mesh_id,
+        hlc=attacker.stamp(after) + (ahead_ms << COUNTER_BITS),
+        kind=KIND_DATA,
+        leaf=leaf,
+        body=encode_data(build_data([_create(attacker, signer)], session=b"", refs=())),
+    )
+
+
+def _last(log: list[Entry]) -> Entry | None:
+    return log[-1] if log else None
+
+
+def _send_branches(attacker: Attacker, branches: tuple[list[Entry], list[Entry]]) -> None:
+    """Send one entire branch to even-numbered hosts and the other to odd-numbered ones."""
+    for end in attacker.ends:
+        branch = branches[end.peer.host % 2]
+        attacker.inject(end, Push(tuple(entry.encode() for entry in branch)))
+
+
+def fork_data(attacker: Attacker) -> None:
+    """Extend both branches of its data log, and send each to different peers."""
+    if not attacker.ends:
+        return
+    if "data" not in attacker.branches:
+        fork = _last(attacker.log(LANE_DATA))
+        one, two = (
+            _data(attacker, attacker.host.signer, attacker.membership_grant, fork) for _ in range(2)
+        )
+        attacker.branches["data"] = ([one], [two])
+    branches = attacker.branches["data"]
+    if len(branches[0]) < BRANCH_MAX:
+        for branch in branches:
+            branch.append(_data(attacker, attacker.host.signer, branch[-1].header.leaf, branch[-1]))
+    _send_branches(attacker, branches)
+
+
+def _grant(attacker: Attacker, audience: NodeKey, leaf: bytes, after: Entry | None) -> Entry:
+    root = root_worknode(attacker.mesh_id)
+    depth, label = 6, f"accomplice {attacker.random.getrandbits(32)}"
+    body = Grant(
+        audience, MEMBER, (Scope(0, (), root),), PERMS, depth, 0, NEVER_MS, (), label
+    ).encode()
+    return make_entry(
+        attacker.host.signer,
+        mesh_id=attacker.mesh_id,
+        lane=LANE_AUTHORITY,
+        seq=after.header.seq + 1 if after else 1,
+        prev=after.id if after else attacker.mesh_id,
+        hlc=attacker.stamp(after),
+        kind=KIND_GRANT,
+        leaf=leaf,
+        body=body,
+    )
+
+
+def fork_authority(attacker: Attacker) -> None:
+    """Admit an accomplice on each branch of its authority log, which writes immediately."""
+    if not attacker.ends:
+        return
+    names = [f"{attacker.host.name} accomplice {side}" for side in range(2)]
+    seeds = [seed_of(attacker.world.seed, name) for name in names]
+    signers = [attacker.world.decoder.scheme.signer(seed) for seed in seeds]
+    if "authority" not in attacker.branches:
+        attacker.accomplices.update(dict.fromkeys(signer.public for signer in signers))
+        fork = _last(attacker.log(LANE_AUTHORITY))
+        one, two = (
+            _grant(attacker, signer.public, attacker.membership_grant, fork) for signer in signers
+        )
+        attacker.branches["authority"] = ([one], [two])
+        attacker.branches["accomplices"] = ([], [])
+    grants, written = attacker.branches["authority"], attacker.branches["accomplices"]
+    for signer, branch, log in zip(signers, grants, written, strict=True):
+        if len(branch) < GRANTS_MAX:
+            branch.append(_grant(attacker, signer.public, branch[0].header.leaf, branch[-1]))
+        if len(log) < BRANCH_MAX:
+            log.append(_data(attacker, signer, branch[0].id, _last(log)))
+    _send_branches(attacker, (grants[0] + written[0], grants[1] + written[1]))
+
+
+def write_ahead(attacker: Attacker) -> None:
+    """Sign an otherwise valid entry with a timestamp ten years in the future."""
+    if not attacker.ends:
+        return
+    log, _ = attacker.branches.setdefault("ahead", ([], []))
+    if len(log) < AHEAD_MAX:
+        last = _last(log) or _last(attacker.log(LANE_DATA))
+        # Later entries follow the first, which is already in the future.
+        log.append(
+            _data(
+                attacker,
+                attacker.host.signer,
+                attacker.membership_grant,
+                last,
+                ahead_ms=0 if log else AHEAD_MS,
+            )
+        )
+    _send_branches(attacker, (log, log))
+
+
+# -- forged ------------------------------------------------------------------------------------
+
+
+@frozen
+class _ImpersonatingSigner:
+    """Claims another member's identity but signs with the attacker's key."""
+
+    public: NodeKey
+    own: Signer
+
+    def sign(self, data: bytes) -> bytes:
+        return self.own.sign(data)
+
+
+def _impersonated_entry(attacker: Attacker) -> Entry:
+    """Return a successor to the victim's last entry, signed with the wrong key."""
+    victim = attacker.victim()
+    own = victim.signer.public
+    entries = [stored.entry for stored in attacker.host.disk.store.entries()]
+    log = [e for e in entries if e.header.author == own and e.header.lane == LANE_DATA]
+    leaf = log[-1].header.leaf if log else b""
+    return _data(attacker, _ImpersonatingSigner(own, attacker.host.signer), leaf, _last(log))
+
+
+def _next(attacker: Attacker) -> Entry:
+    return _data(
+        attacker, attacker.host.signer, attacker.membership_grant, _last(attacker.log(LANE_DATA))
+    )
+
+
+def _forged_author(attacker: Attacker) -> Push:
+    entry = _impersonated_entry(attacker)
+    attacker.forged[entry.id] = None
+    return Push((entry.encode(),))
+
+
+def _wrong_signature(attacker: Attacker) -> Push:
+    entry = evolve(_next(attacker), signature=attacker.random.randbytes(SIGNATURE_BYTES))
+    attacker.forged[entry.id] = None
+    return Push((entry.encode(),))
+
+
+def _wrong_body(attacker: Attacker) -> Push:
+    entry = _next(attacker)
+    attacker.forged[entry.id] = None
+    return Push((evolve(entry, body=entry.body[:-1] + b"\xff").encode(),))
+
+
+def _not_canonical(attacker: Attacker) -> Push:
+    entry = _next(attacker)
+    attacker.forged[entry.id] = None
+    encoded = entry.encode()
+    broken = attacker.random.choice(
+        (encoded + b"\xc0", encoded[:-1], b"\xdc\x00\x03" + encoded[1:])
+    )
+    return Push((broken,))
+
+
+def _forged_fork_proof(attacker: Attacker) -> ForkProof:
+    """Return a fork proof against an honest member, with forged headers."""
+    one = _impersonated_entry(attacker)
+    changed = evolve(one.header, hlc=one.header.hlc + 1)
+    two = make_entry(
+        _ImpersonatingSigner(changed.author, attacker.host.signer),
+        mesh_id=attacker.mesh_id,
+        lane=changed.lane,
+        seq=changed.seq,
+        prev=changed.prev,
+        hlc=changed.hlc,
+        kind=changed.kind,
+        leaf=changed.leaf,
+        body=one.body,
+    )
+    for entry in (one, two):
+        attacker.forged[entry.id] = None
+    first, second = sorted((one.signed_header, two.signed_header), key=lambda header: header.id)
+    return ForkProof(first, second)
+
+
+_FORGERIES: Final[tuple[Callable[[Attacker], Push | ForkProof], ...]] = (
+    _forged_author,
+    _wrong_signature,
+    _wrong_body,
+    _not_canonical,
+    _forged_fork_proof,
+)
+
+
+def forge(attacker: Attacker) -> None:
+    """Send one forgery on one link, which the receiver will close."""
+    ends = attacker.ends
+    if ends:
+        attacker.inject(attacker.random.choice(ends), attacker.random.choice(_FORGERIES)(attacker))

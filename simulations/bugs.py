@@ -1,0 +1,291 @@
+"""
+The seeded bugs of the drills: single patches that last for one `with` block.
+
+The production code contains no hooks for them. Most wrap the function that they break, so a drill
+stays meaningful when that function changes.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from itertools import islice
+from typing import Any
+
+from attrs import evolve
+
+from capability.ids import NodeKey, WorknodeId
+from capability.verdict import Reason
+from crdt.codec import encode
+from mesh.core.effects import Reply, Send
+
+
+@contextmanager
+def patched(target: str, name: str, make_patch: Callable[[Any], object]) -> Iterator[None]:
+    """Replace an attribute of the module or class *target* with `made(original)`."""
+    module, _, owner_name = target.partition(":")
+    owner = importlib.import_module(module)
+    if owner_name:
+        owner = getattr(owner, owner_name)
+    original = vars(owner)[name]
+    setattr(owner, name, make_patch(original))
+    try:
+        yield
+    finally:
+        setattr(owner, name, original)
+
+
+def plant(
+    target: str, name: str, make_patch: Callable[[Any], object]
+) -> Callable[[], AbstractContextManager[None]]:
+    return lambda: patched(target, name, make_patch)
+
+
+def always_return(value: object) -> Callable[[Any], object]:
+    """Replace a function with one that only returns *value*."""
+    return lambda _original: lambda *_args, **_options: value
+
+
+def confirms_at_once(_original: object) -> object:
+    """In place of `Confirmations.confirm`: no peer is asked."""
+    return lambda _machine, item, _now: [Reply(item.request)]
+
+
+def grants_root(original: Callable[..., Any]) -> object:
+    """In place of `Rights.offer`: the grant is for the root instead of the swarm."""
+
+    def offer(rights: Any, *args: Any) -> Any:
+        lend = original(rights, *args)
+        return lend and evolve(lend, swarm=rights.store.root)
+
+    return offer
+
+
+@contextmanager
+def skips_fsync() -> Iterator[None]:
+    """Acknowledge commits from a cache, so that a crash loses the last one."""
+    before: dict[int, Any] = {}
+
+    def finishing(original: Callable[..., Any]) -> object:
+        def finish(disk: Any) -> Any:
+            before[id(disk)] = disk.store.copy()
+            return original(disk)
+
+        return finish
+
+    def crashing(original: Callable[..., Any]) -> object:
+        def crash(disk: Any, random: Any, **_options: Any) -> Any:
+            original(disk, random, keeps=False)
+            disk.store = before.pop(id(disk), disk.store)
+            return ()
+
+        return crash
+
+    with (
+        patched("simulations.disk:Disk", "finish", finishing),
+        patched("simulations.disk:Disk", "crash", crashing),
+    ):
+        yield
+
+
+def replies_before_commit(original: Callable[..., None]) -> object:
+    def finish_batch(host: Any, inputs: Any, effects: list[Any]) -> None:
+        early = [effect for effect in effects if isinstance(effect, Reply | Send)]
+        host._execute_all(early)  # noqa: SLF001 - what is patched is private
+        original(host, inputs, [effect for effect in effects if effect not in early])
+
+    return finish_batch
+
+
+@contextmanager
+def without_heads() -> Iterator[None]:
+    def hashing(_original: object) -> object:
+        def bucket_hashes(tree: Any) -> tuple[bytes, ...]:
+            return tuple(
+                encode(tuple((row.author, row.seq) for _, row in sorted(bucket.items())))
+                for bucket in tree._buckets  # noqa: SLF001 - what is patched is private
+            )
+
+        return bucket_hashes
+
+    def comparing(original: Callable[..., Any]) -> object:
+        return lambda mine, theirs: original(mine, evolve(theirs, head=mine.head))
+
+    with (
+        patched("capability.frontier:_Tree", "bucket_hashes", hashing),
+        patched("mesh.gossip.comparison", "compare", comparing),
+        patched("mesh.gossip.exchange", "compare", comparing),
+    ):
+        yield
+
+
+def forgets_closed(original: Callable[..., list[Any]]) -> object:
+    def closed(membership: Any, link: int, reason: str, now: Any) -> list[Any]:
+        store = membership._links.get(link)  # noqa: SLF001 - what is patched is private
+        effects = original(membership, link, reason, now)
+        return effects + (membership.forget(store.peer) if store is not None else [])
+
+    return closed
+
+
+def keeps_rows(original: Callable[..., list[Any]]) -> object:
+    def drain(rows: Any, **options: Any) -> list[Any]:
+        drained = original(rows, **options)
+        for slot, row in drained:
+            rows.keep(slot, row)
+        return drained
+
+    return drain
+
+
+def keeps_body(_original: Callable[..., bytes]) -> object:
+    return lambda _found, entry: entry.body
+
+
+def always_equal(original: Callable[..., Any]) -> object:
+    return lambda session, version: evolve(original(session, version), in_sync=True)
+
+
+def drops_buffered_entries(original: Callable[..., None]) -> object:
+    def admit(admission: Any, queue: list[Any], outcome: Any, wall_ms: int) -> None:
+        before = len(outcome.records)
+        original(admission, queue, outcome, wall_ms)
+        del outcome.records[before + 1 :]
+
+    return admit
+
+
+def ready_once(original: Callable[..., None]) -> object:
+    met: set[tuple[int, bytes]] = set()
+
+    def ready(broadcast: Any, link: int, peer: NodeKey) -> None:
+        if (id(broadcast), peer) not in met:
+            met.add((id(broadcast), peer))
+            original(broadcast, link, peer)
+
+    return ready
+
+
+def announces_on_one_link(original: Callable[..., Iterator[Any]]) -> object:
+    return lambda links, turn: islice(original(links, turn), 1)
+
+
+def never_evicts(_original: object) -> object:
+    def put(table: dict[Any, Any], key: Any, value: Any, _most: int) -> None:
+        table.pop(key, None)
+        table[key] = value
+
+    return put
+
+
+def parks_nothing(_original: object) -> object:
+    def observe(store: Any, _n: int, header: Any, *, wall_ms: int) -> bool:  # noqa: ARG001
+        store.clock.observe(header.hlc)
+        return True
+
+    return observe
+
+
+def releases_rows(original: Any) -> object:
+    def load(cls: Any, *args: Any) -> Any:
+        found = original.__func__(cls, *args)
+        found.release()
+        return found
+
+    return classmethod(load)
+
+
+def forgets_own_stamps(original: Callable[..., bool]) -> object:
+    def observe(store: Any, n: int, header: Any, *, wall_ms: int) -> bool:
+        return header.author == store.author or original(store, n, header, wall_ms=wall_ms)
+
+    return observe
+
+
+def ignores_remote_stamps(original: Callable[..., bool]) -> object:
+    """Ignore other authors' timestamps when advancing the clock."""
+
+    def observe(store: Any, n: int, header: Any, *, wall_ms: int) -> bool:
+        last = store.clock.last
+        is_folded = original(store, n, header, wall_ms=wall_ms)
+        if header.author != store.author:
+            store.clock.last = last
+        return is_folded
+
+    return observe
+
+
+def ignores_expiry(original: Callable[..., Any]) -> object:
+    """Treat expired grants as valid."""
+
+    def granted(validator: Any, author: NodeKey, hlc: int, leaf: bytes) -> Any:
+        found = original(validator, author, hlc, leaf)
+        is_over = isinstance(found, tuple) and found[1] is Reason.EXPIRED
+        return validator.links.standing(author, leaf) if is_over else found
+
+    return granted
+
+
+def reverts_without_events(original: Callable[..., None]) -> object:
+    """Emit no events for entries that become invalid."""
+
+    def fold_due(fold: Any, hlc: int) -> None:
+        fold.corrected.clear()
+        original(fold, hlc)
+
+    return fold_due
+
+
+def wakes_without_events(original: Callable[..., None]) -> object:
+    """Emit no events for operations that waited for their Worknode's creation."""
+
+    def wake(fold: Any, node: WorknodeId) -> None:
+        was_quiet, fold.is_quiet = fold.is_quiet, True
+        original(fold, node)
+        fold.is_quiet = was_quiet
+
+    return wake
+
+
+def assumes_all_cited(_original: Callable[..., bool]) -> object:
+    """Treat every task operation as if its author had seen all earlier ones."""
+    return lambda _state, _step, targets: bool(targets)
+
+
+def drops_alternates(original: Callable[..., None]) -> object:
+    def take_result(state: Any, step: Any) -> None:
+        original(state, step)
+        state.alternates.clear()
+
+    return take_result
+
+
+def never_takes_over(original: Callable[..., str]) -> object:
+    """Let a holder keep its task despite any later claim."""
+    return lambda state, step: "lost" if state.holder is not None else original(state, step)
+
+
+def cites_nothing(original: Callable[..., Any]) -> object:
+    def word(*args: Any) -> Any:
+        op = original(*args)
+        return evolve(op, cites=())
+
+    return word
+
+
+def never_helps(_original: Callable[..., Any]) -> object:
+    def best(offers: Any, **_options: Any) -> tuple[WorknodeId | None, float]:
+        return next(offers.at_home(), None), 0.0
+
+    return best
+
+
+@contextmanager
+def expires_live_leases() -> Iterator[None]:
+    """Treat every holder as unresponsive."""
+    with (
+        patched("mesh.swarm.offers", "missing", lambda _: lambda beats, *_: set(beats.heard)),
+        patched("mesh.swarm.heartbeats:Beats", "silent", always_return(value=True)),
+    ):
+        yield

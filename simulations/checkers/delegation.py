@@ -1,0 +1,79 @@
+"""
+Hosts that help another region get narrow, temporary grants, and only where it opted in.
+
+Each helper must get its grant promptly, and only once unless a fault interferes.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from attrs import define, field
+
+from capability.bodies import decode_grant
+from capability.entry import KIND_GRANT
+from capability.ids import NodeKey, WorknodeId
+from capability.permissions import CLAIM, COMMENT, CREATE, READ, WRITE
+from mesh.core.records import PutEntry, Record
+from simulations.checkers.checker import Checker
+from simulations.checkers.starts import components_of
+
+if TYPE_CHECKING:
+    from mesh.worknode.backlog import Backlog
+    from simulations.host import Host
+
+_ALLOWED: Final = READ | COMMENT | WRITE | CREATE | CLAIM
+_DAY_MS: Final = 24 * 3_600_000
+#: An idle helper that can reach a delegator has its grant within this time: a reconnection, a
+#: heartbeat, and the turns of absent delegators.
+WAIT_S_MAX: Final = 60.0
+
+
+@define(eq=False)
+class DelegatedGrants(Checker):
+    """Checks the grants that hosts sign; *swarm* is the only task group that accepts helpers."""
+
+    NAME: ClassVar[str] = "lent rights"
+
+    swarm: WorknodeId = field(kw_only=True)
+    #: Grants by helper.
+    issued: Counter[NodeKey] = field(factory=Counter)
+    _faults: int = 0
+    #: By host: since when it has been idle while a delegator and work were within reach.
+    _since_s: dict[int, float] = field(factory=dict)
+
+    def fault_injected(self, what: str) -> None:
+        self._faults += 1
+        self._since_s.clear()
+
+    def recorded(self, host: Host, records: Sequence[Record]) -> None:
+        for record in records:
+            if type(record) is not PutEntry or not record.own:
+                continue
+            if record.entry.header.kind != KIND_GRANT:
+                continue
+            grant = decode_grant(record.entry.body)
+            is_opted_in = [scope.id for scope in grant.scopes] == [self.swarm]
+            self.require(host, "grants rights on a swarm that has not opted in", that=is_opted_in)
+            is_narrow = not grant.perms & ~_ALLOWED and grant.exp_ms <= host.now.wall_ms + _DAY_MS
+            self.require(host, "grants too much, or for too long", that=is_narrow)
+            self.issued[grant.audience] += 1
+            count = self.issued[grant.audience]
+            self.require(host, f"issues grant {count} to a helper", that=count <= 1 + self._faults)
+
+    def idle(self, host: Host, backlog: Backlog) -> None:
+        """Check how long *host*, whose agent found no task, has been waiting for a grant."""
+        founder, component, now_s = self.world.hosts[0], components_of(self.world), self.world.now_s
+        is_due = (
+            host.region != founder.region
+            and host.signer.public not in self.issued
+            and component.get(founder.number) == component[host.number]
+            and any(backlog.ready(host.now.wall_ms, (founder.region,)))
+        )
+        if not is_due:
+            self._since_s.pop(host.number, None)
+            return
+        waited_s = now_s - self._since_s.setdefault(host.number, now_s)
+        self.require(host, f"has waited {waited_s:.0f} s for a grant", that=waited_s <= WAIT_S_MAX)

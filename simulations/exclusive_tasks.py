@@ -1,0 +1,171 @@
+"""
+Agents that compete for exclusive tasks while voters change, and a mutual exclusion check.
+
+An agent holds a task from the reply to its claim until it releases it or its host dies. A restarted
+host releases its old claims, as a real node does for its agents.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from attrs import define, field
+
+from capability.errors import FormError
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_CONFIG, NS_WORK
+from capability.permit import Permit
+from capability.values import TAG_LIST
+from crdt.cells import dot_entry
+from mesh.core.effects import Reply
+from mesh.core.inputs import Decide, PassOn
+from mesh.core.writes import AddToSet, ClaimTask, ReleaseTask, SetRegister
+from mesh.worknode.record import PERMITS, SUCCESSIONS
+from mesh.worknode.voters import FIELD, named
+from simulations.watch import Violation, Watcher
+
+if TYPE_CHECKING:
+    from simulations.host import Host
+    from simulations.world import World
+
+#: The mean time between an agent's steps, and its working time, in seconds.
+PAUSE_S: Final = 2.0
+WORK_S: Final = 5.0
+#: The mean time between changes of the voters, and the number of voters.
+VOTER_CHANGE_S: Final = 30.0
+VOTERS: Final = 3
+#: The probability that an agent hands a task with outdated voters over to the new ones.
+HANDOVER_RATE: Final = 0.5
+
+
+@define(eq=False)
+class ExclusiveTaskLoad(Watcher):
+    """One agent per host; all compete for the same few tasks."""
+
+    world: World
+    tasks: Sequence[WorknodeId]
+    is_stopped: bool = False
+    #: The host number of each task's current holder.
+    holders: dict[WorknodeId, int] = field(factory=dict)
+    #: How often a task was acquired, and how often no majority was reachable.
+    acquired: int = 0
+    refused: int = 0
+    #: How often a task was handed over to new voters.
+    handovers: int = 0
+    random: Random = field(init=False)
+    _requests: dict[tuple[int, int], tuple[str, WorknodeId]] = field(factory=dict)
+
+    def __attrs_post_init__(self) -> None:
+        self.random = Random(self.world.random.getrandbits(64))
+
+    def start(self) -> None:
+        self.world.watch.add(self)
+        for host in self.world.hosts:
+            self._schedule(host)
+
+    def stop(self) -> None:
+        """Stop claiming tasks."""
+        self.is_stopped = True
+
+    def _schedule(self, host: Host) -> None:
+        pause_us = int(self.random.expovariate(1 / PAUSE_S) * 1_000_000)
+        self.world.after(pause_us, self._step, host)
+
+    def _step(self, host: Host) -> None:
+        if self.is_stopped:
+            return
+        self._schedule(host)
+        if not host.is_up or host.is_paused or host.is_committing:
+            return
+        own = [task for task, holder in self.holders.items() if holder == host.number]
+        if own:
+            if self.random.random() < PAUSE_S / WORK_S:
+                self._release(host, own[0])
+            return
+        store = host.running.replica.store
+        for task in self.tasks:
+            holder = store.course(task).holder
+            author = None if holder is None else store.order(dot_entry(holder.at))[0]
+            # A claim left over from before the host was killed.
+            if author == host.signer.public:
+                self._release(host, task)
+                return
+            if author in self._gone() and host is self.world.hosts[0]:
+                # The founder has confirmed that the holder's machine is permanently gone.
+                self.world.submit(host, ReleaseTask(task, by_right=True))
+                return
+        if host is self.world.hosts[0] and self.random.random() < PAUSE_S / VOTER_CHANGE_S:
+            self._change_voters(host)
+        elif not any(number == host.number for number, _ in self._requests):
+            self._request_permit(host, self.random.choice(self.tasks))
+
+    def _gone(self) -> set[NodeKey]:
+        return {host.signer.public for host in self.world.hosts if host.is_gone}
+
+    def _change_voters(self, host: Host) -> None:
+        """Choose new voters."""
+        present = [host.signer.public for host in self.world.hosts if not host.is_gone]
+        keys = sorted(self.random.sample(present, VOTERS))
+        root = host.running.replica.store.root
+        self.world.submit(host, SetRegister(root, NS_CONFIG, FIELD, (TAG_LIST, *keys)))
+
+    def _request_permit(self, host: Host, task: WorknodeId) -> None:
+        store = host.running.replica.store
+        record = store.worknodes.get(task)
+        if record is None or not record.seats[-1].keys:
+            return
+        seat, request = record.seats[-1], host.next_request()
+        self._requests[host.number, request] = "permit", task
+        keys = named(store, task)[1]
+        if keys and keys != seat.keys and self.random.random() < HANDOVER_RATE:
+            host.put(PassOn(request, seat.keys, seat.lot, task, keys))
+        else:
+            host.put(Decide(request, seat.keys, seat.lot, task, b"", is_alone=True))
+
+    def _release(self, host: Host, task: WorknodeId) -> None:
+        # The agent stops working before it releases the claim.
+        self.holders.pop(task, None)
+        self.world.submit(host, ReleaseTask(task))
+
+    def answered(self, host: Host, reply: Reply) -> None:
+        """Follow the voters' certificate (permit) with a claim, and a claim with work."""
+        phase, task = self._requests.pop((host.number, reply.request), ("", WorknodeId(b"")))
+        if phase == "permit" and isinstance(reply.value, bytes):
+            record = host.running.replica.store.worknodes.get(task)
+            assert record is not None, "it was requested"
+            try:
+                index = record.seats[-1].base + Permit.decode(reply.value).index
+            except FormError:
+                self.handovers += 1
+                self.world.submit(host, AddToSet(task, NS_WORK, SUCCESSIONS[1], reply.value))
+                return
+            holder = host.running.replica.store.course(task).holder
+            claim = ClaimTask(task, 0, over=holder and holder.at, attempt=index)
+            permit = AddToSet(task, NS_WORK, PERMITS[1], reply.value)
+            request = self.world.submit(host, permit, claim)
+            if request is not None:
+                self._requests[host.number, request] = "claim", task
+        elif phase == "claim" and reply.error is None:
+            self._acquire(host, task)
+        elif phase == "permit":
+            self.refused += 1
+
+    def _acquire(self, host: Host, task: WorknodeId) -> None:
+        state = host.running.replica.store.course(task)
+        holder = state.holder
+        if holder is None or state.order(dot_entry(holder.at))[0] != host.signer.public:
+            return
+        other = self.holders.get(task)
+        if other not in {None, host.number}:
+            raise Violation("held once", host.name, f"{task.hex()} is held by host {other}, too")
+        self.holders[task] = host.number
+        self.acquired += 1
+
+    def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
+        """Drop the tasks of the host's agent."""
+        self.holders = {t: number for t, number in self.holders.items() if number != host.number}
+        self._requests = {
+            key: request for key, request in self._requests.items() if key[0] != host.number
+        }

@@ -1,0 +1,113 @@
+"""Under any faults an exclusive task has at most one holder, and work resumes afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+import pytest
+
+from capability.ids import CLASS_OWN, own_key, worknode_id
+from capability.ops import NS_SELF
+from capability.permit import Voters
+from mesh.core.writes import Create, SetRegister
+from mesh.worknode.record import VOTERS
+from simulations.exclusive_tasks import ExclusiveTaskLoad
+from simulations.faults import FAULTS as ALL_FAULTS
+from simulations.host import Host
+from simulations.run import recover
+from simulations.strike import draw_schedule
+from simulations.watch import Violation
+from simulations.world import SECOND_US, World
+
+FAULTS = (
+    "halves",
+    "isolated",
+    "bridge",
+    "one_way",
+    "drop",
+    "reorder",
+    "drift",
+    "step",
+    "freeze",
+    "pause",
+    "kill",
+    "power_loss",
+    "slow_disk",
+)
+
+
+def run_with_faults(seed: int, *, hosts: int, tasks: int, minutes: int) -> ExclusiveTaskLoad:
+    """
+    Let agents on all hosts compete for the same tasks under faults; three hosts vote.
+
+    With every other seed, one of the voters loses its disk and never returns.
+    """
+    world = World(seed, signatures="ed25519")
+    world.spawn(hosts)
+    founder = world.hosts[0]
+    keys = tuple(sorted(host.signer.public for host in world.hosts[:3]))
+    root, wanted = founder.running.replica.store.root, []
+    for number in range(tasks):
+        nonce = bytes([number]) * 16
+        task = worknode_id(root, CLASS_OWN, own_key(founder.signer.public, nonce))
+        group = Voters(nonce, keys).encode()
+        create = Create(root, "task", nonce=nonce, is_exclusive=True)
+        world.submit(founder, create, SetRegister(task, NS_SELF, VOTERS[1], group))
+        wanted.append(task)
+    world.run(until_s=world.now_s + 20)
+    agents = ExclusiveTaskLoad(world, wanted)
+    agents.start()
+    if seed % 2:
+        lost, after_us = 1 + seed // 2 % 2, world.random.randrange(minutes * 60 * SECOND_US)
+        world.after(after_us, lose_host, world.hosts[lost])
+    inject_faults(world, seed, for_s=minutes * 60)
+    # After healing, no agent keeps waiting for a decision that it missed.
+    before = agents.acquired
+    world.run(until_s=world.now_s + 60)
+    assert agents.acquired > before + tasks, "no progress after healing"
+    return agents
+
+
+def lose_host(host: Host) -> None:
+    """Destroy a host's disk and key, so that it can never return as the same member."""
+    host.die(is_power_loss=True)
+    host.is_gone, host.is_honest = True, False
+
+
+def inject_faults(world: World, seed: int, *, for_s: int, faults: Sequence[str] = FAULTS) -> None:
+    """Inject these kinds of faults for *for_s* seconds, then heal and wait for convergence."""
+    begin_us, end_us = world.now_us, world.now_us + for_s * SECOND_US
+    kinds = [(kind, ALL_FAULTS[kind]) for kind in faults]
+    for strike in draw_schedule(Random(seed), kinds, hosts=len(world.hosts), for_s=for_s):
+        fault = ALL_FAULTS[strike.kind]
+        world.at(begin_us + strike.at_us, fault.begin, world, strike)
+        if strike.for_us:
+            world.at(min(begin_us + strike.at_us + strike.for_us, end_us), fault.end, world, strike)
+    world.run(until_s=end_us / SECOND_US)
+    recover(world)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_exclusive_task_never_has_two_holders(seed: int) -> None:
+    agents = run_with_faults(seed, hosts=5, tasks=3, minutes=3)
+    assert agents.acquired > 20 and agents.handovers > 2
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(3_600)
+@pytest.mark.parametrize("first", range(10_000, 11_000, 100))
+def test_a_thousand_histories(first: int) -> None:
+    for seed in range(first, first + 100):
+        try:
+            run_with_faults(seed, hosts=5, tasks=3, minutes=3)
+        except (AssertionError, Violation) as error:
+            error.add_note(f"seed {seed}")
+            raise
+
+
+def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The bug: the leader treats every claim as ended."""
+    monkeypatch.setattr("mesh.engine.machines._is_over", lambda _replica, _held: True)
+    with pytest.raises(Violation, match="is held by host"):
+        run_with_faults(0, hosts=5, tasks=3, minutes=5)
