@@ -71,7 +71,7 @@ def test_field_is_linearizable_after_voters_forget_the_value(
     monkeypatch.setattr("mesh.consensus.group.FADING_FROM", 1)
     monkeypatch.setattr("mesh.consensus.group.REGISTERS_MAX", 4)
     monkeypatch.setattr("mesh.consensus.registers.REGISTERS_MAX", 4)
-    assert run_with_faults(5, hosts=4, nodes=4, for_s=10).made > 20
+    assert run_with_faults(5, hosts=4, nodes=4, for_s=10).succeeded > 20
 
 
 @pytest.mark.slow
