@@ -83,6 +83,11 @@ def rss_bytes(process: int | str = "self") -> int:
     return pages * os.sysconf("SC_PAGE_SIZE")
 
 
+def cpu_s(pid: int) -> float:
+    """Return the CPU time of all threads of a process, from its CPU clock (Linux)."""
+    return time.clock_gettime((~pid << 3) | 2)
+
+
 def _processor() -> str:
     try:
         lines = Path("/proc/cpuinfo").read_text().splitlines()
