@@ -38,13 +38,15 @@ def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
     for name in args:
         if name not in names:
             known = ", ".join(sorted(names))
-            raise UsageError(f"no argument {name!r:.60}", hint=f"the arguments are: {known}")
+            raise UsageError(f"unknown argument {name!r:.60}", hint=f"the arguments are: {known}")
     checked = {}
     for argument in every:
         value = args.get(argument.name)
         if value is None:
             if argument.required:
-                raise UsageError(f"{argument.name} is missing", hint="it is required")
+                raise UsageError(
+                    f"the argument {argument.name} is missing", hint="add it and try again"
+                )
             checked[argument.name] = argument.default
         elif argument.is_several and isinstance(value, list):
             checked[argument.name] = _texts(argument, value)
@@ -70,7 +72,7 @@ def _too_many(argument: Argument, count: str, most: int) -> UsageError:
 
 def _text(argument: Argument, value: object) -> str:
     if not isinstance(value, str):
-        raise _refuse(argument, value, "a text")
+        raise _refuse(argument, value, "a string")
     size = len(_encoded(argument, value))
     if size > argument.bytes_max:
         raise _too_many(argument, f"{size} bytes", argument.bytes_max)
@@ -142,7 +144,7 @@ def _check_value(argument: Argument, value: object, levels: int) -> None:
         _encoded(argument, value)
     elif isinstance(value, list | dict):
         if levels == 0:
-            raise _too_many(argument, "a value that nests deeper", VALUE_DEPTH_MAX)
+            raise _too_many(argument, "nested less deeply", VALUE_DEPTH_MAX)
         for item in (*value, *value.values()) if isinstance(value, dict) else value:
             _check_value(argument, item, levels - 1)
 
@@ -151,7 +153,7 @@ def _encoded(argument: Argument, text: str) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError:
-        raise _refuse(argument, text, "a text of Unicode characters") from None
+        raise _refuse(argument, text, "valid Unicode text") from None
 
 
 _CHECKS: Final[Mapping[ArgumentType, Callable[[Argument, object], Any]]] = {

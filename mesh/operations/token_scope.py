@@ -104,7 +104,7 @@ def _refuse_reference(context: Context, token: Token, reference: str) -> None:
     except UsageError:
         # The original message lists the candidates, which may be outside the subtree.
         raise UsageError(
-            f"{reference!r:.80} does not name exactly one Worknode", hint="give the whole id"
+            f"{reference!r:.80} does not identify exactly one item", hint="use the item's full id"
         ) from None
     if not context.can_see(worknode_id):
         raise outside(token, reference)
@@ -114,7 +114,7 @@ def outside(token: Token, reference: str) -> Denied:
     """Return the error for a Worknode that is outside the subtree of *token*."""
     return Denied(
         f"{reference!r:.80} is outside the subtree of the token {token.name!r}",
-        hint="`list` shows what the token can reach",
+        hint="the `list` operation shows the items that the token can access",
     )
 
 

@@ -116,7 +116,10 @@ class Tokens:
                 f"a token named {name!r} already exists", hint="choose another name, or revoke it"
             )
         if len(valid) >= TOKENS_MAX:
-            raise BackPressure(f"there are {TOKENS_MAX} tokens", hint="mesh token revoke NAME")
+            raise BackPressure(
+                f"this node already has the maximum of {TOKENS_MAX} API tokens",
+                hint="revoke one first: mesh token revoke NAME",
+            )
         secret = _PREFIX + secrets.token_urlsafe(32)
         token = Token(name, _hash(secret), session, may, now_ms, expires_ms, under)
         self._write([*self.ended(now_ms)[-TOKENS_MAX:], *valid, token])
@@ -130,7 +133,7 @@ class Tokens:
                 ended = {token.digest: evolve(token, expires_ms=0)}
                 self._write(list((self._all() | ended).values()))
                 return token
-        raise NotFound(f"no token {name!r:.80}", hint="mesh token list")
+        raise NotFound(f"no token is named {name!r:.80}", hint="list the tokens: mesh token list")
 
     def _all(self) -> dict[str, Token]:
         try:
@@ -145,7 +148,8 @@ class Tokens:
             self._found, self._version = {}, ()
         except (OSError, ValueError, TypeError) as error:
             raise StorageError(
-                f"{self._path} cannot be read: {error}", hint="remove it, and create new tokens"
+                f"{self._path} cannot be read: {error}",
+                hint="delete that file, then create new tokens: mesh token create",
             ) from error
         return self._found
 

@@ -62,7 +62,8 @@ def _entry(replica: Replica, text: str) -> int:
             if entry_id.hex().startswith(text.lower()):
                 return n
         raise NotFound(
-            f"no entry {text[:16]}…", hint="list entry ids with `mesh history ITEM --json`"
+            f"no log entry has the id {text[:16]}…",
+            hint="list entry ids with `mesh history ITEM --json`",
         )
     record = replica.store.worknodes.get(resolve(replica, text))
     if record is None or not record.updated[1]:

@@ -127,7 +127,7 @@ def _read_whole(data: bytes) -> Iterator[Document]:
         at = between.end()
         if at == len(text):
             if not count and "".join(text.split()) != "[]":
-                yield Document(1, reason="not JSON: an array that does not end")
+                yield Document(1, reason="not JSON: the array is not closed")
             return
         count += 1
         line, counted = line + text.count("\n", counted, at), at

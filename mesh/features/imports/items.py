@@ -120,7 +120,10 @@ def unpack(data: bytes) -> list[Issue]:
     try:
         text = decompressor.decompress(data, ITEMS_BYTES_MAX)
         if decompressor.unconsumed_tail:
-            raise UsageError(f"the items exceed {ITEMS_BYTES_MAX} bytes", hint="import in parts")
+            raise UsageError(
+                f"the items exceed {ITEMS_BYTES_MAX} bytes",
+                hint="split the file and import the parts separately",
+            )
         return [_issue(Item(**json.loads(line))) for line in text.split(b"\n") if line]
     except (zlib.error, ValueError, TypeError, AttributeError, KeyError) as error:
         raise UsageError(f"content is not valid packed items: {error}") from None

@@ -276,8 +276,11 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
         re2 = import_module("re2")
     except ImportError:
         raise Precondition(
-            "patterns need the package google-re2",
-            hint="pipx inject worknode-mesh google-re2, then mesh down and mesh up; or pass TEXT",
+            "regular expression search needs the package google-re2",
+            hint=(
+                "run `pipx inject worknode-mesh google-re2`, then `mesh down` and `mesh up`; or "
+                "search for plain text"
+            ),
         ) from None
     options = re2.Options()
     options.case_sensitive, options.log_errors = False, False

@@ -71,7 +71,7 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     """Replace the budget of a subtree."""
     place = resolve(context.node.replica, args["node"])
     if args["runs"] is None and args["tokens"] is None and args["cost"] is None:
-        raise UsageError("no limit was given", hint="give --cost, --tokens or --runs")
+        raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
     budget = Budget(_period_s(args["per"]), args["runs"], args["tokens"], _micros(args["cost"]))
     await context.submit([SetRegister(place, *BUDGET, from_json(asdict(budget)))])
     return budgets_on(context, place)[0]
@@ -86,7 +86,7 @@ def _period_s(text: str) -> int | None:
     except UsageError:
         seconds = 0
     if not seconds:
-        raise UsageError(f"{text!r:.60} is not a valid period", hint=hint)
+        raise UsageError(f"{text!r:.60} is not a valid budget period", hint=hint)
     return seconds
 
 
@@ -196,13 +196,13 @@ def _own_attempt(context: Context, task_id: WorknodeId, attempt: int | None) -> 
         claim = caller.last_claim(replica, course)
         if claim is None:
             raise Precondition(
-                f"this session has not claimed {short}",
-                hint=f"name the attempt with --attempt; mesh show {short} lists them",
+                f"you have not claimed task {short}",
+                hint=f"name the attempt with --attempt; `mesh show {short}` lists them",
             )
         return claim.attempt
     if (caller.author, attempt) not in course.claims:
         raise Precondition(
-            f"attempt {attempt} of {short} did not run on this node",
-            hint=f"mesh show {short} lists the attempts",
+            f"attempt {attempt} of task {short} did not run on this node",
+            hint=f"report it on the node that ran it; `mesh show {short}` lists the attempts",
         )
     return attempt

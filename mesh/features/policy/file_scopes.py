@@ -31,11 +31,14 @@ def checked(text: str) -> list[str]:
     """Parse a list of patterns such as `src/**, *.md`. Raises UsageError."""
     found = [part.strip() for part in text.split(",") if part.strip()]
     if not found or len(found) > PATTERNS_MAX:
-        raise UsageError(f"{text!r:.80} names no files", hint="write src/**, docs/*.md")
+        raise UsageError(
+            f"{text!r:.80} contains no file pattern", hint="list patterns such as src/**, docs/*.md"
+        )
     for each in found:
         if len(each) > PATTERN_CHARACTERS_MAX or each.startswith("/") or ".." in each.split("/"):
             raise UsageError(
-                f"{each!r:.80} is not a valid file pattern", hint="start at the repository's root"
+                f"{each!r:.80} is not a valid file pattern",
+                hint="write it relative to the repository's root, such as src/**",
             )
     return found
 

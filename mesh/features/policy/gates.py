@@ -118,18 +118,22 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
     gate = Gate(name, subtree, _rules(args))
     if not needs_of(gate):
         raise UsageError(
-            f"gate {name} has no condition",
-            hint="add one, such as --run 'make test' or --human",
+            f"the gate {name} has nothing to check",
+            hint="add a requirement, such as --run 'make test' or --human",
         )
     if ("coverage" in gate.rules) != ("report" in gate.rules):
         raise UsageError(
-            "--coverage and --report go together", hint="--coverage 95 --report coverage.lcov"
+            "--coverage and --report must be used together",
+            hint="for example: --coverage 95 --report coverage.lcov",
         )
     if args["where"]:
         Predicate(args["where"], parse_context(context))
     names = {one.name for one in gates_at(context.node.replica.store, subtree)}
     if len(names | {name}) > GATES_MAX:
-        raise UsageError(f"there are {GATES_MAX} gates already", hint="mesh gate remove NAME")
+        raise UsageError(
+            f"the limit of {GATES_MAX} gates (required checks) is reached",
+            hint="remove one first: mesh gate remove NAME",
+        )
     await context.submit([SetRegister(subtree, NS_PLAN, PREFIX + name, from_json(gate.rules))])
     return _view(context, gate)
 
@@ -152,7 +156,10 @@ async def remove(context: Context, args: GateRemoveArgs) -> GateView:
     subtree, name = _subtree(context, args["on"]), args["name"]
     gate = next((g for g in gates_at(context.node.replica.store, subtree) if g.name == name), None)
     if gate is None:
-        raise NotFound(f"no gate {name!r:.60} there", hint="mesh gate list shows where each is")
+        raise NotFound(
+            f"that item has no gate (required check) named {name!r:.60}",
+            hint="`mesh gate list` shows each gate and its item",
+        )
     await context.submit([SetRegister(subtree, NS_PLAN, PREFIX + name, None)])
     return _view(context, gate)
 

@@ -227,7 +227,10 @@ async def refuse(context: Context, paths: Sequence[str], task: WorknodeId | None
     said = "; ".join(why for _, why in list(found.values())[:NAMED_MAX])
     raise PlanViolation(
         f"plan_violation: {said}{more}",
-        hint="see `mesh plan show`; a planner can move on with `mesh plan phase`",
+        hint=(
+            "`mesh plan show` lists the files that may be changed; `mesh plan phase` switches to "
+            "another phase"
+        ),
     )
 
 
@@ -318,14 +321,18 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
         raise UsageError("the plan has no rules", hint="add one: --phase 'build: src/**, tests/**'")
     if len(phases) > PHASES_MAX or len(agents) > AGENTS_MAX:
         raise UsageError(
-            "the plan has too many phases or agents", hint="give subtrees their own plans"
+            "the plan has too many phases or agents",
+            hint="split it into separate plans for smaller subtrees",
         )
     for one in agents:
         one["name"] = searchable(one["name"])
     plan_id = worknode_id(place, CLASS_SHARED, KEY)
     rules = {"phases": phases, "agents": agents, "files_max": args["files"], "auto": args["auto"]}
     if any(one["name"] == END for one in phases):
-        raise UsageError(f"no phase can be called {END}", hint="that ends the plan")
+        raise UsageError(
+            f"a phase of a plan cannot be named `{END}`, which is reserved for ending the plan",
+            hint="choose another name",
+        )
     first = phases[0]["name"] if phases else "always"
     writes: list[Write] = []
     if not replica.store.exists(plan_id):
@@ -344,7 +351,10 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
 def _read_scope(text: str) -> ScopeView:
     name, sign, files = text.partition(":")
     if not sign or not name.strip():
-        raise UsageError(f"{text!r:.80} has no name", hint="write build: src/**, tests/**")
+        raise UsageError(
+            f"the rule {text!r:.80} does not start with a phase or agent name",
+            hint="write NAME: PATTERNS, such as 'build: src/**, tests/**'",
+        )
     return {"name": name.strip(), "files": checked(files)}
 
 
@@ -377,11 +387,14 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
     replica, place = context.node.replica, _subtree(context, args["on"])
     plan = plan_at(replica, place, is_any=True)
     if plan is None:
-        raise NotFound("there is no plan", hint="mesh plan add, or name its subtree: --on ITEM")
+        raise NotFound(
+            "there is no plan",
+            hint="create one with `mesh plan add`, or name the item that has it: --on ITEM",
+        )
     names, wanted = [one.name for one in plan.phases], args["phase"]
     if wanted not in [*names, END]:
         known = ", ".join([*names, END])
-        raise UsageError(f"no phase {wanted!r:.60}", hint=f"there are {known}")
+        raise UsageError(f"the plan has no phase {wanted!r:.60}", hint=f"choose one of {known}")
     is_end = wanted == END
     writes: list[Write] = [
         SetRegister(plan.id, NS_PLAN, "phase", None if is_end else wanted),

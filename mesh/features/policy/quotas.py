@@ -32,8 +32,8 @@ def refuse_full(context: Context, parent: WorknodeId, kind: str) -> None:
         deepest, tasks = _limit(context, swarm, "depth_max"), _limit(context, swarm, "tasks_max")
         if deepest is not None and depth > deepest:
             raise Precondition(
-                f"{_named(context, swarm)} has {deepest} levels at most",
-                hint="create it further up, or raise depth_max of the swarm",
+                f"{_named(context, swarm)} allows at most {deepest} levels of items",
+                hint="create the item nearer to the top, or raise the swarm's field depth_max",
             )
         if tasks is None or kind not in CLAIMABLE:
             continue
@@ -41,8 +41,8 @@ def refuse_full(context: Context, parent: WorknodeId, kind: str) -> None:
         count = sum(swarm in above(store, task) for task in backlog.open())
         if count >= tasks:
             raise BackPressure(
-                f"{_named(context, swarm)} has {count} open tasks, and takes {tasks}",
-                hint="try again when some are done, or raise tasks_max of the swarm",
+                f"{_named(context, swarm)} has {count} open tasks, and its limit is {tasks}",
+                hint="try again when some are done, or raise the swarm's field tasks_max",
             )
 
 

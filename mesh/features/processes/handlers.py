@@ -55,7 +55,9 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
     keeper = supervisor_of(context.node)
     command = tuple(args["command"])
     if not command or not Path(command[0]).is_absolute():
-        raise UsageError("the program path must be absolute", hint="start it with /")
+        raise UsageError(
+            "the program path must be absolute", hint="give the full path, starting with /"
+        )
     plan = Plan(
         name=_name(args["name"], Path(command[0]).name, keeper.kept),
         type=args["type"],
@@ -110,7 +112,9 @@ def _name(name: str | None, program: str, taken: dict[str, Kept]) -> str:
 def _pair(text: str) -> tuple[str, str]:
     name, sign, value = text.partition("=")
     if not name or not sign or "\0" in text:
-        raise UsageError(f"{name!r:.80} has no value", hint="write NAME=VALUE")
+        raise UsageError(
+            f"the environment variable {name!r:.80} has no value", hint="write NAME=VALUE"
+        )
     return name, value
 
 
@@ -223,7 +227,7 @@ def _find(context: Context, name: str) -> Kept:
         where = next((context.labels()(one.node) or one.node.hex()[:8] for one in others), "")
         if where:
             raise Precondition(
-                f"{name} is a process of {where}", hint="run the command on that machine"
+                f"the process {name} runs on {where}", hint="run the command on that machine"
             )
     return supervisor_of(context.node).find(name)
 
@@ -239,7 +243,8 @@ async def restart(context: Context, args: RestartArgs) -> ProcessView:
     keeper, kept = supervisor_of(context.node), _find(context, args["name"])
     if not kept.plan.is_ours:
         raise Precondition(
-            f"{kept.plan.name} was started externally", hint="restart it the way it was started"
+            f"the process {kept.plan.name} was not started by this node",
+            hint="restart it the way it was started",
         )
     await keeper.stop(kept)
     return await _begun(context, keeper.begin(kept.plan, State()))
@@ -257,7 +262,7 @@ def output_of(context: Context, name: str) -> tuple[Path, bool]:
     kept = _find(context, name)
     if not kept.plan.is_ours:
         raise Precondition(
-            f"{kept.plan.name} was started externally",
-            hint="its output is wherever it was directed at startup",
+            f"the process {kept.plan.name} was not started by this node",
+            hint="look for its output where the program that started it sends it",
         )
     return launch.log_of(context.node, kept.plan.name), kept.over.is_set()

@@ -93,7 +93,8 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
     bwrap = shutil.which("bwrap")
     if bwrap is None:
         raise Precondition(
-            "this machine has no sandbox", hint="install bubblewrap, or leave out --sandbox"
+            "--sandbox needs bubblewrap, which this machine does not have",
+            hint="install bubblewrap, or leave out --sandbox",
         )
     home, socket = node.home, node.home.find_socket()
     if plan.folder == "/":

@@ -57,7 +57,7 @@ def _resume(keeper: ProcessSupervisor, plan: Plan, state: State) -> None:
         not state.is_wanted or not plan.is_ours or plan.restart == "never"
     ):
         if state.status in THERE:
-            state.status, state.reason = "stopped", "it ended while the node did not run"
+            state.status, state.reason = "stopped", "it ended while the node was not running"
         state.is_wanted = False
         keeper.remember(plan, state)
         return

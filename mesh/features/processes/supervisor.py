@@ -112,7 +112,7 @@ class ProcessSupervisor:
         """Raise Precondition if *program*, an absolute path, is not allowed on this node."""
         if program not in self.allowed():
             raise Precondition(
-                f"{program or 'nothing'} is not on the list of programs thon this node may start",
+                f"{program or 'nothing'} is not on the list of programs that this node may start",
                 hint="to allow it: mesh config set programs PATH…",
             )
 
@@ -136,7 +136,9 @@ class ProcessSupervisor:
     def find(self, name: str) -> Kept:
         """Return the process of this name. Raises NotFound."""
         if name not in self.kept:
-            raise NotFound(f"no process {name!r:.80} on this node", hint="mesh ps --all")
+            raise NotFound(
+                f"no process {name!r:.80} on this node", hint="list the processes: mesh ps --all"
+            )
         return self.kept[name]
 
     async def launched(self) -> dict[str, Kept]:
@@ -232,7 +234,7 @@ class ProcessSupervisor:
                 code = await kept.child.wait()
                 return _Ending(code, "" if code >= 0 else f"ended by signal {-code}")
             if kept.child is None and not lives(process):
-                return _Ending(reason="it has ended, and nobody saw how")
+                return _Ending(reason="it has ended with an unknown exit code")
             kept.usage = await trio.to_thread.run_sync(usage, process.pid)
             log = launch.log_of(self.node, plan.name)
             await trio.to_thread.run_sync(launch.cut_log, log)
@@ -244,7 +246,7 @@ class ProcessSupervisor:
                 kept.is_healthy = await answers(health)
                 unanswered = 0 if kept.is_healthy else unanswered + 1
                 if unanswered >= UNANSWERED_MAX:
-                    return _Ending(reason=f"it did not answer {unanswered} times in a row")
+                    return _Ending(reason=f"it failed {unanswered} health checks in a row")
 
     def _reached(self, kept: Kept) -> _Ending | None:
         """Return the resource limit that the process has exceeded, if any."""
@@ -255,9 +257,9 @@ class ProcessSupervisor:
         if taken is None:
             return None
         if plan.cpu_s is not None and taken.cpu_s > plan.cpu_s:
-            return _Ending(reason=f"it took more than {plan.cpu_s:g} s of cpu", is_final=True)
+            return _Ending(reason=f"it used more than {plan.cpu_s:g} s of CPU time", is_final=True)
         if plan.memory_bytes is not None and taken.memory_bytes > plan.memory_bytes:
-            return _Ending(reason=f"it took more than {plan.memory_bytes >> 20} MiB of memory")
+            return _Ending(reason=f"it used more than {plan.memory_bytes >> 20} MiB of memory")
         return None
 
     async def _end(self, kept: Kept) -> int | None:

@@ -86,7 +86,7 @@ async def show(context: Context, args: ViewShowArgs) -> list[Listed]:
     if not replica.store.exists(view_id) or is_archived(replica.store, view_id):
         known = [one["name"] for one in _all_views(replica)]
         hint = alternatives(args["name"], known) if known else "create one: mesh view save NAME"
-        raise NotFound(f"no view {args['name']!r:.200}", hint=hint)
+        raise NotFound(f"no saved query is named {args['name']!r:.200}", hint=hint)
     saved = _read(replica, view_id)
     query = Query(
         limit=args["limit"],

@@ -36,7 +36,7 @@ MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
 #: Queries that run at once; further ones wait.
 QUERIES_MAX: Final = 2
 _AT_ONCE: Final = 500
-_USE_SAVE: Final = "ask for less, or query a copy with your own tools: mesh sql --save FILE"
+_USE_SAVE: Final = "narrow the query, or query a copy with your own tools: mesh sql --save FILE"
 
 _TABLES: Final = """
 CREATE TABLE worknodes (id TEXT PRIMARY KEY, short TEXT, kind TEXT, title TEXT, status TEXT,
@@ -84,7 +84,10 @@ async def sql(context: Context, args: SqlArgs) -> SqlResult:
     if query is None and save is not None:
         return await _save(context, Path(save))
     if query is None or save is not None:
-        raise UsageError("pass a query, or --save FILE", hint='mesh sql "SELECT * FROM tasks"')
+        raise UsageError(
+            "no query was given",
+            hint='use --save FILE, or pass one: mesh sql "SELECT * FROM tasks"',
+        )
     async with context.services.get(_Queries).limiter:
         with tempfile.TemporaryDirectory(prefix="mesh-sql-") as folder:
             path = Path(folder) / "mesh.db"
@@ -202,7 +205,7 @@ async def _query(path: Path, query: str) -> SqlResult:
         )
     if "error" in reply:
         raise UsageError(
-            f"SQLite says: {reply['error']}",
+            f"SQLite rejected the query: {reply['error']}",
             hint="use a single SELECT; the tables are worknodes, tasks, fields, comments and links",
         )
     return {"columns": reply["columns"], "rows": reply["rows"]}

@@ -88,7 +88,10 @@ async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
     task = resolve(replica, args["node"])
     holder = replica.store.course(task).holder
     if holder is None or not Caller.of(context).has_made(replica, holder):
-        raise Conflict(f"you do not hold {short_id(replica, task)}", hint="see `mesh agents`")
+        raise Conflict(
+            f"you have not claimed task {short_id(replica, task)}",
+            hint="see who is working on what: mesh agents",
+        )
     await end_unfinished(context, task)
     return work_view(context, task)
 

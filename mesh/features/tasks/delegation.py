@@ -68,13 +68,20 @@ async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptI
     swarm = resolve(replica, reference)
     short = short_id(replica, swarm)
     if kind_of(replica.store, swarm) in CLAIMABLE:
-        raise UsageError(f"{short} is a task, not a swarm", hint="mesh list --kind swarm")
+        raise UsageError(
+            f"{short} is a task, not a swarm (a group of agents and their tasks)",
+            hint="list the swarms: mesh list --kind swarm",
+        )
     if context.token is not None and "all" not in context.token.may:
-        raise Denied("this token may not change who can work in a swarm", hint="use --may all")
+        raise Denied(
+            "this API token may not change who can work in a swarm",
+            hint="create one that may: mesh token create --may all",
+        )
     if not rights_of(node).on(node.node_key, swarm, DELEGATE):
         raise Denied(
-            f"changing who can work in {short} needs DELEGATE, which this node does not have there",
-            hint="ask a member who may invite others",
+            f"changing who can work in {short} needs the permission DELEGATE, which this node "
+            "does not have there",
+            hint="run this on a node that may invite members",
         )
     await context.submit([SetRegister(swarm, NS_PLAIN, OPT_IN, allowed or None)])
     return {"swarm": worknode_ref(node.replica, swarm), "allowed": allowed}

@@ -96,8 +96,8 @@ def _require_dependency(context: Context, task_id: WorknodeId, other: WorknodeId
     if other not in context.node.tasks.needs(task_id):
         replica = context.node.replica
         raise Precondition(
-            f"{short_id(replica, task_id)} does not wait for {short_id(replica, other)}",
-            hint=f"mesh dep tree {short_id(replica, task_id)}",
+            f"{short_id(replica, task_id)} does not depend on {short_id(replica, other)}",
+            hint=f"list its dependencies: mesh dep tree {short_id(replica, task_id)}",
         )
 
 

@@ -43,7 +43,7 @@ async def hold(context: Context, task_id: WorknodeId, result: str | None) -> boo
     if result and len(result) > RESULT_CHARACTERS_MAX:
         context.warn(f"only the first {RESULT_CHARACTERS_MAX} characters of the result are kept")
     await context.submit([expect_commit(task_id, claim, (result or "")[:RESULT_CHARACTERS_MAX])])
-    context.warn("the worker commits and delivers the work when this command exits with 0")
+    context.warn("the worker commits and submits the work when this command exits with 0")
     return True
 
 

@@ -33,7 +33,10 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
     kind = kind_of(store, target)
     if kind == "trigger":
         short = short_id(replica, target)
-        raise Precondition(f"{short} is a trigger", hint=f"mesh trigger pause {short}")
+        raise Precondition(
+            f"{short} is a trigger, and this command pauses only tasks",
+            hint=f"use: mesh trigger pause {short}",
+        )
     if not _is_paused(context, target):
         fields = read_fields(replica, target)
         by_status = "paused" in KindRegistry.from_store(store).statuses(kind)
@@ -76,7 +79,9 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     for ancestor in above(replica.store, target):
         if _is_paused(context, ancestor) and context.can_see(ancestor):
             short = short_id(replica, ancestor)
-            context.warn(f"it stays paused, because {short} above it is: mesh resume {short}")
+            context.warn(
+                f"it stays paused, because its ancestor {short} is paused: mesh resume {short}"
+            )
     return context.response(target)
 
 

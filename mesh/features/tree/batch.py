@@ -55,20 +55,22 @@ def parse_plan(text: str) -> list[Step]:
     try:
         document = json.loads(text.removeprefix("\ufeff"))
     except (ValueError, RecursionError) as error:
-        raise UsageError(f"the plan is not valid JSON: {error}", hint=_EXAMPLE) from None
+        raise UsageError(f"the batch is not valid JSON: {error}", hint=_EXAMPLE) from None
     steps: list[Step] = []
     todo: list[tuple[Json, int | None]] = [(one, None) for one in reversed(_listed(document))]
     while todo:
         item, parent = todo.pop()
         item = {"title": item} if isinstance(item, str) else item
         if not isinstance(item, dict) or not isinstance(item.get("title"), str):
-            raise UsageError(f"task {len(steps) + 1} of the plan has no title", hint=_EXAMPLE)
+            raise UsageError(f"task {len(steps) + 1} of the batch has no title", hint=_EXAMPLE)
         if len(steps) == BATCH_MAX:
-            raise UsageError(f"the plan has over {BATCH_MAX} tasks", hint="use `mesh import`")
+            raise UsageError(
+                f"the batch has over {BATCH_MAX} tasks", hint="split it, or use `mesh import`"
+            )
         todo += [(one, len(steps)) for one in reversed(_listed(item.get("subtasks")))]
         steps.append(_step(item, parent, 0 if parent is None else steps[parent].depth + 1))
     if not steps:
-        raise UsageError("the plan is empty", hint=_EXAMPLE)
+        raise UsageError("the batch is empty", hint=_EXAMPLE)
     return steps
 
 
@@ -90,7 +92,10 @@ def _step(item: dict[str, Json], parent: int | None, depth: int) -> Step:
 
 async def batch(context: Context, args: BatchArgs) -> list[Planned]:
     if args["plan"] is None:
-        raise UsageError("no plan was given", hint="pass it as the argument, or with --file -")
+        raise UsageError(
+            "no tasks were given",
+            hint="pass a JSON array of tasks as the argument, or on standard input with --file -",
+        )
     steps, replica = parse_plan(args["plan"]), context.node.replica
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
     refuse_full(context, root, "task")
@@ -132,8 +137,8 @@ def _links(
             matches = by_ref or by_title or [_existing(context, step, name)]
             if len(matches) > 1:
                 raise UsageError(
-                    f"{name!r:.80} names {len(matches)} tasks of the plan",
-                    hint="give each its own ref",
+                    f"{name!r:.80} matches {len(matches)} tasks of the batch",
+                    hint="give each task a unique `ref`, and use that in `after`",
                 )
             yield AddToSet(task, NS_PLAIN, "depends_on", node_value(matches[0]))
 
@@ -143,8 +148,8 @@ def _existing(context: Context, step: Step, name: str) -> WorknodeId:
         return resolve(context.node.replica, name)
     except NotFound:
         raise NotFound(
-            f"{step.title!r:.80} is to come after {name!r:.80}, which does not exist",
-            hint="name a ref or title in the plan, or the id of an existing task",
+            f"{step.title!r:.80} depends on {name!r:.80}, which does not exist",
+            hint="in `after`, use a ref or title from the batch, or the id of an existing task",
         ) from None
 
 
@@ -163,6 +168,6 @@ def _refuse_cycles(
     except CycleError as error:
         cycle = " → ".join(titles[one] for one in error.args[1])
         raise Precondition(
-            f"the plan's dependencies form a cycle: {cycle}",
+            f"the batch's dependencies form a cycle: {cycle}",
             hint="remove one of them; a task already waits for its subtasks",
         ) from None

@@ -52,12 +52,12 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
     name = registry.meant(as_choice(args["name"]))
     if name in SHIPPED:
         raise Conflict(
-            f"the kind {name!r} ships with the mesh",
-            hint="choose another name; fields of your own need no kind: --set new:NAME=VALUE",
+            f"the item kind {name!r} is built in and cannot be changed",
+            hint="choose another name; to add a custom field to one item, use --set new:NAME=VALUE",
         )
     if not name.isprintable() or not 0 < len(name.encode()) <= NAME_BYTES_MAX - len(KIND_PREFIX):
         raise UsageError(
-            f"{args['name']!r:.80} cannot be the name of a kind",
+            f"{args['name']!r:.80} is not a valid name for a kind of item",
             hint="use one word, such as recipe",
         )
     known = registry.kinds.get(name)
@@ -94,7 +94,7 @@ def _renamed(kind: Kind, old_name: str, new_name: str) -> Field:
             hint="`mesh kind list` shows the fields",
         )
     if new_name in _COMMON or kind.field(new_name) not in {None, field}:
-        raise Conflict(f"the field {new_name!r} exists already", hint="choose another name")
+        raise Conflict(f"the field {new_name!r} already exists", hint="choose another name")
     return evolve(field, renamed=_field(new_name).name)
 
 
@@ -111,13 +111,16 @@ def _field(text: str) -> Field:
             value = _VALUES[word]
         else:
             raise UsageError(
-                f"{word!r:.60} is no type of a field",
-                hint=f"a field is one of {', '.join(_TYPES)}; its value {', '.join(_VALUES)}",
+                f"{word!r:.60} is not a valid field type",
+                hint=(
+                    f"use one of the types {', '.join(_TYPES)}, or one of the value types "
+                    f"{', '.join(_VALUES)}"
+                ),
             )
     if not name.isidentifier() or name.startswith("_") or len(name.encode()) > NAME_BYTES_MAX:
         raise UsageError(
-            f"{name!r:.80} cannot be the name of a field",
-            hint="give a word, such as size or due_on",
+            f"{name!r:.80} is not a valid field name",
+            hint="use one word, such as size or due_on",
         )
     if type_ == "counter":
         value = "int"
@@ -127,7 +130,10 @@ def _field(text: str) -> Field:
 def _choices(text: str) -> tuple[str, ...]:
     found = tuple(dict.fromkeys(as_choice(part) for part in text.split(",") if part.strip()))
     if not found:
-        raise UsageError(f"{text!r:.60} names no choice", hint="write them like draft,done")
+        raise UsageError(
+            f"the field definition {text!r:.60} lists no allowed values",
+            hint="list them with commas, such as state=draft,done",
+        )
     return found
 
 

@@ -48,13 +48,16 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
     writes: list[Write] = [*overwrites]
     if args["undo"]:
         if not existing:
-            raise NotFound("this text is not redacted", hint="pass exactly the redacted text")
+            raise NotFound(
+                "this text is not redacted, so there is nothing to undo",
+                hint="pass exactly the redacted text",
+            )
         writes += [RemoveFromSet(root, *REDACTIONS[:2], pointer) for pointer in existing]
     elif not existing:
         if len(known) >= REDACTIONS_MAX:
             raise Precondition(
                 f"the mesh already has {REDACTIONS_MAX} redactions",
-                hint="remove one whose secret is rotated: mesh redact ITEM --undo --file -",
+                hint="remove one whose secret has been replaced: mesh redact ITEM --undo --file -",
             )
         writes.append(AddToSet(root, *REDACTIONS[:2], _pointer(replica, item, secret)))
     if writes:

@@ -70,7 +70,10 @@ async def submit(
         )
     if len(decided) > 1:
         names = ", ".join(one.write.name for one in decided if isinstance(one.write, SetRegister))
-        raise UsageError(f"voters decide about {names}", hint="change one of them at a time")
+        raise UsageError(
+            f"the fields {names} each need a majority vote, so they cannot be changed together",
+            hint="change one field at a time",
+        )
     # A caller that disconnects must not keep a decision from being published; this is brief.
     with trio.CancelScope(shield=bool(decided)):
         await _write(context, expect, every, local=local)
@@ -136,7 +139,7 @@ async def _decide(
     now = in_words(to_json(decision.value))
     short = short_id(context.node.replica, write.node)
     raise Conflict(
-        f"{who} was first: {write.name} is {now} now",
+        f"{who} changed the field first: {write.name} is now {now}",
         hint=f"check the current value, then retry: mesh show {short}",
     )
 
@@ -144,10 +147,14 @@ async def _decide(
 async def _ask(context: Context, expect: Expected, write: SetRegister, level: Level) -> Stands:
     store, group, value = context.node.replica.store, level.voters, encode(write.value)
     if group is None:
-        raise Precondition(f"no voters are set for {write.name}", hint="mesh levels set")
+        raise Precondition(
+            f"the field {write.name} needs a majority vote, but no voting nodes are set for it",
+            hint="add some with `mesh voters add NODE`, then repeat `mesh levels set`",
+        )
     if len(value) > VALUE_BYTES_MAX:
         raise UsageError(
-            f"{write.name}: {len(value)} bytes exceed the voters' limit of {VALUE_BYTES_MAX}",
+            f"the value of {write.name} has {len(value)} bytes, and the limit for a field that "
+            f"nodes vote on is {VALUE_BYTES_MAX}",
             hint="keep a long text in another field",
         )
     # Do not yield here: the condition must be checked against the state of that decision.
@@ -162,7 +169,9 @@ async def _ask(context: Context, expect: Expected, write: SetRegister, level: Le
     if checked(level.groups[-1], write.node, found.decision) is None:
         # Any member can send a response, so trust only one that a majority has signed.
         raise Unknown(
-            "the response is not signed by a majority", hint="repeat the update to be sure"
+            "the vote's result is not signed by a majority of the voting nodes, so the update "
+            "may not have happened",
+            hint="repeat the update",
         )
     return found
 

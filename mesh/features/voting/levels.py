@@ -91,7 +91,7 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
         _, keys = named(replica.store, place)
         if not keys:
             raise Precondition(
-                "no voters are set for this subtree",
+                "no voters (nodes that decide by majority) are set for this subtree",
                 hint="add three nodes that are usually online: mesh voters add NODE",
             )
         register = read_fields(replica, place).register(NS_CONFIG, LEVEL_PREFIX + name)
@@ -125,28 +125,31 @@ def _named_field(context: Context, text: str) -> tuple[str, Field]:
     field = field_of(known, name)
     called = f"{known.name}.{field.name}" if dot else field.name
     if len((LEVEL_PREFIX + called).encode()) > NAME_BYTES_MAX:
-        raise UsageError(f"{called!r:.80} is too long", hint="use the field name without its kind")
+        raise UsageError(
+            f"the field name {called!r:.80} is too long", hint="use the field name without its kind"
+        )
     return called, field
 
 
 def _refuse_unfit(name: str, field: Field, level: str) -> None:
     if level == "local" and field.type not in _WAITING:
         raise UsageError(
-            f"{name} is a {field.type}: its writes always replicate immediately",
-            hint="use the level eventual",
+            f"the field {name} is a {field.type}, whose writes always replicate immediately",
+            hint="use the consistency level `eventual` for it",
         )
     if level not in DECIDED:
         return
     if field.type != "register" or field.ns not in _DECIDABLE:
         raise UsageError(
-            f"voters cannot decide {name}: it is not a single value that all members may write",
-            hint="see `mesh kind list`",
+            f"the field {name} cannot be decided by vote: it is not a single value that all "
+            "members may write",
+            hint="choose another field; `mesh kind list` shows their types",
         )
     kind = name.rpartition(".")[0]
     if field.name in _BY_COMMANDS and kind in {"", *CLAIMABLE, *_WITH_COMMANDS}:
         raise UsageError(
-            f"{name} is written by dedicated commands, which do not consult voters",
-            hint="to have voters decide who claims a task: mesh create --exclusive",
+            f"the field {name} is written by dedicated commands, so it cannot be decided by vote",
+            hint="to decide by vote who claims a task, create it with: mesh create --exclusive",
         )
 
 
@@ -166,13 +169,13 @@ def chosen(
     """Return the level that a write to the field would use now, and the reason."""
     replica = context.node.replica
     if level.name != "auto":
-        return level.name, f"as all below {short_id(replica, level.place)}"
+        return level.name, f"as set for everything below {short_id(replica, level.place)}"
     tally = tally_beside(replica.store, worknode_id, name)
-    why = f"{tally.met} of the last {tally.changes} changes met another one"
+    why = f"{tally.met} of the last {tally.changes} changes were concurrent with another"
     if not is_often(tally.met, tally.changes):
         return "eventual", why
     if not can_decide(context, level.keys):
-        return "eventual", f"{why}, but no majority of the voters is here"
+        return "eventual", f"{why}, but no majority of the voters is reachable"
     return "consensus", why
 
 

@@ -89,19 +89,24 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
     record, short = replica.store.worknodes.get(task), short_id(replica, task)
     if not context.is_running:
         raise Precondition(
-            "the node is not running, so it cannot tell which nodes are gone", hint="mesh up"
+            "the node is not running, so it cannot tell which nodes are gone",
+            hint="start it: mesh up",
         )
     if record is None or not record.is_exclusive:
         raise Precondition(
-            f"{short} is not an exclusive task", hint=f"to free it: mesh release --force {short}"
+            f"{short} is not an exclusive (run-once) task, so it needs no recovery",
+            hint=f"to release its claim: mesh release --force {short}",
         )
     if (course := replica.store.course(task)).is_ended:
-        raise Precondition(f"{short} is already {course.status}", hint=f"mesh show {short}")
+        raise Precondition(
+            f"task {short} is already {course.status}, so it needs no recovery",
+            hint=f"check its current state: mesh show {short}",
+        )
     if (holder := holder_of(node, task)) in reachable(node):
         assert holder is not None, "None is not a node"
         raise Precondition(
-            f"{short} is held by {context.labels()(holder)}, which is reachable",
-            hint=f"to take it away regardless: mesh release --force {short}",
+            f"{short} is claimed by {context.labels()(holder)}, which is reachable",
+            hint=f"to release the claim anyway: mesh release --force {short}",
         )
     return record.seats[-1].keys
 
@@ -118,8 +123,9 @@ async def _refuse_claimable(context: Context, task: WorknodeId) -> None:
     await node.submit([ReleaseTask(task)], session=context.session)
     short = short_id(node.replica, task)
     raise Precondition(
-        f"{short} is not stuck: nobody holds it and its voters can decide",
-        hint=f"mesh claim {short}",
+        f"{short} is not stuck: no agent has claimed it, and a majority of its voting nodes is "
+        "reachable",
+        hint=f"claim it as usual: mesh claim {short}",
     )
 
 
@@ -137,8 +143,8 @@ async def _replace(
         kept = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
         if not kept:
             raise Precondition(
-                "none of the voters can vote, and neither can this node",
-                hint="add a voter that is running: mesh voters add NODE",
+                "no voting node is available, and this node cannot vote either",
+                hint="make a running node a voter: mesh voters add NODE",
             )
         writes.append(voters_write(place, kept))
     composed = create_writes(

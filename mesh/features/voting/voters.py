@@ -87,12 +87,16 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     for key, who in new.items():
         if key in unable and key not in keys:
             raise Precondition(
-                f"{who!r:.80} cannot vote: it lost its voting state in a restore or repair",
-                hint="give it a new key: mesh invite, then there: mesh doctor --repair --ticket",
+                f"the node {who!r:.80} cannot vote: it lost its record of past votes in a restore "
+                "or repair",
+                hint=(
+                    "give it a new key: run `mesh invite` here, then `mesh doctor --repair "
+                    "--ticket TICKET` on that node"
+                ),
             )
     if len(wanted := keys | new.keys()) > VOTERS_MAX:
         raise Precondition(
-            f"that would make {len(wanted)} voters, and the limit is {VOTERS_MAX}",
+            f"that would make {len(wanted)} voting nodes, and the limit is {VOTERS_MAX}",
             hint="remove one first: mesh voters remove NODE",
         )
     if wanted != keys:
@@ -108,7 +112,10 @@ async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     removed = {_member(context, who, keys): who for who in (args["who"], *args["others"])}
     for key, who in removed.items():
         if key not in keys:
-            raise NotFound(f"{who!r:.80} is not a voter there", hint="mesh voters list")
+            raise NotFound(
+                f"{who!r:.80} is not a voting node for that subtree",
+                hint="list the voting nodes: mesh voters list",
+            )
     await context.submit([voters_write(place, set(keys) - removed.keys())])
     return await _passed_on(context, place)
 
@@ -137,7 +144,7 @@ def _member(context: Context, words: str, among: Sequence[NodeKey] = ()) -> Node
     # A node that has left the mesh can still be removed by its key.
     found |= {key for key in among if key.hex().startswith(words.lower())}
     if not found:
-        raise NotFound(f"no member {words!r:.80}", hint="mesh peers")
+        raise NotFound(f"no member is named {words!r:.80}", hint="list the members: mesh peers")
     if len(found) > 1:
         raise Conflict(
             f"{words!r:.80} is ambiguous: it matches {len(found)} members",
@@ -185,14 +192,14 @@ async def why_exclusive(
 ) -> str | None:
     """Return why a new task should be exclusive, or None if it should not."""
     if is_requested:
-        return "as asked"
+        return "as requested"
     if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica
     for place in (parent, *above(replica.store, parent)):
         choice = read_fields(replica, place).register(NS_PLAIN, "exclusive")
         if choice == "always":
-            return f"as all tasks below {short_id(replica, place)}"
+            return f"as set for all tasks below {short_id(replica, place)}"
         if choice == "auto":
             return await _why_now(context, parent)
         if choice == "never":
@@ -208,7 +215,7 @@ async def _why_now(context: Context, parent: WorknodeId) -> str | None:
     twice = sum(bool(one.alternates) or LOST in one.fates.values() for one in courses)
     if not pays(context, named(replica.store, parent)[1], twice, len(last)):
         return None
-    return f"{twice} of the last {len(last)} tasks were begun twice"
+    return f"{twice} of the last {len(last)} tasks were started twice"
 
 
 def pays(context: Context, keys: Collection[NodeKey], twice: int, of: int) -> bool:
@@ -235,10 +242,13 @@ def exclusive(
     create, *fields = composed.writes
     assert isinstance(create, Create), "it comes first"
     if create.kind not in CLAIMABLE:
-        raise UsageError(f"a {create.kind} cannot be claimed", hint="only tasks can be exclusive")
+        raise UsageError(
+            f"a {create.kind} cannot be claimed, so it cannot be exclusive",
+            hint="omit --exclusive, or create a task",
+        )
     if not keys:
         raise Precondition(
-            "no voters are set for this subtree",
+            "no voters (nodes that decide by majority) are set for this subtree",
             hint="add three nodes that are usually online: mesh voters add NODE",
         )
     group = Voters(os.urandom(WORKNODE_BYTES), keys)
@@ -278,8 +288,12 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     seat = record.seats[-1]
     if not seat.keys:
         raise Precondition(
-            f"{short_id(replica, claim.node)} cannot be claimed: it is exclusive but has no voters",
-            hint=f"replace it: mesh voters recover {short_id(replica, claim.node)}",
+            f"{short_id(replica, claim.node)} cannot be claimed: each claim needs a majority "
+            "vote, but the task has no voting nodes",
+            hint=(
+                "replace it with a copy that can be claimed: mesh voters recover "
+                f"{short_id(replica, claim.node)}"
+            ),
         )
     found = await context.node.request(
         lambda number: Decide(number, seat.keys, seat.lot, claim.node, caller.session, is_alone)

@@ -21,7 +21,10 @@ _REVOKE: Final = Operation(
             required=True,
             place="AGENT|NODE|TICKET",
             bytes_max=32 * 1024,
-            help="A node's name or id prefix, an agent's name, or a ticket.",
+            help=(
+                "What to revoke: a node's name or id prefix, an agent's name, or an invitation "
+                "ticket."
+            ),
         ),
         Argument(
             "since",
@@ -29,7 +32,11 @@ _REVOKE: Final = Operation(
             value="TIME",
             help="Also invalidate writes made since this time: 2h, 2026-12-24 18:00.",
         ),
-        Argument("on", value="ITEM", help="Revoke only what `mesh grant` gave for this item."),
+        Argument(
+            "on",
+            value="ITEM",
+            help="Revoke only the permissions that `mesh grant` gave for this item.",
+        ),
         Argument(
             "reason", bytes_max=_REASON_BYTES_MAX, help="The reason, visible to every member."
         ),
@@ -46,7 +53,7 @@ _REVOKE: Final = Operation(
     "node, whatever their timestamps. Members that a revoked node admitted are revoked too.",
     answer="`what, name, node_id, on, since, out, entries, authors, worknodes, named, remains, "
     "outdated, done, revocations`",
-    needs="REVOKE, or being the grant's issuer or above the issuer in its chain",
+    needs="REVOKE, or having issued the grant, directly or through other members",
     errors=(
         (2, "there is no terminal and --yes is missing"),
         (3, "no such member, agent or ticket"),
@@ -64,13 +71,16 @@ _RECOVER: Final = Operation(
             "code",
             place="CODE",
             bytes_max=256,
-            help="The code that `mesh init` printed. Default: prompt, or read standard input.",
+            help=(
+                "The recovery code that `mesh init` printed. Default: prompt, or read standard "
+                "input."
+            ),
         ),
         Argument(
             "since",
             bytes_max=64,
             value="TIME",
-            help="Invalidate the founder's writes since this time: 2h, 2026-12-24 18:00.",
+            help="Invalidate what the mesh's founder wrote since this time: 2h, 2026-12-24 18:00.",
         ),
         Argument(
             "reason",
@@ -110,7 +120,7 @@ _ADOPT: Final = Operation(
     "adopt",
     "mesh.features.access.revocation:adopt",
     (
-        Argument("who", required=True, place="NODE", help="The node's name or id prefix."),
+        Argument("who", required=True, place="NODE", help="The revoked node's name or id prefix."),
         Argument("on", value="ITEM", help="Restore only the writes to this item. Default: all."),
         Argument(
             "dry_run", "flag", default=False, help="Only show which writes would be restored."
@@ -120,16 +130,18 @@ _ADOPT: Final = Operation(
     effect="write",
     is_by_hand=True,
     help="Restore writes that became invalid when their author was revoked.",
-    text="First shows which items are affected. The writes keep their author, and are valid as "
-    "far as this node's own permissions allow. The author stays revoked.",
+    text=(
+        "First shows which items are affected. The writes keep their author, and are valid only "
+        "where this node itself may write. The author stays revoked."
+    ),
     answer="`name, node_id, entries, authors, worknodes, named, done, adoption`",
-    needs="REVOKE, or being above the author in its chain of grants",
+    needs="REVOKE, or having admitted the author, directly or through other members",
     errors=(
         (2, "there is no terminal and --yes is missing"),
         (3, "no such member or item"),
         (4, "the name is ambiguous"),
         (5, "all of the author's writes are valid"),
-        (6, "this node is not above the author"),
+        (6, "this node did not admit the author"),
     ),
 )
 
@@ -147,7 +159,7 @@ _ROLE: Final = Operation(
     "role",
     "mesh.features.access.roles:role",
     (
-        Argument("name", required=True, place="NAME", help="An existing or new role."),
+        Argument("name", required=True, place="NAME", help="The name of an existing or new role."),
         Argument(
             "allow",
             value="A,B,…",
@@ -156,7 +168,10 @@ _ROLE: Final = Operation(
         ),
         Argument("about", value="TEXT", help="A short description."),
         Argument(
-            "model", bytes_max=256, value="MODEL", help="The model that agents in this role use."
+            "model",
+            bytes_max=256,
+            value="MODEL",
+            help="The language model that coding agents in this role use.",
         ),
     ),
     effect="write",
@@ -172,7 +187,11 @@ _APPROVE: Final = Operation(
     "approve",
     "mesh.features.cluster.approve:approve",
     (
-        Argument("who", place="NAME", help="The machine's name. Optional if only one is waiting."),
+        Argument(
+            "who",
+            place="NAME",
+            help="The name of the machine to admit. Optional if only one is waiting.",
+        ),
         Argument(
             "code",
             bytes_max=64,
@@ -208,9 +227,11 @@ _GRANT: Final = Operation(
     "grant",
     "mesh.features.access.roles:grant",
     (
-        Argument("who", required=True, place="NODE", help="The node's name or id prefix."),
+        Argument("who", required=True, place="NODE", help="The revoked node's name or id prefix."),
         Argument(
-            "on", place="ITEM", help="The subtree that the grant covers. Default: everything."
+            "on",
+            place="ITEM",
+            help="The subtree that the permissions apply to. Default: everything.",
         ),
         Argument(
             "role",
@@ -221,7 +242,9 @@ _GRANT: Final = Operation(
             "ttl",
             bytes_max=64,
             value="TIME",
-            help="Lifetime: 30m, 2d. Default: 1h, or with --role until revoked.",
+            help=(
+                "How long the permissions last: 30m, 2d. Default: 1h, or with --role until revoked."
+            ),
         ),
     ),
     effect="write",
@@ -243,15 +266,25 @@ _RESTRICT: Final = Operation(
     "restrict",
     "mesh.features.access.roles:restrict",
     (
-        Argument("name", required=True, place="SESSION", help="The name in MESH_SESSION."),
-        Argument("role", required=True, bytes_max=_LABEL_BYTES_MAX, help="See `mesh roles`."),
+        Argument(
+            "name",
+            required=True,
+            place="SESSION",
+            help="The agent's session name, as in MESH_SESSION.",
+        ),
+        Argument(
+            "role",
+            required=True,
+            bytes_max=_LABEL_BYTES_MAX,
+            help="The role to limit it to; see `mesh roles`.",
+        ),
     ),
     effect="write",
-    help="Limit one session of this machine to a role.",
+    help="Limit an agent on this machine to the permissions of a role.",
     text="Example: `mesh restrict ada --role implementation`. A later call replaces the role.",
     answer="the role, with the permissions that the session now has",
     needs="DELEGATE",
-    errors=((5, "the role is no restriction"), (6, "permission denied")),
+    errors=((5, "the role allows everything that this node may do"), (6, "permission denied")),
 )
 
 _AUDIT: Final = Operation(
@@ -261,21 +294,26 @@ _AUDIT: Final = Operation(
         Argument(
             "what",
             place="NODE|AGENT|OPERATION",
-            help="A node or agent by name or id, an entry id from `history`, or an item. Default: "
-            "the most recent entries.",
+            help=(
+                "What to audit: a node or agent by name or id, an entry id from `history`, or an "
+                "item. Default: the most recent log entries."
+            ),
         ),
         Argument(
-            "limit", "int", default=50, least=1, most=100_000, help="Show the last N entries."
+            "limit", "int", default=50, least=1, most=100_000, help="Show the last N log entries."
         ),
         Argument(
             "export",
             value="FILE",
-            help="Also write the entries and their proofs to a new file.",
+            help=(
+                "Also write the signed log entries and the grants that authorize them to a new "
+                "file."
+            ),
         ),
     ),
     effect="read",
     is_by_hand=True,
-    help="Show who did what, under which grant, and what was rejected.",
+    help="Show who did what, with whose permission, and what was rejected.",
     text="Each entry is authorized by a chain of grants that starts at the founder's key. "
     "`tools/verify_audit.py` verifies an exported file offline, without trusting its exporter.",
     answer="`what, name, entries, chains, file`; see docs/reference/json.md",

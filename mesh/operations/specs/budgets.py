@@ -11,7 +11,12 @@ COUNT_MAX: Final = 10**13
 USD_MAX: Final = 10**7
 SECONDS_MAX: Final = 10**9
 
-_ITEM: Final = Argument("node", required=True, place="ITEM", help="The project, swarm or task.")
+_ITEM: Final = Argument(
+    "node",
+    required=True,
+    place="ITEM",
+    help="The project, swarm or task whose subtree the budget covers.",
+)
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _BUDGET: Final = (
@@ -39,7 +44,7 @@ _SET: Final = Operation(
         _ITEM,
         _cost("Limit the cost that agents report, in US dollars."),
         _count("tokens", "Limit the sum of input, cached and output tokens."),
-        _count("runs", "Limit the number of attempts."),
+        _count("runs", "Limit the number of attempts at tasks."),
         Argument(
             "per",
             default="day",
@@ -60,7 +65,7 @@ _SET: Final = Operation(
 _SHOW: Final = Operation(
     "budget_show",
     "mesh.features.policy.budgets:show",
-    (_ITEM._replace(required=False, help="Only the budgets that apply to this item."),),
+    (_ITEM._replace(required=False, help="Show only the budgets that apply to this item."),),
     effect="read",
     help="Show budgets and how much of them is used.",
     answer=f"a list of {_BUDGET}",
@@ -89,17 +94,21 @@ _RECORD: Final = Operation(
         _count("cached_tokens", "Input tokens that were read from a cache."),
         _count("output_tokens", "Output tokens, including reasoning."),
         _cost("The cost in US dollars."),
-        Argument("seconds", "number", least=0, most=SECONDS_MAX, help="The running time."),
-        _label("agent", "NAME", "The program that did the work."),
-        _label("agent_session", "ID", "That program's session id."),
-        _label("model", "NAME", "The model that it used."),
-        _count("attempt", "The attempt. Default: your latest on this task."),
+        Argument(
+            "seconds", "number", least=0, most=SECONDS_MAX, help="How long the attempt has run."
+        ),
+        _label("agent", "NAME", "The program that did the work, such as a coding agent."),
+        _label("agent_session", "ID", "The session id that the coding agent reported."),
+        _label("model", "NAME", "The language model that was used."),
+        _count("attempt", "The attempt's number. Default: your latest on this task."),
     ),
     effect="write",
     acts=True,
-    help="Record the tokens and money that an attempt has used.",
-    text="Give the attempt's totals so far: the highest reported value of each counts. "
-    "`mesh work --agent` does this for you.",
+    help="Record the tokens and money that an attempt at a task has used.",
+    text=(
+        "Pass the attempt's totals so far: the highest reported value of each is kept. `mesh work "
+        "--agent` does this for you."
+    ),
     answer="`id, short, title, attempt, usage`",
     needs="WRITE",
     errors=(_MISSING, (5, "the attempt did not run on this node"), _DENIED),

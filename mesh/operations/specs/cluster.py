@@ -18,7 +18,7 @@ _INVITE: Final = Operation(
             "role",
             default="member",
             bytes_max=64,
-            help="The role that the ticket grants; see `mesh roles`.",
+            help="The role of the machine that joins with the ticket; see `mesh roles`.",
         ),
         Argument(
             "under", value="ITEM", help="Limit the new member to this subtree. Default: everything."
@@ -32,12 +32,19 @@ _INVITE: Final = Operation(
             most=1_000,
             help="The number of tickets; each admits one node.",
         ),
-        Argument("no_address", "flag", default=False, help="Omit this node's addresses."),
+        Argument(
+            "no_address",
+            "flag",
+            default=False,
+            help="Leave this node's network addresses out of the ticket.",
+        ),
         Argument(
             "ephemeral",
             "flag",
             default=False,
-            help="For short-lived machines: their absence raises no alert, and peers forget them.",
+            help=(
+                "Invite short-lived machines: their absence raises no alert, and peers forget them."
+            ),
         ),
     ),
     effect="write",
@@ -80,7 +87,7 @@ FAMILY: Final = Family(
                     "everywhere",
                     "flag",
                     default=False,
-                    help="Remove it from the lists of all nodes. Needs ADMIN.",
+                    help="Remove the peer from the lists of all nodes. Needs the ADMIN permission.",
                 ),
             ),
             help="Remove a departed peer from this node's list.",
@@ -101,7 +108,7 @@ FAMILY: Final = Family(
                     "wait",
                     "flag",
                     default=False,
-                    help="Wait until this node's digest matches every peer's.",
+                    help="Wait until this node has the same data as every connected peer.",
                 ),
                 Argument(
                     "timeout",
@@ -133,7 +140,7 @@ FAMILY: Final = Family(
                 Argument("no_files", "flag", default=False, help="Omit attached files."),
             ),
             is_by_hand=True,
-            help="Back up the home to a new file and verify it.",
+            help="Back up this node's data directory to a new file and verify it.",
             text="The node keeps running. The backup contains the node's secret key, so protect "
             "it like the home itself. `mesh restore` restores it.",
             answer="`file, bytes, entries, files`",
@@ -150,11 +157,11 @@ FAMILY: Final = Family(
                     "check",
                     "flag",
                     default=False,
-                    help="List each member's version and any incompatibilities.",
+                    help="List each member's software version and any incompatibilities.",
                 ),
             ),
             is_by_hand=True,
-            help="Check that the members' versions are compatible.",
+            help="Check that the members' software versions are compatible.",
             text="Exits with code 1 if they are not. The version of a disconnected member is "
             "unknown. Nothing is installed.",
             answer="`version, rules, members`, each with `node_id, name, version, problems`",
@@ -179,7 +186,7 @@ FAMILY: Final = Family(
                     "force",
                     "flag",
                     default=False,
-                    help="Leave even if something would be lost.",
+                    help="Leave even if unreplicated writes or files would be lost.",
                 ),
                 Argument(
                     "timeout",

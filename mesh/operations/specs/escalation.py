@@ -20,7 +20,7 @@ FAMILY: Final = Family(
             "mesh.features.automation.escalation:escalate",
             (
                 Argument("node", required=True, place="TASK", help="The stuck task."),
-                Argument("reason", value="TEXT", help="The help that is needed."),
+                Argument("reason", value="TEXT", help="A description of the help that is needed."),
             ),
             effect="write",
             acts=True,
@@ -40,9 +40,17 @@ FAMILY: Final = Family(
                     "texts",
                     required=True,
                     place="WHOM",
-                    help="Recipients, as for `mesh tell`. The last must be a person: @anna.",
+                    help=(
+                        "The contacts, in order, as for `mesh tell`. The last must be a person: "
+                        "@anna."
+                    ),
                 ),
-                Argument("every", value="TIME", default="2h", help="The delay between contacts."),
+                Argument(
+                    "every",
+                    value="TIME",
+                    default="2h",
+                    help="How long to wait before notifying the next contact.",
+                ),
                 Argument("on", value="ITEM", help="Apply to this subtree. Default: everything."),
             ),
             effect="write",
@@ -55,9 +63,15 @@ FAMILY: Final = Family(
         Operation(
             "escalation_show",
             "mesh.features.automation.escalation:show",
-            (Argument("node", place="ITEM", help="Default: the whole mesh."),),
+            (
+                Argument(
+                    "node",
+                    place="ITEM",
+                    help="The item whose contacts to show. Default: the whole mesh.",
+                ),
+            ),
             effect="read",
-            help="Show the escalation path and the open escalations.",
+            help="Show who is notified when work is stuck, and the open escalations.",
             answer=_SHOWN + _OPEN,
             errors=(_MISSING,),
             may="read",
@@ -72,7 +86,7 @@ FAMILY: Final = Family(
                     place="ALERT",
                     help="The alert id from the notification.",
                 ),
-                Argument("note", value="TEXT", help="What was done."),
+                Argument("note", value="TEXT", help="A note on how the problem was resolved."),
             ),
             effect="write",
             help="End an escalation, so that no further contact is notified.",

@@ -17,9 +17,22 @@ _NO_TASK: Final = (3, "no such task")
 _NO_FILE: Final = (3, "no such file")
 _DENIED: Final = (6, "permission denied")
 _DETAILS: Final = (
-    Argument("role", default="file", value="WORD", help="What the file is for."),
-    Argument("media_type", value="TYPE", help="Override the type guessed from the name."),
-    Argument("meta", "pairs", default=(), value="KEY=VALUE", help="Store text with the file."),
+    Argument(
+        "role",
+        default="file",
+        value="WORD",
+        help="A one-word label for the file's purpose, such as log or patch.",
+    ),
+    Argument(
+        "media_type", value="TYPE", help="The media type. Default: guessed from the file name."
+    ),
+    Argument(
+        "meta",
+        "pairs",
+        default=(),
+        value="KEY=VALUE",
+        help="Store a key and a value with the file.",
+    ),
     Argument("pin", "flag", default=False, help="Never let the file expire."),
 )
 
@@ -34,7 +47,7 @@ _ATTACH: Final = Operation(
             required=True,
             place="FILE",
             bytes_max=_PATH_BYTES_MAX,
-            help="Paths on the node's machine.",
+            help="The files to attach, as paths on the node's machine.",
         ),
         Argument("name", help="Store a single file under this name."),
         *_DETAILS,
@@ -58,7 +71,9 @@ _UPLOAD: Final = Operation(
     (
         _TASK,
         Argument("name", required=True, help="The file's name."),
-        Argument("content", default="", bytes_max=1000 * 1000, help="Its bytes, in base64."),
+        Argument(
+            "content", default="", bytes_max=1000 * 1000, help="The file's content, in base64."
+        ),
         *_DETAILS,
     ),
     effect="write",
@@ -75,7 +90,15 @@ _UPLOAD: Final = Operation(
 _SHOW: Final = Operation(
     "file_show",
     "mesh.features.files.handlers:show",
-    (_FILE, Argument("fetch", "flag", default=False, help="Get a verified copy to this node.")),
+    (
+        _FILE,
+        Argument(
+            "fetch",
+            "flag",
+            default=False,
+            help="Also download the file to this node and verify it.",
+        ),
+    ),
     effect="read",
     is_command=False,
     help="Describe an attached file.",
@@ -96,7 +119,7 @@ _GET: Final = Operation(
             required=True,
             place="PATH",
             bytes_max=_PATH_BYTES_MAX,
-            help="A new file or an existing folder on the node's machine.",
+            help="Where to save it: a new file or an existing folder on the node's machine.",
         ),
         Argument("force", "flag", default=False, help="Replace an existing file."),
         Argument(
@@ -106,7 +129,7 @@ _GET: Final = Operation(
             least=0,
             most=86_400,
             value="SECONDS",
-            help="Keep trying this long while no copy is reachable.",
+            help="Keep trying this long while no node that stores the file is reachable.",
         ),
     ),
     help="Save an attached file, after checking its hash.",
@@ -123,9 +146,26 @@ _LOG: Final = Operation(
     "mesh.features.files.log_reader:task_log",
     (
         _TASK,
-        Argument("attempt", "int", least=1, help="Default: the latest that has a log."),
-        Argument("after", "int", least=0, help="Continue from this offset, a previous `place`."),
-        Argument("lines", "int", default=100, least=1, most=10_000, help="Without `after`."),
+        Argument(
+            "attempt",
+            "int",
+            least=1,
+            help="The attempt's number. Default: the latest that has a log.",
+        ),
+        Argument(
+            "after",
+            "int",
+            least=0,
+            help="Continue from this byte offset, the `place` of an earlier response.",
+        ),
+        Argument(
+            "lines",
+            "int",
+            default=100,
+            least=1,
+            most=10_000,
+            help="Return only this many final lines. Ignored with `after`.",
+        ),
     ),
     effect="read",
     is_command=False,
@@ -145,9 +185,16 @@ FAMILY: Final = Family(
         Operation(
             "file_list",
             "mesh.features.files.handlers:list_",
-            (_TASK, Argument("role", value="WORD", help="List only files with this role.")),
+            (
+                _TASK,
+                Argument(
+                    "role",
+                    value="WORD",
+                    help="List only files that were attached with this --role.",
+                ),
+            ),
             effect="read",
-            help="List the files of a task and who has copies, oldest first.",
+            help="List a task's files and the nodes that store them, oldest first.",
             answer="a list of files, as for `attach`",
             errors=(_NO_TASK,),
             may="read",
@@ -162,7 +209,7 @@ FAMILY: Final = Family(
             "mesh.features.files.handlers:pin",
             (_FILE,),
             effect="write",
-            help="Keep a file from expiring.",
+            help="Keep an attached file from expiring.",
             answer="a list of the changed files",
             needs="WRITE",
             errors=(_NO_FILE, (5, "it has expired or was deleted"), _DENIED),
@@ -199,8 +246,19 @@ FAMILY: Final = Family(
             "file_keep",
             "mesh.features.files.handlers:keep",
             (
-                Argument("node", required=True, place="ITEM", help="The top of the subtree."),
-                Argument("period", place="PERIOD", help="Such as 90d, or `inherit`."),
+                Argument(
+                    "node",
+                    required=True,
+                    place="ITEM",
+                    help="The item whose subtree the period applies to.",
+                ),
+                Argument(
+                    "period",
+                    place="PERIOD",
+                    help=(
+                        "How long to keep files, such as 90d; `inherit` uses the parent's setting."
+                    ),
+                ),
             ),
             effect="write",
             help="Show or set how long files are kept after their task has ended.",

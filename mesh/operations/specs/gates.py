@@ -9,7 +9,9 @@ from mesh.operations.spec import Argument, Family, Operation
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _ON: Final = Argument("on", value="ITEM", help="Apply to the tasks in this subtree. Default: all.")
-_NAME: Final = Argument("name", required=True, place="NAME", help="The gate's name.")
+_NAME: Final = Argument(
+    "name", required=True, place="NAME", help="The name of the gate (a check that tasks must pass)."
+)
 _GATE: Final = "`name, of` and the gate's requirements"
 
 FAMILY: Final = Family(
@@ -34,14 +36,14 @@ FAMILY: Final = Family(
                     "report",
                     value="FILE",
                     bytes_max=1_024,
-                    help="The coverage report, in lcov format.",
+                    help="The path of the coverage report, in lcov format.",
                 ),
                 Argument(
                     "complexity",
                     "int",
                     least=1,
                     value="N",
-                    help="Maximum complexity of a function.",
+                    help="Maximum cyclomatic complexity of a function.",
                 ),
                 Argument("lines", "int", least=1, value="N", help="Maximum lines in a function."),
                 Argument(
@@ -50,12 +52,21 @@ FAMILY: Final = Family(
                     default=False,
                     help="Require documentation of public functions.",
                 ),
-                Argument("human", "flag", default=False, help="Require a person's `mesh review`."),
-                Argument("where", value="CONDITION", help="Apply only to tasks that match."),
+                Argument(
+                    "human",
+                    "flag",
+                    default=False,
+                    help="Require a person's approval with `mesh review`.",
+                ),
+                Argument(
+                    "where",
+                    value="CONDITION",
+                    help="Apply only to tasks that match this condition.",
+                ),
                 _ON,
             ),
             effect="write",
-            help="Add a check that tasks must pass before they are completed.",
+            help="Add a gate: a check that tasks must pass before they are completed.",
             answer=_GATE,
             needs="PLAN",
             errors=(_MISSING, _DENIED),
@@ -65,7 +76,7 @@ FAMILY: Final = Family(
             "mesh.features.policy.gates:list_",
             (_ON._replace(help="List the gates that apply in this subtree. Default: all."),),
             effect="read",
-            help="List the gates, and the tasks completed without passing them.",
+            help="List the gates (required checks), and the tasks completed without passing them.",
             answer="`gates`, a list of " + _GATE + "; `unattested`, a list of `id, short, title`",
             errors=(_MISSING,),
         ),
@@ -74,7 +85,7 @@ FAMILY: Final = Family(
             "mesh.features.policy.gates:remove",
             (_NAME, _ON),
             effect="write",
-            help="Remove a gate.",
+            help="Remove a gate, so that tasks no longer have to pass that check.",
             answer="the removed gate",
             needs="PLAN",
             errors=((3, "no such gate"), _DENIED),
@@ -92,10 +103,13 @@ FAMILY: Final = Family(
             ),
             acts=True,
             effect="read",
-            help="Run a task's gates in the current folder.",
-            text="For a delivered task, this checks its commit and records the outcome: the task "
-            "is accepted, or sent back with the findings. Otherwise nothing is recorded. It "
-            "executes the gates' commands, and with them any tests that agents wrote.",
+            help="Run a task's gates (required checks) in the current folder.",
+            text=(
+                "If the task's work was submitted with `mesh done`, this checks its commit and "
+                "records the outcome: the task is accepted, or sent back with the findings. "
+                "Otherwise nothing is recorded. It executes the gates' commands, and with them "
+                "any tests that agents wrote."
+            ),
             answer="`id, title, is_check, commit, findings, status`",
             errors=(_MISSING, (5, "a gate failed"), (7, "the commit has not arrived yet")),
         ),
@@ -103,14 +117,23 @@ FAMILY: Final = Family(
             "gate_verdict",
             "mesh.features.tasks.review:gate_verdict",
             (
-                Argument("node", required=True, help="The check task."),
-                Argument("findings", "texts", default=(), help="The failed requirements."),
+                Argument(
+                    "node",
+                    required=True,
+                    help="The task that was created to check another task's work.",
+                ),
+                Argument(
+                    "findings",
+                    "texts",
+                    default=(),
+                    help="The requirements that the work failed. None means that it passed.",
+                ),
                 Argument("commit", bytes_max=64, help="The commit that was checked."),
             ),
             acts=True,
             effect="write",
             is_command=False,
-            help="Record a validator's verdict.",
+            help="Record whether a task's submitted work passed its required checks.",
             answer="the task that was checked",
             needs="APPROVE and CLAIM",
             errors=(_MISSING, (5, "the task is not a check"), _DENIED),

@@ -17,7 +17,7 @@ FAMILY: Final = Family(
                 Argument(
                     "format",
                     choices=("prometheus", "influx"),
-                    help="Print in the format of a monitoring system.",
+                    help="Print the metrics in the format of a monitoring system.",
                 ),
             ),
             help="Show metrics for this node, its disk and its agents.",

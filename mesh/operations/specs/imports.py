@@ -27,12 +27,14 @@ FAMILY: Final = Family(
                     bytes_max=_TEXT_BYTES_MAX,
                     help="The export's bytes, in base64.",
                 ),
-                Argument("under", value="ITEM", help="Parent of the import. Default: the root."),
+                Argument(
+                    "under", value="ITEM", help="The item to import under. Default: the root."
+                ),
             ),
             effect="write",
             bytes_max=_TEXT_BYTES_MAX + 64 * 1024,
             is_command=False,
-            help="Import a beads export.",
+            help="Import an export of the beads issue tracker.",
             answer="`created, updated, unchanged, skipped, superseded, warnings, absent, root`",
             needs="CREATE, WRITE",
         ),
@@ -46,14 +48,20 @@ FAMILY: Final = Family(
                     bytes_max=_TEXT_BYTES_MAX,
                     help="Packed items (`mesh.features.imports.items`), in base64.",
                 ),
-                Argument("name", required=True, help="Identifies the source in later imports."),
-                Argument("under", value="ITEM", help="Parent of the import. Default: the root."),
+                Argument(
+                    "name",
+                    required=True,
+                    help="A name for the imported list, by which later imports update it.",
+                ),
+                Argument(
+                    "under", value="ITEM", help="The item to import under. Default: the root."
+                ),
                 Argument("dry_run", type="flag", help="Report what would change; write nothing."),
             ),
             effect="write",
             bytes_max=_TEXT_BYTES_MAX + 64 * 1024,
             is_command=False,
-            help="Import items that a reader has produced from a file.",
+            help="Import items that the client has already parsed from a file.",
             answer="as `import_beads`",
             needs="CREATE, WRITE",
         ),
@@ -67,8 +75,10 @@ FAMILY: Final = Family(
                     bytes_max=_TEXT_BYTES_MAX,
                     help="A sample of the items, packed as for `import_items`.",
                 ),
-                Argument("name", required=True, help="The source's current name."),
-                Argument("under", value="ITEM", help="Parent of the import. Default: the root."),
+                Argument("name", required=True, help="The current name of the imported list."),
+                Argument(
+                    "under", value="ITEM", help="The item to import under. Default: the root."
+                ),
             ),
             effect="read",
             is_command=False,

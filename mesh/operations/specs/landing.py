@@ -15,18 +15,22 @@ def _text(name: str, help_: str, *, required: bool = False) -> Argument:
 
 
 _TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
-_REPOSITORY: Final = _text("repository", "The first commit of the caller's repository.")
-_BRANCH: Final = _text("branch", "The target branch.", required=True)
-_VIA: Final = _text("via", "`mesh`, or the name of a git remote.")
-_DELIVERED: Final = _text("commit", "Refuse unless this is the delivered commit.")
+_REPOSITORY: Final = _text(
+    "repository", "The id of the first commit of the caller's repository, which identifies it."
+)
+_BRANCH: Final = _text("branch", "The git branch that finished work is merged into.", required=True)
+_VIA: Final = _text("via", "How commits are exchanged: `mesh`, or the name of a git remote.")
+_DELIVERED: Final = _text(
+    "commit", "Refuse unless this is the commit that was submitted for the task."
+)
 _PROCESS: Final = Argument(
     "process", bytes_max=128, help="Release the claim when this process exits."
 )
 _ROLE: Final = (_REPOSITORY._replace(required=True), _BRANCH)
-_FILE: Final = _text("file", "The id of the bundle that ends at the commit.")
+_FILE: Final = _text("file", "The id of the attached git bundle that ends at the commit.")
 _NO_TASK: Final = (3, "no such task")
-_NOT_LANDING: Final = (4, "it is not waiting to land, or another lander holds it")
-_NOT_LANDER: Final = (4, "another node holds the role")
+_NOT_LANDING: Final = (4, "it is not waiting to be merged, or another process is merging it")
+_NOT_LANDER: Final = (4, "another node is in charge of merging into the branch")
 _DENIED: Final = (6, "permission denied")
 
 
@@ -59,7 +63,7 @@ _DIFF: Final = Operation(
     f"{_PACKAGE}.diff:diff",
     (_TASK,),
     effect="read",
-    help="Show the change that was made for a task.",
+    help="Show the code change that was made for a task.",
     text="The patch and the output of the landing check come from files attached to the task.",
     answer="`id, short, title, target, via, base, commit, patch, truncated, unavailable`, "
     "`check` (`command, passed, output`) and `landed` (`branch, commit, merged, term`)",
@@ -90,19 +94,24 @@ _STEPS: Final = (
     _write(
         "change_begin",
         "changes:begin",
-        "Start work on a claimed task in a worktree, and record its target branch.",
-        (4, "the caller does not hold the task"),
+        "Record that work on a claimed task has started in a git worktree, and its target branch.",
+        (4, "the caller has not claimed the task"),
         _TASK,
         _REPOSITORY,
-        _text("target", "The branch on which the task must land."),
+        _text("target", "The branch that the task's work must be merged into."),
         _VIA,
-        Argument("checked", "flag", default=False, help="Whether landing needs a check."),
+        Argument(
+            "checked",
+            "flag",
+            default=False,
+            help="Whether a check command must pass before the merge is pushed.",
+        ),
         answer="`branch, change, prerequisites`",
     ),
     _write(
         "change_record",
         "changes:record",
-        "Record the latest commit of the caller's attempt.",
+        "Record the latest commit of the caller's attempt at a task.",
         (4, "the latest attempt is not the caller's"),
         _TASK,
         _REPOSITORY,
@@ -114,18 +123,19 @@ _STEPS: Final = (
     _read(
         "landing_queue",
         "queue:list_",
-        "List the approved deliveries for a branch, by priority and then by age.",
+        "List the approved tasks that wait to be merged into a branch, by priority and then by "
+        "age.",
         "a list of `id, short, title, key, commit, by, needs_check, is_held`",
         _BRANCH,
         _REPOSITORY,
         _VIA,
-        _text("instead_of", "Also list the deliveries for this branch."),
+        _text("instead_of", "Also list the tasks that wait to be merged into this branch."),
         Argument("under", help="Only tasks in this subtree."),
     ),
     _write(
         "landing_claim",
         "queue:claim",
-        "Claim a delivery in order to land it.",
+        "Reserve a task's submitted work, so that only the caller merges it.",
         _NOT_LANDING,
         _TASK,
         _DELIVERED,
@@ -134,14 +144,14 @@ _STEPS: Final = (
     _write(
         "landing_release",
         "queue:release",
-        "Release a delivery without a decision.",
+        "Put a reserved task back into the merge queue without merging or rejecting it.",
         _NO_TASK,
         _TASK,
     ),
     _write(
         "landing_accept",
         "queue:accept",
-        "Complete a task whose delivery is on the target branch.",
+        "Complete a task whose work has been merged into the target branch.",
         _NOT_LANDING,
         _TASK,
         _BRANCH,
@@ -151,7 +161,7 @@ _STEPS: Final = (
     _write(
         "landing_reject",
         "queue:reject",
-        "Return a delivery to an agent. This uses an attempt.",
+        "Send back a task whose work could not be merged. This counts as a failed attempt.",
         _NOT_LANDING,
         _TASK,
         _DELIVERED,
@@ -160,45 +170,66 @@ _STEPS: Final = (
     _write(
         "landing_reopen",
         "role:reopen",
-        "Return a task that a superseded lander has landed to the stage landing.",
+        "Queue a task for merging again, because the node that merged it had already been "
+        "replaced.",
         _NOT_LANDER,
         _TASK,
-        _text("commit", "The commit as which it was landed.", required=True),
+        _text("commit", "The merge commit that the replaced node made.", required=True),
     ),
     _read(
         "lander_show",
         "role:show",
-        "Show which node lands on a branch without a git server, and the branch's bundles.",
+        "Show which node merges into a branch that has no git server, and the branch's git "
+        "bundles.",
         "`folder, epoch, holder, is_mine, handover, segments, superseded, superseded_writes`",
         *_ROLE,
     ),
     _write(
         "lander_assume",
         "role:assume",
-        "Make this node the only writer of a branch.",
+        "Make this node the only one that merges into a branch.",
         _NOT_LANDER,
         *_ROLE,
-        Argument("take_over", "flag", default=False, help="Take the role from another node."),
-        _text("commit", "The accepted tip. Without it, only check that the role may be taken."),
+        Argument(
+            "take_over",
+            "flag",
+            default=False,
+            help="Replace the node that merges into the branch now.",
+        ),
+        _text(
+            "commit",
+            "The commit to continue from. Without it, only check that this node may take over.",
+        ),
         _FILE,
         answer="as `lander_show`",
     ),
     _write(
         "lander_advance",
         "role:advance",
-        "Advance a branch whose role this node holds.",
+        "Publish a new tip of a branch that this node merges into.",
         _NOT_LANDER,
         *_ROLE,
-        _text("onto", "The tip that the caller expects.", required=True),
-        _text("commit", "The new tip.", required=True),
+        _text(
+            "onto",
+            "The commit that the caller expects to be the branch's current tip.",
+            required=True,
+        ),
+        _text("commit", "The commit that becomes the branch's tip.", required=True),
         _FILE,
-        Argument("keep", "int", default=1, least=1, most=64, help="Bundles that precede it."),
+        Argument(
+            "keep",
+            "int",
+            default=1,
+            least=1,
+            most=64,
+            help="The earlier git bundles that the new one builds on.",
+        ),
         answer="`advanced`",
     ),
     _read(
         "lander_audit",
         "role:audit",
-        "List the tasks that earlier holders of the role have landed.",
+        "List the tasks that were merged by nodes previously in charge of a branch.",
         "a list of `id, short, title, commit`",
         *_ROLE,
     ),

@@ -9,7 +9,10 @@ from mesh.operations.spec import Argument, Family, Operation
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _NODE: Final = Argument(
-    "node", required=True, place="ITEM", help="The subtree's root, such as a swarm."
+    "node",
+    required=True,
+    place="ITEM",
+    help="The item whose subtree the event filter covers, such as a swarm.",
 )
 _SHOWN: Final = "`of, version, pass, where, rename, drop, accept`"
 
@@ -27,15 +30,22 @@ FAMILY: Final = Family(
                     "texts",
                     default=(),
                     value="TYPE",
-                    help="An event type to let out: task.completed, build.*. Repeatable.",
+                    help=(
+                        "An event type that may leave the subtree: task.completed, build.*. "
+                        "Repeatable."
+                    ),
                 ),
-                Argument("where", value="CONDITION", help="Only events of items that match."),
+                Argument(
+                    "where",
+                    value="CONDITION",
+                    help="Let out only the events of items that match this condition.",
+                ),
                 Argument(
                     "rename",
                     "pairs",
                     default=(),
                     value="TYPE=NAME",
-                    help="Rename an event as it leaves.",
+                    help="Rename an event type when it leaves the subtree.",
                 ),
                 Argument(
                     "drop",
@@ -49,8 +59,10 @@ FAMILY: Final = Family(
                     "texts",
                     default=(),
                     value="TYPE:FIELDS",
-                    help="A type that `mesh emit` may use here, with its required fields. "
-                    "Repeatable.",
+                    help=(
+                        "An event type that `mesh emit` may publish in the subtree, with its "
+                        "required fields. Repeatable."
+                    ),
                 ),
             ),
             effect="write",
@@ -66,7 +78,7 @@ FAMILY: Final = Family(
             "mesh.features.events.membranes:show",
             (_NODE,),
             effect="read",
-            help="List the membranes that enclose an item, innermost first.",
+            help="List the event filters (membranes) that apply to an item, innermost first.",
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
         ),
@@ -75,7 +87,7 @@ FAMILY: Final = Family(
             "mesh.features.events.membranes:remove",
             (_NODE,),
             effect="write",
-            help="Remove a subtree's membrane.",
+            help="Remove a subtree's event filter (membrane).",
             answer=_SHOWN,
             needs="PLAN",
             errors=((3, "the item has no membrane of its own"), _DENIED),

@@ -37,7 +37,7 @@ _CONTINUE: Final = _PRIME._replace(
 )
 
 _UNDER: Final = Argument(
-    "under", value="ITEM", help="Store it below this item. Default: the `memory` folder."
+    "under", value="ITEM", help="Store the record below this item. Default: the `memory` folder."
 )
 _LIMIT: Final = Argument(
     "limit", "int", default=10, least=1, most=100, help="The maximum number of results."
@@ -52,7 +52,7 @@ _DECIDE: Final = Operation(
             "question", required=True, place="QUESTION", help="The question that was decided."
         ),
         Argument("choice", required=True, value="TEXT", help="The chosen option."),
-        Argument("why", value="TEXT", help="The reason."),
+        Argument("why", value="TEXT", help="Why that option was chosen."),
         Argument(
             "rejected",
             "texts",
@@ -101,7 +101,9 @@ _RECALL: Final = Operation(
         Argument(
             "text", place="WORDS", help="Search terms. Default: list the newest.", is_words=True
         ),
-        Argument("kind", choices=("decision", "error", "note"), help="Only records of this kind."),
+        Argument(
+            "kind", choices=("decision", "error", "note"), help="Search only records of this kind."
+        ),
         _LIMIT,
     ),
     effect="read",
@@ -116,9 +118,9 @@ _ERROR_ADD: Final = Operation(
     "mesh.features.memory.handlers:error_add",
     (
         Argument("text", place="TEXT", file="message", help="The error message, as printed."),
-        Argument("fix", value="TEXT", help="The fix."),
+        Argument("fix", value="TEXT", help="How the error was fixed."),
         Argument("cause", value="TEXT", help="The root cause."),
-        Argument("where", value="FILE", help="The file in which it occurred."),
+        Argument("where", value="FILE", help="The file in which the error occurred."),
         _UNDER,
     ),
     effect="write",
@@ -160,13 +162,16 @@ _TELL: Final = Operation(
             "to",
             required=True,
             place="WHOM",
-            help="An agent, a machine, `all`, or a task (meaning its holder).",
+            help=(
+                "The recipient: an agent, a machine, `all`, or a task (the agent that has claimed "
+                "it)."
+            ),
         ),
         Argument("text", required=True, place="TEXT", help="The message."),
     ),
     effect="write",
     acts=True,
-    help="Send a message to an agent, a machine, a task's holder, or all.",
+    help="Send a message to an agent, a machine, the agent working on a task, or everyone.",
     answer="`id, short, title, from, to, text, at, read_by`",
     needs="CREATE",
     errors=((3, "no such recipient"), _DENIED),
@@ -178,7 +183,7 @@ _INBOX: Final = Operation(
     "mesh.features.memory.messages:inbox",
     (
         Argument("node", place="MESSAGE", help="Show only this message."),
-        Argument("keep", "flag", default=False, help="Do not mark them as read."),
+        Argument("keep", "flag", default=False, help="Do not mark the messages as read."),
         Argument("sent", "flag", default=False, help="List your sent messages and who read them."),
     ),
     effect="read",
@@ -195,9 +200,19 @@ _HOOK: Final = Operation(
     "mesh.features.coding_agents.hooks:hook",
     (
         Argument(
-            "event", required=True, place="EVENT", bytes_max=64, help="The agent's name for it."
+            "event",
+            required=True,
+            place="EVENT",
+            bytes_max=64,
+            help="The hook event's name, as the coding agent calls it.",
         ),
-        Argument("tool", required=True, option="--for", choices=TOOLS, help="The coding agent."),
+        Argument(
+            "tool",
+            required=True,
+            option="--for",
+            choices=TOOLS,
+            help="The coding agent that calls the hook.",
+        ),
         Argument(
             "others", "texts", default=(), is_typed=False, help="Aliases of the same session."
         ),
@@ -274,7 +289,7 @@ _REGISTER: Final = Operation(
     effect="write",
     acts=True,
     is_command=False,
-    help="Register an agent before its first claim.",
+    help="Register an agent before it claims its first task.",
     answer="the agent's item",
     needs="CREATE",
     errors=(_DENIED,),

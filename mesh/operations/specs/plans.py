@@ -25,7 +25,10 @@ FAMILY: Final = Family(
                     "texts",
                     default=(),
                     value="NAME:FILES",
-                    help="A phase and the files it may change: 'build: src/**, *.md'. Repeatable.",
+                    help=(
+                        "A phase of the work and the files that may be changed in it: 'build: "
+                        "src/**, *.md'. Repeatable."
+                    ),
                 ),
                 Argument(
                     "agent",
@@ -41,7 +44,10 @@ FAMILY: Final = Family(
                     "auto",
                     "flag",
                     default=False,
-                    help="Advance when all tasks labelled with the phase's name are finished.",
+                    help=(
+                        "Move to the next phase when all tasks labelled with the current phase's "
+                        "name are finished."
+                    ),
                 ),
                 _ON,
             ),
@@ -57,16 +63,26 @@ FAMILY: Final = Family(
             "mesh.features.policy.plans:show",
             (_ON._replace(help="Show the plans for this item. Default: the root."),),
             effect="read",
-            help="Show the plans that apply, nearest first.",
+            help="Show the plans that restrict which files may be changed, nearest first.",
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
         ),
         Operation(
             "plan_phase",
             "mesh.features.policy.plans:phase",
-            (Argument("phase", required=True, place="PHASE", help="The phase, or `end`."), _ON),
+            (
+                Argument(
+                    "phase",
+                    required=True,
+                    place="PHASE",
+                    help="The phase to switch to, or `end` to end the plan.",
+                ),
+                _ON,
+            ),
             effect="write",
-            help="Switch a plan to another phase, or end it.",
+            help=(
+                "Switch a plan to another phase, which allows other files to be changed, or end it."
+            ),
             answer=_SHOWN,
             needs="PLAN",
             errors=((3, "there is no plan"), _DENIED),
@@ -76,14 +92,16 @@ FAMILY: Final = Family(
             "mesh.features.policy.plans:check",
             (
                 Argument("paths", "texts", required=True, place="PATH", help="The files to check."),
-                _ON._replace(help="The task. Default: those that you have claimed."),
+                _ON._replace(
+                    help="The task whose plan applies. Default: those that you have claimed."
+                ),
                 Argument(
                     "folder", bytes_max=4_096, is_typed=False, help="The base of relative paths."
                 ),
             ),
             effect="write",
             acts=True,
-            help="Check whether you may change these files now.",
+            help="Check whether the current plan lets you change these files.",
             text="A violation is reported to the planner, as it is by the coding agent and git "
             "hooks.",
             answer="a list of `path, file`; `file` is the path within the repository",

@@ -12,15 +12,17 @@ _PROCESS: Final = "as in `ps`"
 #: A process identifier has at most 22 bits on Linux.
 _PIDS_MAX: Final = 1 << 22
 
-_NAME: Final = Argument("name", required=True, place="NAME", help="The name from `mesh ps`.")
+_NAME: Final = Argument(
+    "name", required=True, place="NAME", help="The process's name, as in `mesh ps`."
+)
 _NEW_NAME: Final = Argument(
-    "name", bytes_max=64, help="A name for it. Default: the program's name."
+    "name", bytes_max=64, help="A name for the process. Default: the program's name."
 )
 _TYPE: Final = Argument(
     "type",
     default="agent",
     choices=("agent", "service", "task", "swarm"),
-    help="A descriptive category.",
+    help="A free-form category, shown by `mesh ps`.",
 )
 
 _SPAWN: Final = Operation(
@@ -32,7 +34,7 @@ _SPAWN: Final = Operation(
             "restart",
             default="on-failure",
             choices=("always", "on-failure", "never"),
-            help="When to restart it.",
+            help="When to restart the process.",
         ),
         _TYPE,
         Argument(
@@ -40,17 +42,29 @@ _SPAWN: Final = Operation(
             "texts",
             default=(),
             value="NAME[=VALUE]",
-            help="Set a variable, or pass on yours. Values are never displayed.",
+            help="Set an environment variable, or pass on yours. Values are never displayed.",
         ),
-        Argument("memory", value="SIZE", bytes_max=64, help="Stop it above this much memory: 2G."),
-        Argument("cpu", value="TIME", bytes_max=64, help="Stop it after this much CPU time."),
-        Argument("time", value="TIME", bytes_max=64, help="Stop it after this long: 8h."),
-        Argument("sandbox", "flag", default=False, help="Allow writes only in this folder."),
+        Argument(
+            "memory",
+            value="SIZE",
+            bytes_max=64,
+            help="Stop the process if it uses more than this much memory: 2G.",
+        ),
+        Argument(
+            "cpu", value="TIME", bytes_max=64, help="Stop the process after this much CPU time."
+        ),
+        Argument("time", value="TIME", bytes_max=64, help="Stop the process after this long: 8h."),
+        Argument(
+            "sandbox",
+            "flag",
+            default=False,
+            help="Let the process write only in the current folder.",
+        ),
         Argument(
             "health",
             value="PORT[/PATH]",
             bytes_max=1_024,
-            help="Its health check endpoint on this machine.",
+            help="The process's HTTP health check endpoint on this machine.",
         ),
         Argument(
             "every", value="TIME", default="30s", bytes_max=64, help="The health check interval."
@@ -119,10 +133,24 @@ FAMILY: Final = Family(
                 Argument(
                     "lines", "int", default=100, least=0, most=10_000, help="Show the last N lines."
                 ),
-                Argument("follow", "flag", default=False, help="Keep printing until it ends."),
-                Argument("attempt", "int", least=1, help="A task's attempt. Default: the latest."),
                 Argument(
-                    "after", "int", least=0, is_typed=False, help="Resume from this position."
+                    "follow",
+                    "flag",
+                    default=False,
+                    help="Keep printing output until the process or task ends.",
+                ),
+                Argument(
+                    "attempt",
+                    "int",
+                    least=1,
+                    help="The number of the task's attempt. Default: the latest.",
+                ),
+                Argument(
+                    "after",
+                    "int",
+                    least=0,
+                    is_typed=False,
+                    help="Resume from this position in the output.",
                 ),
             ),
             is_by_hand=True,

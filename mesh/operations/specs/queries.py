@@ -39,7 +39,7 @@ _SQL: Final = Operation(
     errors=((2, "SQLite rejected the query"), (4, "the file exists"), (7, "the query timed out")),
 )
 
-_NAME: Final = Argument("name", required=True, place="NAME", help="The view's name.")
+_NAME: Final = Argument("name", required=True, place="NAME", help="The name of the saved query.")
 _LIST_ARGUMENTS: Final = {argument.name: argument for argument in LISTED}
 
 _VIEW_SAVE: Final = Operation(

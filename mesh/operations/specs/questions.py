@@ -27,7 +27,7 @@ FAMILY: Final = Family(
             (_TASK, _TEXT._replace(help="The question.")),
             effect="write",
             acts=True,
-            help="Park a task until a person answers a question.",
+            help="Ask a person a question, and suspend the task until it is answered.",
             text="Your claim is released without using an attempt. The question goes to every "
             "person's inbox, to this node's alert channels and along the escalation path.",
             answer=_RESULT,
@@ -53,7 +53,11 @@ FAMILY: Final = Family(
         Operation(
             "questions",
             "mesh.features.automation.questions:questions",
-            (Argument("under", value="ITEM", help="Only tasks below this item."),),
+            (
+                Argument(
+                    "under", value="ITEM", help="List only the questions of tasks below this item."
+                ),
+            ),
             effect="read",
             help="List the questions that wait for an answer.",
             answer="a list of `task, text, by, at`",
@@ -67,7 +71,7 @@ FAMILY: Final = Family(
             (_TASK,),
             effect="read",
             is_command=False,
-            help="Get the context that a worker adds to a task.",
+            help="Get the background that a worker adds to an agent's prompt for a task.",
             answer="`attempts`, `failure`, `questions` and `escalations` as `show` has them; "
             "`parents`, a list of `id, short, title, kind, description`; `prerequisites`, a list "
             "of `id, short, title, status, result, branch`",

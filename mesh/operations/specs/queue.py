@@ -13,7 +13,9 @@ _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 
 _TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
-_ON: Final = Argument("on", required=True, place="ON", help="A dependency.", is_several=True)
+_ON: Final = Argument(
+    "on", required=True, place="ON", help="A task that it depends on.", is_several=True
+)
 _WHO: Final = Argument(
     "who", required=True, place="WHO", help="An agent, a machine or a person.", is_several=True
 )
@@ -93,11 +95,11 @@ _ASSIGN: Final = Operation(
     (
         _TASK,
         _WHO,
-        Argument("remove", "flag", default=False, help="Unassign instead."),
+        Argument("remove", "flag", default=False, help="Remove the assignment instead."),
     ),
     effect="write",
     acts=True,
-    help="Assign a task.",
+    help="Assign a task to an agent, a machine or a person.",
     text="Assigning does not claim the task: any agent can still claim it first. WHO may be `me`. "
     "`mesh list --mine` lists your assignments.",
     answer="the task",
@@ -152,7 +154,7 @@ _WAIT: Final = Operation(
             "for",
             default="completed",
             value="STATUS",
-            help="The status to wait for; `ready` means that it can start.",
+            help="The status to wait for; `ready` means that the task can start.",
         ),
         Argument("timeout", value="TIME", help="Give up after this long: 90s, 10m."),
         Argument(

@@ -14,9 +14,11 @@ FAMILY: Final = Family(
             "redact",
             "mesh.features.tree.redact:redact",
             (
-                Argument("node", required=True, place="ITEM", help="An item that contains it."),
+                Argument(
+                    "node", required=True, place="ITEM", help="An item that contains the secret."
+                ),
                 Argument("secret", place="SECRET", file="secret", help="The text to hide."),
-                Argument("undo", "flag", default=False, help="Show it again."),
+                Argument("undo", "flag", default=False, help="Stop hiding the text."),
             ),
             effect="write",
             help="Hide a leaked secret from all views; you must still rotate it.",

@@ -21,26 +21,33 @@ FAMILY: Final = Family(
             "mesh.features.tasks.review:review",
             (
                 Argument("node", place="TASK", help="The task. A listing also takes a project."),
-                Argument("approve", "flag", default=False, help="Approve the delivered work."),
+                Argument(
+                    "approve",
+                    "flag",
+                    default=False,
+                    help="Approve the work that was submitted for the task.",
+                ),
                 Argument(
                     "reject",
                     value="TEXT",
                     bytes_max=16_000,
-                    help="Send it back; the next attempt is given TEXT.",
+                    help="Reject the work; the next attempt receives TEXT as feedback.",
                 ),
                 Argument(
                     "commit",
                     value="ID",
                     bytes_max=64,
-                    help="Refuse if the delivered commit is not this one.",
+                    help="Refuse unless this is the commit that was submitted.",
                 ),
                 Argument("person", "flag", default=False, is_typed=False),
             ),
             effect="write",
             acts=True,
             help="List the tasks in review, or approve or reject one.",
-            text="An approval applies to the delivered commit only. A rejection counts as a failed "
-            "attempt. Example: `mesh review 4ozx --reject 'Handle the empty list'`.",
+            text=(
+                "An approval applies only to the commit that was submitted. A rejection counts as "
+                "a failed attempt. Example: `mesh review 4ozx --reject 'Handle the empty list'`."
+            ),
             answer="a list of `id, short, title, stage, awaits, gates, by, commit, files, result, "
             "document`; with a decision, the task",
             needs="APPROVE and CLAIM for a decision",
@@ -53,7 +60,7 @@ FAMILY: Final = Family(
             "mesh.features.tasks.pause:pause",
             (_ITEM,),
             effect="write",
-            help="Stop offering the tasks of a subtree.",
+            help="Stop offering the tasks of a subtree to agents.",
             text="Running tasks finish. A task can still be claimed by its id.",
             answer="the item with `running`, the number of its tasks that are still claimed",
             needs="WRITE",
@@ -66,7 +73,7 @@ FAMILY: Final = Family(
             "mesh.features.tasks.pause:resume",
             (_ITEM,),
             effect="write",
-            help="Offer the tasks of a paused subtree again.",
+            help="Offer the tasks of a paused subtree to agents again.",
             answer="the item",
             needs="WRITE",
             errors=(_MISSING, _DENIED),

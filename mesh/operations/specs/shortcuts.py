@@ -15,7 +15,10 @@ _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _ITEMS: Final = Argument("node", required=True, place="ITEM", help="The item.", is_several=True)
 _REASON: Final = Argument(
-    "reason", option="-r/--reason/--comment", value="TEXT", help="Why; it is kept on the item."
+    "reason",
+    option="-r/--reason/--comment",
+    value="TEXT",
+    help="The reason, which is stored on the item.",
 )
 
 
@@ -44,7 +47,11 @@ FAMILY: Final = Family(
             "close",
             "Complete a task, or close any other item.",
             _REASON,
-            Argument("duplicate_of", value="TASK", help="Cancel it as a duplicate of this task."),
+            Argument(
+                "duplicate_of",
+                value="TASK",
+                help="Cancel the task as a duplicate of this other task.",
+            ),
             Argument("person", "flag", default=False, is_typed=False),
             Argument("process", bytes_max=128, is_typed=False),
             Argument("folder", bytes_max=4_096, is_typed=False),
@@ -52,12 +59,17 @@ FAMILY: Final = Family(
             "original instead. Example: `mesh close 4ozx --reason 'Fixed in 1.2'`.",
         )._replace(subtree=("node", "duplicate_of"), needs="WRITE and CLAIM"),
         _write("reopen", "Reopen a finished, failed or cancelled item.", _REASON),
-        _write("cancel", "Cancel a task; its holder is told to stop.", _REASON),
+        _write("cancel", "Cancel a task; an agent that is working on it is told to stop.", _REASON),
         _write(
             "defer",
-            "Stop offering a task until a later time.",
-            Argument("until", required=True, value="WHEN", help="monday, in 3 days, or now."),
-            text="If you hold the task, it is released.",
+            "Stop offering a task to agents until a later time.",
+            Argument(
+                "until",
+                required=True,
+                value="WHEN",
+                help="When to offer the task again: monday, in 3 days, or now.",
+            ),
+            text="If you have claimed the task, it is released.",
         ),
         UPDATE._replace(
             name="edit",
@@ -78,7 +90,7 @@ FAMILY: Final = Family(
             (Argument("node", required=True, place="TASK", help="The task."),),
             effect="read",
             acts=True,
-            help="Explain why a task is not offered to you, down to the root cause.",
+            help="Explain why you cannot start a task, down to the root cause.",
             answer="a list of `id, short, title, stage, why, depth`; the first is the task",
             errors=(_MISSING,),
             may="read",
@@ -88,7 +100,11 @@ FAMILY: Final = Family(
             "log",
             "mesh.features.query.activity:log",
             (
-                Argument("node", place="ITEM", help="Only this item and its subtree."),
+                Argument(
+                    "node",
+                    place="ITEM",
+                    help="Show only the activity of this item and its subtree.",
+                ),
                 Argument("since", value="WHEN", help="2h, yesterday, monday, 2026-12-01."),
                 Argument(
                     "limit",
@@ -97,7 +113,7 @@ FAMILY: Final = Family(
                     default=30,
                     least=1,
                     most=ACTIVITY_MAX,
-                    help="At most this many; 30 by default.",
+                    help="The maximum number of events. Default: 30.",
                 ),
             ),
             effect="read",
@@ -112,8 +128,15 @@ FAMILY: Final = Family(
             "batch",
             "mesh.features.tree.batch:batch",
             (
-                Argument("plan", place="JSON", file="plan", help="The tasks."),
-                Argument("under", option="--under/--parent", value="ITEM", help="Their parent."),
+                Argument(
+                    "plan", place="JSON", file="plan", help="The tasks to create, as a JSON array."
+                ),
+                Argument(
+                    "under",
+                    option="--under/--parent",
+                    value="ITEM",
+                    help="The item to create the tasks under.",
+                ),
             ),
             effect="write",
             help="Create tasks with subtasks and dependencies, all or none.",

@@ -17,7 +17,10 @@ _NODES: Final = Argument("node", required=True, place="TASK", help="The task.", 
 _OFFLINE: Final = Argument(
     "offline",
     value="TIME",
-    help="Keep the claim while offline for this long: 8h. People need no limit.",
+    help=(
+        "Keep the task claimed while this machine is offline for up to this long: 8h. People need "
+        "no limit."
+    ),
 )
 _PERSON: Final = Argument(
     "person", "flag", default=False, is_typed=False, help="Whether the caller is a person."
@@ -30,11 +33,16 @@ _WAITS: Final = Argument(
     "waits", "flag", default=False, is_typed=False, help="Whether the caller will ask again."
 )
 _UNDER: Final = Argument(
-    "under", option="--under/--parent", value="ITEM", help="Only this subtree."
+    "under", option="--under/--parent", value="ITEM", help="Consider only tasks in this subtree."
 )
-_SKILLS: Final = Argument("skills", value="S,…", help="Only tasks that need no other skills.")
+_SKILLS: Final = Argument(
+    "skills", value="S,…", help="Consider only tasks that need no skills other than these."
+)
 _CHECKS: Final = Argument(
-    "checks", "flag", default=False, help="Only checks of delivered work, as a validator."
+    "checks",
+    "flag",
+    default=False,
+    help="Consider only tasks that check other agents' submitted work.",
 )
 _REPOSITORY: Final = Argument(
     "repository", bytes_max=64, is_typed=False, help="The first commit of the caller's repository."
@@ -56,7 +64,12 @@ _READY: Final = Operation(
     "ready",
     "mesh.features.tasks.claims:ready",
     (
-        Argument("claim", "flag", default=False, help="Claim the first one."),
+        Argument(
+            "claim",
+            "flag",
+            default=False,
+            help="Also claim the most urgent task, so that no one else takes it.",
+        ),
         Argument(
             "explain",
             "flag",
@@ -79,10 +92,12 @@ _READY: Final = Operation(
     effect="read",
     acts=True,
     help="List the tasks that can start now, most urgent first.",
-    text="Lists the pending tasks that you may claim and that wait for nothing. The order is by "
-    "priority, then by creation. A day of waiting raises a task by one step, but never to 0; a "
-    "task due within a day counts as 0; a prerequisite is as urgent as what waits for it. Tasks "
-    "of this node's region come first.",
+    text=(
+        "Lists the pending tasks that you may claim and that have no open dependencies. The order "
+        "is by priority, then by creation. A day of waiting raises a task by one step, but never "
+        "to 0; a task due within a day counts as 0; a dependency is as urgent as the tasks that "
+        "need it. Tasks of this node's region come first."
+    ),
     answer="a list of tasks; with --claim the claimed task, or null",
     needs="CLAIM for --claim",
     errors=(_MISSING, _DENIED),
@@ -113,7 +128,7 @@ _RENEW: Final = Operation(
     (_NODES,),
     effect="read",
     acts=True,
-    help="Check that you still hold a claim.",
+    help="Check that your claim on a task is still valid.",
     text="Claims need no renewal: the node sends heartbeats for its agents.",
     answer=_CLAIMED,
     errors=(_MISSING, _LOST),
@@ -126,9 +141,14 @@ _RELEASE: Final = Operation(
     "mesh.features.tasks.claims:release",
     (
         _NODES,
-        Argument("later", value="TIME", help="Do not offer it again for this long: 5m, 2h."),
+        Argument("later", value="TIME", help="Do not offer the task again for this long: 5m, 2h."),
         Argument("note", value="TEXT", help="A note for the next agent."),
-        Argument("force", "flag", default=False, help="Release another agent's claim."),
+        Argument(
+            "force",
+            "flag",
+            default=False,
+            help="Release the task even if another agent has claimed it.",
+        ),
     ),
     effect="write",
     acts=True,
@@ -195,7 +215,10 @@ _DONE: Final = Operation(
             "override",
             value="REASON",
             bytes_max=2_000,
-            help="Complete it without its gates, plan and landing. Needs APPROVE; is audited.",
+            help=(
+                "Complete the task without its required checks, plan and merge. Needs the APPROVE "
+                "permission, and is audited."
+            ),
         ),
     ),
     effect="write",
@@ -262,12 +285,20 @@ _STEAL: Final = Operation(
     "mesh.features.tasks.claims:steal",
     (
         *(_UNDER, _SKILLS, _OFFLINE, _PERSON, _PROCESS, _BRANCH),
-        Argument("allow", value="SWARM", help="Instead, let other regions get permission to help."),
-        Argument("deny", value="SWARM", help="Instead, stop accepting such helpers."),
+        Argument(
+            "allow",
+            value="SWARM",
+            help="Instead, let agents of other regions work on this swarm's tasks.",
+        ),
+        Argument(
+            "deny",
+            value="SWARM",
+            help="Instead, stop letting agents of other regions work on this swarm's tasks.",
+        ),
     ),
     effect="write",
     acts=True,
-    help="Claim a task of another region now.",
+    help="Claim a task that belongs to another region.",
     text="It prefers the nearest region that has more ready tasks than idle agents. Idle workers "
     "do this automatically. If this node may not claim in a swarm that has opted in with "
     "`--allow`, it waits up to 10 s for a one-day grant.",

@@ -32,26 +32,37 @@ FAMILY: Final = Family(
             (
                 Argument("name", bytes_max=64, help="The token's name. Default: generated."),
                 Argument(
-                    "ttl", default="30d", bytes_max=64, help="How long it is valid: 12h, 30d."
+                    "ttl",
+                    default="30d",
+                    bytes_max=64,
+                    help="How long the token is valid: 12h, 30d.",
                 ),
                 Argument(
                     "may",
                     "texts",
                     default=(),
                     value="WHAT",
-                    help="`read`, `work` (the default: read and change items), `all`, or an "
-                    "operation's name. Repeatable.",
+                    help=(
+                        "What the token allows: `read`, `work` (the default: read and change "
+                        "items), `all`, or an operation's name. Repeatable."
+                    ),
                 ),
                 Argument(
                     "as",
                     bytes_max=64,
                     value="SESSION",
-                    help="The session that it acts as. Default: the token's name.",
+                    help=(
+                        "The agent name (session) under which the token acts. Default: the "
+                        "token's name."
+                    ),
                 ),
                 Argument(
                     "under",
                     value="ITEM",
-                    help="Confine it to this subtree; all members reject its writes elsewhere.",
+                    help=(
+                        "Confine the token to this subtree; all members reject its writes "
+                        "elsewhere."
+                    ),
                 ),
             ),
             help="Create a token for the HTTP API.",
@@ -62,14 +73,14 @@ FAMILY: Final = Family(
         Operation(
             "token_list",
             "mesh.api.http.token_handlers:token_list",
-            help="List the valid tokens.",
+            help="List the valid tokens for the HTTP API.",
             answer=f"a list of {_FIELDS}",
         ),
         Operation(
             "token_revoke",
             "mesh.api.http.token_handlers:token_revoke",
             (Argument("name", required=True, place="NAME", help="The token's name."),),
-            help="Revoke a token immediately.",
+            help="Revoke a token for the HTTP API immediately.",
             answer=_FIELDS,
             errors=((3, "no such token"),),
         ),

@@ -8,7 +8,9 @@ from mesh.operations.spec import Argument, Family, Operation
 
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
-_NODE: Final = Argument("node", required=True, place="TRIGGER", help="An id from `trigger list`.")
+_NODE: Final = Argument(
+    "node", required=True, place="TRIGGER", help="The trigger's id, from `mesh trigger list`."
+)
 _SHOWN: Final = (
     "`id, short, title, status, path, type, when, span_s, zone, action, program, next, problem`"
 )
@@ -26,30 +28,52 @@ _ADD: Final = Operation(
         Argument(
             "when",
             place="WHEN",
-            help="A cron expression, an event condition, the time before a deadline, or the idle "
-            "time. A deadline also accepts a percentage over the estimate: 15%.",
+            help=(
+                "When to fire: a cron expression, an event condition, the time before a deadline, "
+                "or the idle time. A deadline also accepts a percentage over the estimate: 15%."
+            ),
         ),
-        Argument("create", value="TITLE", help="Create a task with this title."),
+        Argument("create", value="TITLE", help="On firing, create a task with this title."),
         Argument(
-            "set", "pairs", default=(), value="F=V", help="Set a field of that task. Repeatable."
+            "set",
+            "pairs",
+            default=(),
+            value="F=V",
+            help="Set a field of the created task. Repeatable.",
         ),
         Argument(
             "notify",
             "texts",
             default=(),
             value="WHOM",
-            help="Send a message to a `mesh tell` recipient or to `assignees`. Repeatable.",
+            help=(
+                "On firing, send a message to a `mesh tell` recipient or to `assignees`. "
+                "Repeatable."
+            ),
         ),
         Argument("text", value="TEXT", help="The text of the message."),
-        Argument("escalate", "flag", default=False, help="Escalate; see `mesh escalation`."),
+        Argument(
+            "escalate",
+            "flag",
+            default=False,
+            help="On firing, notify the contacts of `mesh escalation set`.",
+        ),
         Argument(
             "spawn",
             value="COMMAND",
-            help="Start a program on this machine. It must be in the `programs` setting.",
+            help=(
+                "On firing, start a program on this machine. It must be in the `programs` setting."
+            ),
         ),
-        Argument("time", value="TIME", bytes_max=64, help="Stop that program after this long."),
-        Argument("where", value="CONDITION", help="Fire only for items that match."),
-        Argument("for", value="TIME", help="Fire only after this long without a change."),
+        Argument(
+            "time", value="TIME", bytes_max=64, help="Stop the started program after this long."
+        ),
+        Argument("where", value="CONDITION", help="Fire only for items that match this condition."),
+        Argument(
+            "for",
+            value="TIME",
+            help="Fire only after the item has matched this long without a change.",
+        ),
         Argument(
             "under",
             value="ITEM",
@@ -66,8 +90,10 @@ _ADD: Final = Operation(
             "template",
             value="NAME",
             bytes_max=64,
-            help="Use a template instead: review, debugger, deadlines, stuck, late, audit or "
-            "report.",
+            help=(
+                "Use a built-in template: review, debugger, deadlines, stuck, late, audit or "
+                "report."
+            ),
         ),
     ),
     effect="write",

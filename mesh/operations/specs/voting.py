@@ -8,7 +8,9 @@ from mesh.operations.spec import Argument, Family, Operation
 
 _WHO: Final = Argument("who", required=True, place="NODE", help="The node's name or id prefix.")
 _UNDER: Final = Argument("under", value="ITEM", help="Apply to this subtree. Default: everything.")
-_OTHERS: Final = Argument("others", "texts", default=(), place="NODE…", help="More nodes.")
+_OTHERS: Final = Argument(
+    "others", "texts", default=(), place="NODE…", help="The names or id prefixes of further nodes."
+)
 _ANSWER: Final = (
     "`under, voters, term, can_decide, stuck, stuck_count`; `voters` is a list of `node_id, name, "
     "heard, leads, abstains`; `stuck` lists the first exclusive tasks that wait for absent nodes: "
@@ -30,7 +32,10 @@ FAMILY: Final = Family(
             "mesh.features.voting.voters:add",
             (_WHO, _OTHERS, _UNDER),
             effect="write",
-            help="Add nodes to the voters of exclusive tasks.",
+            help=(
+                "Add nodes to the voters, whose majority decides who may claim an exclusive "
+                "(run-once) task."
+            ),
             text="Three voters tolerate one absence, and five tolerate two. Unclaimed open tasks "
             "move to the new voters if a majority of their current voters is reachable. Repeat "
             "the command to move those that could not.",
@@ -47,7 +52,10 @@ FAMILY: Final = Family(
             "mesh.features.voting.voters:remove",
             (_WHO, _OTHERS, _UNDER),
             effect="write",
-            help="Remove nodes from the voters of exclusive tasks.",
+            help=(
+                "Remove nodes from the voters, whose majority decides who may claim an exclusive "
+                "(run-once) task."
+            ),
             text="Open tasks move as with `add`. Add the replacement first.",
             answer=_STAY,
             needs="ADMIN",
@@ -58,19 +66,36 @@ FAMILY: Final = Family(
             "mesh.features.voting.voters:voters",
             (_UNDER,),
             effect="read",
-            help="List the voters, whether they can decide, and stuck exclusive tasks.",
+            help=(
+                "List the voting nodes, whether a majority is reachable, and the tasks that wait "
+                "for one."
+            ),
             answer=_ANSWER,
         ),
         Operation(
             "voters_recover",
             "mesh.features.voting.recovery:recover",
-            (Argument("node", required=True, place="TASK", is_several=True, help="A stuck task."),),
+            (
+                Argument(
+                    "node",
+                    required=True,
+                    place="TASK",
+                    is_several=True,
+                    help="The exclusive task that is stuck, as in `mesh voters list`.",
+                ),
+            ),
             effect="write",
-            help="Recover an exclusive task whose holder or voters are permanently gone.",
-            text="The task may then run twice. An absent holder's claim is released. If the voters "
-            "have no majority, or gave a permit to a node that vanished before claiming, the task "
-            "is cancelled and a successor inherits its fields, subtasks and dependants. If the "
-            "subtree's voters have no majority, the absent ones are removed.",
+            help=(
+                "Unblock an exclusive (run-once) task after the node that claimed it, or most "
+                "voting nodes, are permanently gone."
+            ),
+            text=(
+                "The task may then run twice. An absent node's claim is released. If the voters "
+                "have no majority, or granted the task to a node that vanished before claiming, "
+                "the task is cancelled and a successor inherits its fields, subtasks and "
+                "dependants. If the subtree's voters have no majority, the absent ones are "
+                "removed."
+            ),
             answer="`task, action, successor, removed_voters, warning`; `action` is `released` or "
             "`replaced`",
             needs="ADMIN",
@@ -84,19 +109,19 @@ FAMILY: Final = Family(
                     "field",
                     required=True,
                     place="FIELD",
-                    help="`release.live` for one kind, or `live` for all kinds.",
+                    help="The field: KIND.FIELD for one kind of item, or FIELD for all kinds.",
                 ),
                 Argument(
                     "level",
                     required=True,
                     place="LEVEL",
                     choices=("local", "eventual", "consensus", "auto"),
-                    help="The consistency level.",
+                    help="How writes to the field are coordinated between nodes.",
                 ),
                 _UNDER,
             ),
             effect="write",
-            help="Set the consistency level of a field.",
+            help="Set a field's consistency level: how nodes coordinate writes to it.",
             text="`eventual` is the default. With `consensus`, voters decide, and one of two "
             "concurrent writes fails with a conflict. `local` writes are visible here at once and "
             "elsewhere after a few seconds. `auto` uses the voters while concurrent writes are "
@@ -110,7 +135,10 @@ FAMILY: Final = Family(
             "mesh.features.voting.levels:levels_list",
             (_UNDER,),
             effect="read",
-            help="List the fields with a non-default level, and their voters.",
+            help=(
+                "List the fields with a non-default consistency level, and the nodes that vote on "
+                "them."
+            ),
             answer=_LEVELS,
         ),
     ),

@@ -22,18 +22,26 @@ FAMILY: Final = Family(
             (
                 *_READY.arguments,
                 Argument(
-                    "seconds", "number", default=0.0, least=0, most=300, help="How long to wait."
+                    "seconds",
+                    "number",
+                    default=0.0,
+                    least=0,
+                    most=300,
+                    help="How long to wait for a task.",
                 ),
                 Argument("until_empty", "flag", default=False, help="Return if no work is left."),
-                Argument("skip", "texts", default=(), help="Ids of tasks to pass over."),
+                Argument("skip", "texts", default=(), help="The ids of tasks to skip."),
             ),
             effect="write",
             acts=True,
             is_long_poll=True,
             is_command=False,
             help="Claim a task as `ready --claim` does, waiting until there is one.",
-            text="A task that the session holds already is returned first. The call waits only if "
-            "it is streamed, because only then does the node notice that the caller has gone.",
+            text=(
+                "A task that the caller has already claimed is returned first. The call waits "
+                "only if it is streamed, because only then does the node notice that the caller "
+                "has gone."
+            ),
             answer="`task` or null, and `empty`; with a task also `exclusive` and `releases` (how "
             "often it was released before)",
             needs="CLAIM",
@@ -44,7 +52,7 @@ FAMILY: Final = Family(
             "mesh.features.tasks.worker_queue:recall",
             (_PROCESS,),
             is_command=False,
-            help="End the `worker_claim` calls in which a process is waiting.",
+            help="Cancel the `worker_claim` calls in which a worker process is waiting for a task.",
             answer="`recalled`, their number",
         ),
         Operation(
@@ -52,13 +60,24 @@ FAMILY: Final = Family(
             "mesh.features.tasks.worker_queue:status",
             (
                 _TASK,
-                Argument("attempt", "int", required=True, least=0, help="The caller's attempt."),
-                Argument("finished", "flag", default=False, help="The command has ended."),
+                Argument(
+                    "attempt",
+                    "int",
+                    required=True,
+                    least=0,
+                    help="The number of the caller's attempt at the task.",
+                ),
+                Argument(
+                    "finished",
+                    "flag",
+                    default=False,
+                    help="Whether the command that ran the task has exited.",
+                ),
             ),
             effect="read",
             acts=True,
             is_command=False,
-            help="Report what has become of the caller's claim.",
+            help="Tell a worker whether it still has its claim on a task, or how the claim ended.",
             text="Until the command has ended, this node's workers are not offered the task.",
             answer="`state`: held, completed, delivered, failed, released, blocked, superseded or "
             "withdrawn",
@@ -75,7 +94,7 @@ FAMILY: Final = Family(
             text="An exclusive task may be half done, so it waits for a person's answer.",
             answer="the item with `claim`, `result` and `alternates`",
             needs="CLAIM",
-            errors=(_MISSING, (4, "the caller does not hold it")),
+            errors=(_MISSING, (4, "the caller has not claimed it")),
         ),
     ),
 )

@@ -18,7 +18,7 @@ _DENIED: Final = (6, "permission denied")
 _NODE: Final = Argument("node", required=True, place="ITEM", help="The item.")
 _NODES: Final = _NODE._replace(is_several=True)
 _BELOW: Final = Argument(
-    "under", option="--under/--parent", value="ITEM", help="Only this subtree."
+    "under", option="--under/--parent", value="ITEM", help="Include only this item's subtree."
 )
 _PAST: Final = Argument("past", value="ITEM", help="Continue the listing after this item.")
 _LIMIT: Final = Argument(
@@ -46,8 +46,13 @@ _FIELDS: Final = (
     Argument(
         "due", value="WHEN", help="The due date: friday, 24/12/2026, in 3 days, tomorrow 17:00."
     ),
-    Argument("description", option="-d/--description/--body", value="TEXT", help="Markdown text."),
-    Argument("type", option="-t/--type", help="A category, such as bug, feature or epic."),
+    Argument(
+        "description",
+        option="-d/--description/--body",
+        value="TEXT",
+        help="The description, in Markdown.",
+    ),
+    Argument("type", option="-t/--type", help="The item's category, such as bug, feature or epic."),
     Argument("label", "texts", default=(), option="-l/--label/--add-label", help="Add a label."),
     Argument(
         "assignee",
@@ -55,14 +60,21 @@ _FIELDS: Final = (
         default=(),
         option="-a/--assignee/--add-assignee",
         value="WHO",
-        help="Assign it; `me` is you. Repeatable.",
+        help="Assign the item to WHO; `me` is you. Repeatable.",
     ),
     Argument(
-        "discovered_from", "texts", default=(), value="TASK", help="The task that revealed it."
+        "discovered_from",
+        "texts",
+        default=(),
+        value="TASK",
+        help="The task during which this work was discovered.",
     ),
 )
 BRIEF: Final = Argument(
-    "brief", "flag", default=False, help="Show few fields and 20 rows, and count the rest."
+    "brief",
+    "flag",
+    default=False,
+    help="Show only the main fields of the first 20 results, and count the rest.",
 )
 
 _CREATE: Final = Operation(
@@ -72,7 +84,7 @@ _CREATE: Final = Operation(
         Argument("title", required=True, place="TITLE", help="The title."),
         Argument("kind", default="task", help="The kind of item; see `mesh kind list`."),
         Argument(
-            "under", option=_UNDER_OPTIONS, value="ITEM", help="Its parent. Default: the root."
+            "under", option=_UNDER_OPTIONS, value="ITEM", help="The parent item. Default: the root."
         ),
         *_FIELDS,
         _SET,
@@ -92,8 +104,10 @@ _CREATE: Final = Operation(
             "exclusive",
             "flag",
             default=False,
-            help="Have voters decide its claims, so that it never has two holders, even in a "
-            "partition.",
+            help=(
+                "Make the task exclusive: a majority of the voting nodes must grant each claim, "
+                "so two agents never run it at once, even in a network partition."
+            ),
         ),
     ),
     effect="write",
@@ -126,10 +140,12 @@ _SHOW: Final = Operation(
 #: The filters and output options of a listing.
 LISTED: Final = (
     _BELOW,
-    Argument("kind", help="Only of this kind."),
-    Argument("status", help="Only with this status."),
-    Argument("text", is_typed=False, help="Only with this in the title or description."),
-    Argument("mine", "flag", default=False, help="Only items claimed by or assigned to you."),
+    Argument("kind", help="List only items of this kind."),
+    Argument("status", help="List only items with this status."),
+    Argument(
+        "text", is_typed=False, help="List only items with this text in the title or description."
+    ),
+    Argument("mine", "flag", default=False, help="List only items claimed by or assigned to you."),
     Argument("archived", "flag", default=False, help="List archived items instead."),
     Argument(
         "astray",
@@ -137,14 +153,33 @@ LISTED: Final = (
         default=False,
         help="List orphans instead: items added to a folder after it was archived.",
     ),
-    Argument("where", value="EXPR", help="Only items that match: 'due < now + 2d and …'."),
-    Argument("priority", option="--priority/-p", value="0-4", help="Only of this priority."),
-    Argument("assignee", option="--assignee/-a", value="WHO", help="Only assigned to WHO."),
-    Argument("label", option="--label/-l", help="Only with this label."),
-    Argument("type", option="--type/-t", help="Only of this type, such as bug."),
-    Argument("description", value="TEXT", help="Only with TEXT in the description."),
-    Argument("stage", help="Only tasks in this stage, such as ready or review; or open."),
-    Argument("due", option="--due/--due-before", value="WHEN", help="Only items due by then."),
+    Argument(
+        "where",
+        value="EXPR",
+        help="List only items that match a condition: 'due < now + 2d and …'.",
+    ),
+    Argument(
+        "priority", option="--priority/-p", value="0-4", help="List only items with this priority."
+    ),
+    Argument(
+        "assignee", option="--assignee/-a", value="WHO", help="List only items assigned to WHO."
+    ),
+    Argument("label", option="--label/-l", help="List only items with this label."),
+    Argument("type", option="--type/-t", help="List only items of this type, such as bug."),
+    Argument("description", value="TEXT", help="List only items with TEXT in the description."),
+    Argument(
+        "stage",
+        help=(
+            "List only tasks in this workflow stage, such as ready or review; `open` means any "
+            "unfinished one."
+        ),
+    ),
+    Argument(
+        "due",
+        option="--due/--due-before",
+        value="WHEN",
+        help="List only items that are due by this date.",
+    ),
     BRIEF,
     Argument("sort", value="FIELD", help="Sort by FIELD; --sort=-FIELD sorts descending."),
     Argument("fields", value="F,…", help="Show only these fields."),
@@ -210,12 +245,29 @@ UPDATE: Final = Operation(
         Argument("remove_label", "texts", default=(), value="LABEL", help="Remove a label."),
         Argument("remove_assignee", "texts", default=(), value="WHO", help="Remove an assignee."),
         Argument("append", value="TEXT", help="Add a paragraph to the description."),
-        Argument("under", option=_UNDER_OPTIONS, value="ITEM", help="Move it below this item."),
-        _SET,
-        Argument("add", "pairs", default=(), value="SET=VALUE", help="Add to a set or a counter."),
-        Argument("remove", "pairs", default=(), value="SET=VALUE", help="Remove from a set."),
         Argument(
-            "local", "flag", default=False, help="Coalesce with later writes before replicating."
+            "under", option=_UNDER_OPTIONS, value="ITEM", help="Move the item under this parent."
+        ),
+        _SET,
+        Argument(
+            "add",
+            "pairs",
+            default=(),
+            value="SET=VALUE",
+            help="Add a value to a set field, or an amount to a counter field.",
+        ),
+        Argument(
+            "remove",
+            "pairs",
+            default=(),
+            value="SET=VALUE",
+            help="Remove a value from a set field.",
+        ),
+        Argument(
+            "local",
+            "flag",
+            default=False,
+            help="Delay replication for a few seconds, to combine frequent updates into one write.",
         ),
         Argument(
             "expect",
@@ -223,7 +275,10 @@ UPDATE: Final = Operation(
             default=(),
             option="--if",
             value="FIELD=VALUE",
-            help="Write only if FIELD has this value. For fields that voters decide.",
+            help=(
+                "Write only if FIELD has this value (compare-and-set). The field needs the "
+                "consistency level `consensus`."
+            ),
         ),
     ),
     effect="write",
@@ -264,7 +319,7 @@ _MOVE: Final = Operation(
     (
         _NODES,
         Argument(
-            "under", required=True, option=_UNDER_OPTIONS, value="ITEM", help="Its new parent."
+            "under", required=True, option=_UNDER_OPTIONS, value="ITEM", help="The new parent item."
         ),
     ),
     effect="write",
@@ -297,7 +352,7 @@ _HISTORY: Final = Operation(
     (
         _NODE,
         Argument(
-            "limit", "int", default=100, least=1, most=ENTRIES_MAX, help="Show the last N entries."
+            "limit", "int", default=100, least=1, most=ENTRIES_MAX, help="Show the last N writes."
         ),
     ),
     effect="read",
@@ -315,11 +370,21 @@ _ORDER: Final = Operation(
     "order",
     "mesh.features.access.causal_order:order",
     (
-        Argument("first", required=True, place="FIRST", help="An item or an entry id."),
-        Argument("second", required=True, place="SECOND", help="An item or an entry id."),
+        Argument(
+            "first",
+            required=True,
+            place="FIRST",
+            help="The first write: a log entry's id, or an item for its latest write.",
+        ),
+        Argument(
+            "second",
+            required=True,
+            place="SECOND",
+            help="The second write: a log entry's id, or an item for its latest write.",
+        ),
     ),
     effect="read",
-    help="Show the causal order of two writes.",
+    help="Show whether one write happened before another, or both were concurrent.",
     text="An item means its latest write. Clocks play no part: `before` means that the author of "
     "the second write had received the first, and `concurrent` that neither had received the "
     "other.",
@@ -337,7 +402,7 @@ _EXPORT: Final = Operation(
             "format",
             default="jsonl",
             choices=("jsonl", "csv", "md"),
-            help="JSON lines, CSV for spreadsheets, or a Markdown outline.",
+            help="The output format: JSON lines, CSV for spreadsheets, or a Markdown outline.",
         ),
     ),
     effect="read",
@@ -354,8 +419,8 @@ _WATCH: Final = Operation(
     "watch",
     "mesh.features.events.watch:watch",
     (
-        Argument("node", place="ITEM", help="Only events in this subtree."),
-        Argument("cursor", "int", least=0, help="Resume after this event."),
+        Argument("node", place="ITEM", help="Print only events in this subtree."),
+        Argument("cursor", "int", least=0, help="Resume after the event that has this cursor."),
         Argument(
             "types",
             "texts",
@@ -363,21 +428,27 @@ _WATCH: Final = Operation(
             choices=EVENT_TYPES,
             option="--type",
             value="T",
-            help="Only events of this type. Repeatable.",
+            help="Print only events of this type. Repeatable.",
         ),
         Argument("limit", "int", least=1, help="Exit after N events."),
         Argument(
             "outside",
             "flag",
             default=False,
-            help="Filter the events of nested swarms through their membranes.",
+            help=(
+                "Apply the event filters (`mesh membrane`) of nested subtrees, as an outside "
+                "observer sees them."
+            ),
         ),
         Argument(
             "marks",
             "flag",
             default=False,
             is_typed=False,
-            help="Send the cursor as a `mark` event at the start and while idle.",
+            help=(
+                "Also print the current resume position as a `mark` event, at the start and while "
+                "idle."
+            ),
         ),
     ),
     is_stream=True,

@@ -82,7 +82,7 @@ def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
         assert items[1].fields["due"] == 1_798_135_200_000
         assert items[2].fields["status"] == "pending", "nobody there holds it"
     assert read_list(lines, "all.jsonl").items[2].links == [("blocks", one)]
-    with pytest.raises(UsageError, match="line 2 is not a valid line"):
+    with pytest.raises(UsageError, match="line 2 is not valid"):
         read_list(lines.splitlines()[0] + b'\n{"id": 1', "all.jsonl")
     with pytest.raises(Conflict, match="in this mesh already"):
         refuse_own(app, read_list(lines, "all.jsonl").items)

@@ -131,7 +131,7 @@ def test_process_is_ended_at_its_limits(ready: Machine) -> None:
         )
     )
     assert [one["reason"] for one in ended] == [
-        "it took more than 100 MiB of memory",
+        "it used more than 100 MiB of memory",
         "it ran longer than 1 s",
     ]
 
@@ -180,7 +180,7 @@ def test_unresponsive_process_is_marked_failed(ready: Machine) -> None:
         ready.ok("spawn", "--name", "deaf", *health, "--", "sleep", "600")
         _until(lambda: ready.ok("ps")[0]["healthy"] is False)
         one = _until(lambda: [one for one in ready.ok("ps", "--all") if one["ended_at"]])[0]
-    assert (one["status"], one["reason"]) == ("failed", "it did not answer 3 times in a row")
+    assert (one["status"], one["reason"]) == ("failed", "it failed 3 health checks in a row")
 
 
 @pytest.mark.skipif(shutil.which("bwrap") is None, reason="needs bubblewrap")

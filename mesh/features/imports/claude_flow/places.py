@@ -48,7 +48,10 @@ def stores(path: Path) -> list[Path]:
         raise NotFound(f"{path} does not exist")
     if not path.is_dir():
         if path.name.endswith(("-wal", "-shm")):
-            raise UsageError(f"{path} belongs to a database", hint=f"use {str(path)[:-4]}")
+            raise UsageError(
+                f"{path} is an auxiliary file of a SQLite database",
+                hint=f"name the database itself: {str(path)[:-4]}",
+            )
         return [path]
     path = path.absolute()
     if path.name in _FOLDERS:
@@ -59,7 +62,7 @@ def stores(path: Path) -> list[Path]:
         files = dict.fromkeys(sorted([*path.glob("*.db"), *path.glob("*.json")]))
     if not files:
         raise UsageError(
-            f"no store of Claude Flow in {path}",
+            f"no Claude Flow data was found in {path}",
             hint="name a project, a folder of projects, or a file such as .hive-mind/hive.db",
         )
     return list(files)

@@ -85,11 +85,11 @@ def rows(path: Path, store: str) -> Iterator[Row]:
     if head.startswith(b"SQLite format 3"):
         return _of_database(path, store)
     if path.stat().st_size > JSON_BYTES_MAX:
-        raise UsageError(f"neither a database nor JSON of at most {JSON_BYTES_MAX} bytes")
+        raise UsageError(f"neither a SQLite database nor JSON of at most {JSON_BYTES_MAX} bytes")
     try:
         document = json.loads(path.read_bytes())
     except (ValueError, RecursionError) as error:
-        what = "empty" if not head else f"neither a database nor whole JSON: {error}"
+        what = "empty" if not head else f"neither a SQLite database nor valid JSON: {error}"
         raise UsageError(what) from None
     return iter([Row(store, table, columns) for table, columns in _of_document(document)])
 
@@ -128,7 +128,9 @@ def copy_database(path: Path, folder: Path) -> Path:
         if _stamp(path) == before:
             return copy
         time.sleep(_PAUSE_S)
-    raise UsageError("written all the time: try again when its agents are less busy")
+    raise UsageError(
+        "changed during every attempt to read it: try again when its agents are less busy"
+    )
 
 
 def _text(data: bytes) -> str | bytes:
@@ -146,16 +148,16 @@ def _of_database(path: Path, store: str) -> Iterator[Row]:
                 database.text_factory = _text
                 yield from _of_tables(database, store)
         except sqlite3.DatabaseError as error:
-            raise UsageError(f"a database that is damaged or cut off: {error}") from None
+            raise UsageError(f"the database is damaged or truncated: {error}") from None
 
 
 def _of_tables(database: sqlite3.Connection, store: str) -> Iterator[Row]:
     query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite\\_%'"
     names = [name for (name,) in database.execute(query + " ESCAPE '\\' ORDER BY rowid")]
     if not names:
-        raise UsageError("a database without tables")
+        raise UsageError("the database has no tables")
     if not _TABLES & set(names):
-        raise UsageError(f"no table of Claude Flow among {', '.join(names)[:200]}")
+        raise UsageError(f"the database has no Claude Flow table, only {', '.join(names)[:200]}")
     for name in names:
         quoted = name.replace('"', '""')
         cursor = database.execute(f'SELECT * FROM "{quoted}"')  # noqa: S608 - a name, quoted
@@ -175,7 +177,7 @@ def _of_document(document: Any) -> Iterator[tuple[str, dict[str, Any]]]:
         yield from (("tasks", row) for row in document)
         return
     if not isinstance(document, dict):
-        raise UsageError("no store of Claude Flow: neither an object nor a list of tasks")
+        raise UsageError("not Claude Flow data: neither an object nor a list of tasks")
     if "sessionId" in document:
         yield COPY, document
     elif {"id", "description", "status"} <= document.keys():
@@ -189,7 +191,9 @@ def _of_document(document: Any) -> Iterator[tuple[str, dict[str, Any]]]:
     elif {"tasks", "agents", "claims", "entries"} & document.keys():
         yield from _of_lists(document)
     elif document:
-        raise UsageError(f"no store of Claude Flow: it has {', '.join(map(str, document))[:200]}")
+        raise UsageError(
+            f"not Claude Flow data: its keys are {', '.join(map(str, document))[:200]}"
+        )
 
 
 def _is_notes(rows: Any) -> bool:

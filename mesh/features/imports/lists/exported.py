@@ -82,7 +82,8 @@ def _reading_line(number: int) -> Iterator[None]:
         yield
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         raise UsageError(
-            f"line {number} is not a valid line of an export: {error}", hint="run mesh export again"
+            f"line {number} is not valid `mesh export` output: {error}",
+            hint="create the file again with `mesh export`",
         ) from None
 
 

@@ -42,7 +42,10 @@ def read_github(document: object) -> ParsedList:
     if not issues:
         raise UsageError(
             "no GitHub issues in this JSON",
-            hint="gh issue list --state all --json number,title,state,body,labels,comments",
+            hint=(
+                "export them with: gh issue list --state all --json "
+                "number,title,state,body,labels,comments"
+            ),
         )
     repositories = {_address(row)[0] for row in issues} - {""}
     parsed.name = repositories.pop() if len(repositories) == 1 else ""

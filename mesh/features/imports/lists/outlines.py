@@ -66,7 +66,7 @@ def read_outline(text: str) -> ParsedList:
             return read_table(text)
         except UsageError as error:
             raise UsageError(
-                f"no list in this text: {error}",
+                f"no task list was found in this text: {error}",
                 hint="a task is a line such as `- [ ] Title`, or a row below a header with `title`",
             ) from None
     for task in [block for block in bullets if block.box is not None] or bullets:

@@ -92,7 +92,7 @@ def read_table(text: str) -> ParsedList:
                     ids.setdefault(alias.casefold(), item.id)
     if untitled and not parsed.items:
         lines = ", ".join(untitled)[:200]
-        raise UsageError(f"no title: lines {lines}", hint="fill in the title column")
+        raise UsageError(f"no row has a title: lines {lines}", hint="fill in the title column")
     _resolve_links(parsed.items, titles | ids)
     parsed.skipped.sort(key=lambda remark: remark.line)
     return parsed

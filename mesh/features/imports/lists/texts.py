@@ -35,7 +35,7 @@ def decoded(data: bytes) -> str:
     """
     for magic, what in _BINARY_FORMATS.items():
         if data.startswith(magic):
-            raise UsageError(f"this is {what}")
+            raise UsageError(f"cannot import the file; this is {what}")
     encoding = next((name for mark, name in _BYTE_ORDER_MARKS if data.startswith(mark)), "")
     # In UTF-16 every second byte of Latin text is zero.
     if not encoding and data[:200].count(b"\0") > len(data[:200]) // 4:

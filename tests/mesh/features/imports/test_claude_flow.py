@@ -88,7 +88,7 @@ def test_every_sample_imports_its_expected_counts_idempotently() -> None:
         assert numbers(first) == (len(found.items), 0, 0), name
         assert not list(bring_items(node, read_all(STORES / name).items).batches()), name
     for name in ("encrypted.db", "header-only.db", "truncated-store.json"):
-        with pytest.raises(UsageError, match=r"encrypted|damaged or cut off|whole JSON"):
+        with pytest.raises(UsageError, match=r"encrypted|damaged or truncated|valid JSON"):
             read_all(STORES / "samples/json/broken" / name)
 
 
@@ -167,9 +167,9 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
     ("said", "reason"),
     [
         (b"", "empty"),
-        (b'{"tasks": {"t1": {"taskId"', "neither a database nor whole JSON"),
-        (b'{"name": "left-pad", "dependencies": {}}', "no store of Claude Flow: it has name"),
-        (b"SQLite format 3\0" + bytes(100), "damaged or cut off"),
+        (b'{"tasks": {"t1": {"taskId"', "neither a SQLite database nor valid JSON"),
+        (b'{"name": "left-pad", "dependencies": {}}', "not Claude Flow data: its keys are name"),
+        (b"SQLite format 3\0" + bytes(100), "damaged or truncated"),
     ],
 )
 def test_file_that_is_not_a_store_is_refused_with_the_reason(

@@ -142,7 +142,7 @@ def test_broken_array_item_affects_only_itself() -> None:
         (b"SQLite format 3\0" + bytes(80), "export it first"),
         (b"\x1f\x8b\x08\0\0\0", "gunzip"),
         (b"id,title\n1,x\n", "not JSON"),
-        (b"[", "does not end"),
+        (b"[", "is not closed"),
     ],
 )
 def test_a_file_of_another_kind_is_named(data: bytes, remedy: str) -> None:

@@ -64,7 +64,7 @@ async def test_sql_is_read_only_and_terminates(
     async with desk(tmp_path) as mesh:
         await planted(mesh)
         for query in ("DELETE FROM worknodes", "ATTACH 'x' AS y", "SELECT 1; SELECT 2", "PRAGMA x"):
-            with pytest.raises(UsageError, match="SQLite says"):
+            with pytest.raises(UsageError, match="SQLite rejected"):
                 await mesh.do("sql", query=query)
         monkeypatch.setattr("mesh.features.query.sql.QUERY_S_MAX", 0.1)
         endless = (

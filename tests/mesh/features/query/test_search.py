@@ -80,7 +80,7 @@ async def test_saved_query_is_shared_with_all_members(tmp_path: Path) -> None:
             "pay",
             "ship",
         ]
-        with pytest.raises(NotFound, match="no view 'urgnt'") as told:
+        with pytest.raises(NotFound, match="no saved query is named 'urgnt'") as told:
             await mesh.do("view_show", name="urgnt")
         assert "did you mean Urgent?" in (told.value.hint or "")
         with pytest.raises(UsageError, match="prioritty"):

@@ -27,7 +27,7 @@ async def test_dependency_applies_until_it_is_waived(tmp_path: Path) -> None:
         ]
         assert (await mesh.do("dep_add", node=ship, on=build))["waits_for"] == [build]
         assert (await mesh.do("dep_remove", node=ship, on=build))["waits_for"] == []
-        with pytest.raises(Precondition, match="does not wait"):
+        with pytest.raises(Precondition, match="does not depend"):
             await mesh.do("dep_remove", node=ship, on=build)
 
 

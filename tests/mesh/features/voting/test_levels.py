@@ -158,13 +158,16 @@ async def test_field_uses_voters_while_its_writers_contend(tmp_path: Path) -> No
         shop = await anna.new("shop", kind="project", set=[["live", "1"]])
         await anna.do("update", node=shop, set=[["live", "2"]])
         calm = (await anna.do("show", node=shop))["levels"]["live"]
-        assert (calm["now"], calm["why"]) == ("eventual", "0 of the last 1 changes met another one")
+        assert (calm["now"], calm["why"]) == (
+            "eventual",
+            "0 of the last 1 changes were concurrent with another",
+        )
         met = SetMulti(id_bytes(shop), NS_PLAIN, TALLY_PREFIX + "live", Tally(20, 3).to_value())
         await anna.node.submit([met])
         busy = (await anna.do("show", node=shop))["levels"]["live"]
         assert (busy["now"], busy["why"]) == (
             "consensus",
-            "3 of the last 20 changes met another one",
+            "3 of the last 20 changes were concurrent with another",
         )
         await anna.do("update", node=shop, set=[["live", "3"]])
         assert signed(anna.node.replica.store, id_bytes(shop))
@@ -183,11 +186,11 @@ async def test_local_writes_are_buffered_and_replicated_together(tmp_path: Path)
 
 async def test_invalid_settings_are_reported(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        with pytest.raises(Precondition, match="no voters are set"):
+        with pytest.raises(Precondition, match="no voters"):
             await mesh.anna.do("levels_set", field="live", level="consensus")
         for field, level, why in (
             ("task.status", "consensus", "dedicated commands"),
-            ("labels", "consensus", "voters cannot decide"),
+            ("labels", "consensus", "cannot be decided by vote"),
             ("labels", "local", "replicate immediately"),
             ("shopp.live", "local", "no kind"),
         ):

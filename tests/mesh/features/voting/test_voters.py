@@ -116,7 +116,7 @@ async def test_claim_without_a_quorum_certificate_is_invalid_everywhere(tmp_path
 async def test_voters_must_be_configured_first(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
-        with pytest.raises(Precondition, match="no voters are set"):
+        with pytest.raises(Precondition, match="no voters"):
             await anna.new("deploy", exclusive=True)
         with pytest.raises(NotFound):
             await anna.do("voters_add", who="nobody")
@@ -166,7 +166,7 @@ async def test_swarm_uses_voters_while_its_agents_contend(tmp_path: Path) -> Non
         assert made["decided_by"] == ["anna"]
         assert (
             made["fields"]["exclusive"]
-            == f"{TWICE_MIN} of the last {TWICE_MIN} tasks were begun twice"
+            == f"{TWICE_MIN} of the last {TWICE_MIN} tasks were started twice"
         )
         await anna.do("update", node=swarm, set=[["exclusive", "never"]])
         assert (await anna.do("show", node=await anna.new("x", under=swarm)))["decided_by"] is None
