@@ -47,11 +47,11 @@ _LEVEL: Final = 1
 PASSPHRASE_BYTES_MAX: Final = 1024
 
 #: Allows one backup at a time, to limit disk use. Only the holder of the home's lock makes them.
-_ONE: Final = Lock()
+_BACKUP_LOCK: Final = Lock()
 
 
 @frozen
-class BackedUp:
+class BackupResult:
     """A summary of a finished backup."""
 
     path: Path
@@ -67,7 +67,7 @@ def back_up(
     *,
     passphrase_file: Path | None = None,
     with_files: bool = False,
-) -> BackedUp:
+) -> BackupResult:
     """
     Back up *home* to the new file *target*, atomically, durably and with mode 0600.
 
@@ -91,7 +91,7 @@ def back_up(
     passphrase = read_passphrase(passphrase_file) if passphrase_file is not None else b""
     if os.path.lexists(target):
         raise Conflict(f"{target} already exists", hint="choose another file name")
-    if not _ONE.acquire(blocking=False):
+    if not _BACKUP_LOCK.acquire(blocking=False):
         raise Conflict("another backup of this home is in progress", hint="wait until it is done")
     # A fixed name, so that the next backup removes what a crash left behind.
     folder = home.path / "backup.part"
@@ -101,24 +101,24 @@ def back_up(
         folder.mkdir(mode=0o700)
         copy = folder / DATABASE
         copy_database(home.database_path, copy)
-        facts = _checked(copy)
+        facts = _verify_copy(copy)
         archive = folder / "archive" if passphrase else part
         files = _write(archive, home, copy, {"made_ms": wall_ms, **facts}, with_files=with_files)
         if passphrase:
-            _seal(archive, part, passphrase)
+            _encrypt(archive, part, passphrase)
         part.replace(target)
         sync_folder(target.parent)
-        return BackedUp(target, target.stat().st_size, int(facts["entries"]), files)
+        return BackupResult(target, target.stat().st_size, int(facts["entries"]), files)
     except (OSError, sqlite3.Error) as error:
         raise storage_error(target, "write the backup", error) from error
     finally:
         with suppress(OSError):  # The path itself may be the cause of the failure.
             part.unlink()
         shutil.rmtree(folder, ignore_errors=True)
-        _ONE.release()
+        _BACKUP_LOCK.release()
 
 
-def _checked(copy: Path) -> dict[str, Any]:
+def _verify_copy(copy: Path) -> dict[str, Any]:
     """Verify each entry of the copy against its hash, and return facts for the manifest."""
     with SqliteStore(copy) as store:
         if store.meta(META_BEHIND) is not None:
@@ -137,25 +137,25 @@ def _checked(copy: Path) -> dict[str, Any]:
 def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any], *, with_files: bool) -> int:
     """Write the archive, and return the number of attached files in it."""
     part.unlink(missing_ok=True)
-    with _created(part) as file:
+    with _create_private(part) as file:
         sums = {}
         with zipfile.ZipFile(
             file, "w", compression=zipfile.ZIP_DEFLATED, compresslevel=_LEVEL
         ) as archive:
-            beside = ((name, home.path / name) for name in SETTINGS)
-            present = [(name, path) for name, path in beside if path.is_file()]
+            settings = ((name, home.path / name) for name in SETTINGS)
+            present = [(name, path) for name, path in settings if path.is_file()]
             for name, path in ((DATABASE, copy), (KEY, home.key_path), *present):
                 with path.open("rb") as source, archive.open(name, "w", force_zip64=True) as sink:
-                    sums[name] = copy_summed(source, sink)
+                    sums[name] = copy_with_checksum(source, sink)
             files = _add_blobs(archive, BlobStore.of(home.path)) if with_files else 0
-            told = {
+            manifest = {
                 "format": FORMAT,
                 "version": VERSION,
                 "node_id": SeedSigner(home.seed()).public.hex(),
                 **facts,
                 "blake2b": sums,
             }
-            archive.writestr(MANIFEST, json.dumps(told, indent=2) + "\n")
+            archive.writestr(MANIFEST, json.dumps(manifest, indent=2) + "\n")
         file.flush()
         full_fsync(file.fileno())
     return files
@@ -174,16 +174,16 @@ def _add_blobs(archive: zipfile.ZipFile, store: BlobStore) -> int:
     return count
 
 
-def _seal(archive: Path, part: Path, passphrase: bytes) -> None:
+def _encrypt(archive: Path, part: Path, passphrase: bytes) -> None:
     part.unlink(missing_ok=True)
-    with archive.open("rb") as source, _created(part) as sink:
+    with archive.open("rb") as source, _create_private(part) as sink:
         for chunk in sealed(source, passphrase, salt=os.urandom(SALT_BYTES)):
             sink.write(chunk)
         sink.flush()
         full_fsync(sink.fileno())
 
 
-def _created(path: Path) -> BinaryIO:
+def _create_private(path: Path) -> BinaryIO:
     """Create a new file that only its owner can read."""
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     return os.fdopen(os.open(path, flags, 0o600), "w+b")
@@ -193,20 +193,20 @@ def read_passphrase(path: Path) -> bytes:
     """Return the first line of a file. Raises UsageError if it is empty or unreadable."""
     try:
         with path.open("rb") as file:
-            found = file.readline(PASSPHRASE_BYTES_MAX).strip()
+            passphrase = file.readline(PASSPHRASE_BYTES_MAX).strip()
     except OSError as error:
         raise UsageError(
             f"the passphrase cannot be read: {error}", hint="put it on the first line of a file"
         ) from error
-    if not found:
+    if not passphrase:
         raise UsageError(f"{path} has no passphrase", hint="put it on the file's first line")
-    return found
+    return passphrase
 
 
-def copy_summed(source: Any, sink: BinaryIO | Any) -> str:
+def copy_with_checksum(source: Any, sink: BinaryIO | Any) -> str:
     """Copy *source* to *sink*, and return its checksum in the manifest's format."""
-    found = blake2b(digest_size=32)
+    hasher = blake2b(digest_size=32)
     while chunk := source.read(_CHUNK_BYTES):
-        found.update(chunk)
+        hasher.update(chunk)
         sink.write(chunk)
-    return found.hexdigest()
+    return hasher.hexdigest()

@@ -45,23 +45,25 @@ from mesh.storage.transaction import Transaction
 from mesh.transport import tcp
 
 #: How long to wait for a member's hello before falling back to anti-entropy. An estimate.
-MEET_S_MAX: Final = 10.0
+HELLO_S_MAX: Final = 10.0
 #: The timeout of the whole transfer, enough for a gigabyte over a slow connection.
-BORROW_S_MAX: Final = 600.0
+TRANSFER_S_MAX: Final = 600.0
 #: The timeout of one chunk. Before the first, the sender saves its state, which takes seconds for a
 #: million entries and longer on a busy machine.
 PART_S_MAX: Final = 30.0
 #: Chunks requested in advance.
-AHEAD: Final = 3
+CHUNKS_AHEAD: Final = 3
 _READ_BYTES: Final = 256 * 1024
-_TROUBLE: Final = (
+_TRANSFER_ERRORS: Final = (
     *(ChannelError, MeshError, Refused, tcp.DialError, ValueError, OSError),
     *(trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError),
 )
 
 
 async def borrow(
-    home_path: Path, peers: Sequence[Address] = (), told: Callable[[int], None] = lambda _: None
+    home_path: Path,
+    peers: Sequence[Address] = (),
+    on_progress: Callable[[int], None] = lambda _: None,
 ) -> int:
     """
     Fetch a member's state or log into a home that has joined but never run.
@@ -69,80 +71,87 @@ async def borrow(
     Args:
         home_path: A home with no running node.
         peers: Member addresses to try besides those in the ticket.
-        told: Called after each chunk with the number of bytes received.
+        on_progress: Called after each chunk with the number of bytes received.
 
     Returns:
         The number of entries now stored, or 0 if nothing was transferred and nothing changed.
     """
-    with suppress(*_TROUBLE):
+    with suppress(*_TRANSFER_ERRORS):
         home = Home.open(home_path)
         with home.lock(), SqliteStore(home.database_path) as store:
             if store.meta(META_JOIN_SEED) is None or store.last_n() != 1 or store.pending():
                 return 0
-            named = read_addresses(store.meta(META_TICKET_PEERS))
-            with trio.move_on_after(BORROW_S_MAX):
-                return await _borrow(home, store, tuple(dict.fromkeys((*named, *peers))), told)
+            ticket_peers = read_addresses(store.meta(META_TICKET_PEERS))
+            with trio.move_on_after(TRANSFER_S_MAX):
+                return await _transfer(
+                    home, store, tuple(dict.fromkeys((*ticket_peers, *peers))), on_progress
+                )
     return 0
 
 
-async def _borrow(
-    home: Home, store: SqliteStore, addresses: Sequence[Address], told: Callable[[int], None]
+async def _transfer(
+    home: Home, store: SqliteStore, addresses: Sequence[Address], on_progress: Callable[[int], None]
 ) -> int:
     signer = SeedSigner(home.seed())
     mesh_id = store.meta(META_MESH) or b""
     replica = Replica.load(store, signer=signer, now=system_now())
     keys = ChannelKeys.create(signer, mesh_id)
-    call = await _first_of(addresses, keys)
-    if call is None:
+    connection = await _dial_first(addresses, keys)
+    if connection is None:
         return 0
     try:
-        asked = await _ask(call, replica, store)
-        if asked is None:
+        request = await _negotiate(connection, replica, store)
+        if request is None:
             return 0
-        question = encode_message(asked)
-        for _ in range(AHEAD):
-            await call.say(question)
-        mark = behind(call.caller.key, 0) if isinstance(asked, BorrowPart) else None
-        with BufferedReader(_Parts(call, question, told)) as file:
-            return await trio.to_thread.run_sync(_take, store, file, replica.held.read(1), mark)
+        encoded_request = encode_message(request)
+        for _ in range(CHUNKS_AHEAD):
+            await connection.send(encoded_request)
+        mark = behind(connection.caller.key, 0) if isinstance(request, BorrowPart) else None
+        with BufferedReader(_ChunkReader(connection, encoded_request, on_progress)) as file:
+            return await trio.to_thread.run_sync(_install, store, file, replica.held.read(1), mark)
     finally:
-        await call.end()
+        await connection.close()
 
 
-def _take(store: SqliteStore, file: BinaryIO, genesis: Entry, mark: PutMeta | None) -> int:
-    """Install the received log, or a snapshot; *mark* records that its entries follow later."""
+def _install(
+    store: SqliteStore, file: BinaryIO, genesis: Entry, backfill_record: PutMeta | None
+) -> int:
+    """Install the received log or snapshot. *backfill_record* notes that entries follow later."""
     last = 0
-    take = take_in if mark is None else take_state
+    take = take_in if backfill_record is None else take_state
 
     def write(connection: object) -> None:
         nonlocal last
         last = take(connection, read_pieces(file), genesis)  # type: ignore[arg-type]
-        marks = [PutMeta(META_LENT, last.to_bytes(8, "big")), *([] if mark is None else [mark])]
+        marks = [
+            PutMeta(META_LENT, last.to_bytes(8, "big")),
+            *([] if backfill_record is None else [backfill_record]),
+        ]
         Transaction(connection, {}).write(marks)  # type: ignore[arg-type]
 
     with store.in_bulk():
-        store.begin_anew(write)
+        store.replace_log(write)
     return last
 
 
 @define(eq=False)
-class _Call:
+class _PeerConnection:
     """A channel to a member of the mesh."""
 
     stream: trio.abc.Stream
     channel: Channel
     caller: Caller
-    heard: deque[ChannelEvent] = field(factory=deque)
+    received: deque[ChannelEvent] = field(factory=deque)
 
-    async def say(self, data: bytes) -> None:
+    async def send(self, data: bytes) -> None:
         self.channel.send(data)
         await self.stream.send_all(self.channel.take_output())
 
-    async def hear(self, kinds: type | tuple[type, ...]) -> object:
+    async def receive(self, kinds: type | tuple[type, ...]) -> object:
         """Return the next message of these types, skipping all others."""
         while True:
-            while self.heard:
-                event = self.heard.popleft()
+            while self.received:
+                event = self.received.popleft()
                 if isinstance(event, Closed):
                     raise HandshakeFailed(event.reason)
                 if isinstance(event, Message):
@@ -153,89 +162,93 @@ class _Call:
                 data = await self.stream.receive_some(_READ_BYTES)
             if not data:
                 raise HandshakeFailed("the member has hung up")
-            self.heard.extend(self.channel.receive(bytes(data)))
+            self.received.extend(self.channel.receive(bytes(data)))
             # This also answers the peer's keepalive pings.
             if answer := self.channel.take_output():
                 await self.stream.send_all(answer)
 
-    async def end(self) -> None:
-        with trio.CancelScope(shield=True), trio.move_on_after(1), suppress(*_TROUBLE):
+    async def close(self) -> None:
+        with trio.CancelScope(shield=True), trio.move_on_after(1), suppress(*_TRANSFER_ERRORS):
             self.channel.close("borrowed")
             await self.stream.send_all(self.channel.take_output())
         await trio.aclose_forcefully(self.stream)
 
 
-async def _first_of(addresses: Sequence[Address], keys: ChannelKeys) -> _Call | None:
+async def _dial_first(addresses: Sequence[Address], keys: ChannelKeys) -> _PeerConnection | None:
     """Dial all *addresses*, and return the first member of this mesh that answers."""
-    found: list[_Call] = []
+    connections: list[_PeerConnection] = []
 
-    async def call(address: Address) -> None:
-        with suppress(*_TROUBLE):
+    async def dial(address: Address) -> None:
+        with suppress(*_TRANSFER_ERRORS):
             stream = await tcp.dial(address)
             try:
                 channel = keys.channel(outbound=True)
                 done = await shake_hands(stream, channel, keys, expected=None)
                 caller = Caller(done.peer, done.handshake_hash)
-                if not found:
-                    found.append(_Call(stream, channel, caller, deque(done.early)))
+                if not connections:
+                    connections.append(_PeerConnection(stream, channel, caller, deque(done.early)))
                     nursery.cancel_scope.cancel()
             finally:
-                if not found or found[0].stream is not stream:
+                if not connections or connections[0].stream is not stream:
                     await trio.aclose_forcefully(stream)
 
-    with trio.move_on_after(MEET_S_MAX):
+    with trio.move_on_after(HELLO_S_MAX):
         async with trio.open_nursery() as nursery:
             for address in addresses:
-                nursery.start_soon(call, address)
-    return found[0] if found else None
+                nursery.start_soon(dial, address)
+    return connections[0] if connections else None
 
 
-async def _ask(call: _Call, replica: Replica, store: SqliteStore) -> Borrow | BorrowPart | None:
+async def _negotiate(
+    connection: _PeerConnection, replica: Replica, store: SqliteStore
+) -> Borrow | BorrowPart | None:
     """Return what the member offers to transfer, or None."""
     name = (store.meta(META_NAME) or b"").decode(errors="ignore")
     # Advertise no addresses, because this node is not listening yet.
     config = EngineConfig(name)
-    own = hellos.say(replica, store, caller=call.caller, config=config, now=system_now())
-    await call.say(encode_message(own))
-    hello = await call.hear(Hello)
+    own = hellos.say(replica, store, caller=connection.caller, config=config, now=system_now())
+    await connection.send(encode_message(own))
+    hello = await connection.receive(Hello)
     assert isinstance(hello, Hello)
-    hellos.check(hello, replica=replica, caller=call.caller, now=system_now())
-    asked: list[Borrow | BorrowPart] = []
+    hellos.check(hello, replica=replica, caller=connection.caller, now=system_now())
+    requests: list[Borrow | BorrowPart] = []
     if hello.features & FEATURE_STATES:
-        asked.append(BorrowPart(0, 0))
+        requests.append(BorrowPart(0, 0))
     if hello.features & FEATURE_LOANS:
-        asked.append(Borrow())
-    for question in asked:
-        await call.say(encode_message(question))
-        first = await call.hear(Lent)
+        requests.append(Borrow())
+    for request in requests:
+        await connection.send(encode_message(request))
+        first = await connection.receive(Lent)
         assert isinstance(first, Lent)
         if not first.done:
-            return question
+            return request
     return None
 
 
-class _Parts(RawIOBase):
+class _ChunkReader(RawIOBase):
     """The received chunks as a file, which a worker thread stores while the rest arrives."""
 
-    def __init__(self, call: _Call, question: bytes, told: Callable[[int], None]) -> None:
-        self._call, self._question, self._told = call, question, told
-        self._left, self._size, self._is_done = memoryview(b""), 0, False
+    def __init__(
+        self, connection: _PeerConnection, request: bytes, on_progress: Callable[[int], None]
+    ) -> None:
+        self._connection, self._request, self._on_progress = connection, request, on_progress
+        self._unread, self._size, self._is_done = memoryview(b""), 0, False
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
-        while not self._left and not self._is_done:
+        while not self._unread and not self._is_done:
             trio.from_thread.run(self._next)
-        some, self._left = self._left[: len(buffer)], self._left[len(buffer) :]
-        buffer[: len(some)] = some
-        return len(some)
+        data, self._unread = self._unread[: len(buffer)], self._unread[len(buffer) :]
+        buffer[: len(data)] = data
+        return len(data)
 
     async def _next(self) -> None:
-        part = await self._call.hear(Lent)
+        part = await self._connection.receive(Lent)
         assert isinstance(part, Lent)
         self._is_done = part.done
         if not part.done:
-            self._left, self._size = memoryview(part.data), self._size + len(part.data)
-            self._told(self._size)
-            await self._call.say(self._question)
+            self._unread, self._size = memoryview(part.data), self._size + len(part.data)
+            self._on_progress(self._size)
+            await self._connection.send(self._request)

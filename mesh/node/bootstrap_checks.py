@@ -39,33 +39,33 @@ _NICENESS: Final = 10
 
 
 def main() -> None:
-    """Run the subprocess; its command-line arguments are those of `problems`."""
+    """Run the subprocess; its command-line arguments are those of `find_problems`."""
     os.nice(_NICENESS)
     # Everything that the process allocates stays in use until it exits.
     gc.disable()
-    print(json.dumps(problems(Path(sys.argv[1]), sys.argv[2])))  # noqa: T201 - to who started it
+    print(json.dumps(find_problems(Path(sys.argv[1]), sys.argv[2])))  # noqa: T201 - to who started it
 
 
-def problems(copy: Path, what: str) -> dict[str, str]:
+def find_problems(copy: Path, check: str) -> dict[str, str]:
     """
     Return the problem found in the `log`, or else in the `state`; empty if there is none.
 
     Args:
         copy: A copy of the database, which is modified.
-        what: `STATE` applies every entry; `SIGNATURES` verifies every signature.
+        check: `STATE` applies every entry; `SIGNATURES` verifies every signature.
     """
     with SqliteStore(copy) as store:
         mesh_id = store.meta(META_MESH) or b""
         try:
-            if what == STATE:
-                return {"log": "", "state": _problem_of_state(store, mesh_id)}
-            return {"log": _problem_of_log(store, mesh_id), "state": ""}
+            if check == STATE:
+                return {"log": "", "state": _state_problem(store, mesh_id)}
+            return {"log": _log_problem(store, mesh_id), "state": ""}
         except (MeshError, CapabilityError, ValueError, LookupError, TypeError) as error:
             return {"log": f"{type(error).__name__}: {error}", "state": ""}
 
 
-def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
-    """Return how the received state differs from the log's. An invalid log raises an error."""
+def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
+    """Return how the received snapshot differs from a replay of the log, which must be valid."""
     load = partial(
         load_held,
         store,
@@ -74,33 +74,36 @@ def _problem_of_state(store: SqliteStore, mesh_id: bytes) -> str:
         wall_ms=wall_ms(),
         rules=RULES_VERSION,
     )
-    lent = store.snapshot() or (0, b"")
+    snapshot = store.snapshot() or (0, b"")
     store.commit([PutSnapshot(0, b"")])
-    whole = load()
-    for signed in _vouching(whole):
+    replayed = load()
+    for signed in _unchained_entries(replayed):
         verify_entry(signed, mesh_id)
-    store.commit([PutSnapshot(*lent)])
+    store.commit([PutSnapshot(*snapshot)])
     try:
-        quick = load()
-        if quick.saved_n != lent[0]:
+        from_snapshot = load()
+        if from_snapshot.saved_n != snapshot[0]:
             return "it cannot be read"
         # A malicious sender could otherwise leave another member's write pending forever.
-        waits = "" if waits_alike(quick, whole) else "what waits for a birth"
-        return difference(quick, whole) or waits
+        waiting_problem = "" if waits_alike(from_snapshot, replayed) else "what waits for a birth"
+        return difference(from_snapshot, replayed) or waiting_problem
     except Exception as error:  # noqa: BLE001 - whatever somebody else's snapshot leads to
         return f"it cannot be read: {error}"
 
 
-def _vouching(held: EntryStore) -> Iterator[Entry | SignedHeader]:
+def _unchained_entries(entry_store: EntryStore) -> Iterator[Entry | SignedHeader]:
     """Yield what no later entry authenticates: log heads, forked branches and fork proofs."""
-    for key in held.ledger.lanes():
-        if lane := held.ledger.lane(*key):
-            yield from (held.read(held.table.number[one]) for one in (lane.tip[1], *lane.branches))
-    for proof in held.reader.proofs():
+    for key in entry_store.ledger.lanes():
+        if lane := entry_store.ledger.lane(*key):
+            yield from (
+                entry_store.read(entry_store.table.number[entry_id])
+                for entry_id in (lane.tip[1], *lane.branches)
+            )
+    for proof in entry_store.reader.proofs():
         yield from read_proof(proof)
 
 
-def _problem_of_log(store: SqliteStore, mesh_id: bytes) -> str:
+def _log_problem(store: SqliteStore, mesh_id: bytes) -> str:
     """Return the first problem in the entries or their index."""
     touching: dict[WorknodeId, list[int]] = {}
     for stored in store.entries():

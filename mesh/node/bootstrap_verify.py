@@ -37,32 +37,34 @@ from mesh.storage.salvage import META_KEYS, Salvage
 from mesh.storage.transaction import Transaction
 
 #: How often to check whether the whole log has arrived. An estimate.
-LOOK_S: Final = 0.5
+POLL_S: Final = 0.5
 _RUN: Final = "import sys; sys.path[:0] = {}; from mesh.node.bootstrap_checks import main; main()"
 
 E = TypeVar("E")
 
 
-async def check_loan(store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None]) -> None:
+async def verify_bootstrap(
+    store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None]
+) -> None:
     """Verify any bootstrap data that is still unverified, and act on the result."""
-    lent = int.from_bytes(store.meta(META_LENT) or b"", "big")
-    if not lent:
+    received_count = int.from_bytes(store.meta(META_LENT) or b"", "big")
+    if not received_count:
         return
     # Ask the store rather than the engine, which may be replaced in the meantime.
     while store.meta(META_BEHIND) is not None and store.meta(META_FALSE) is None:  # noqa: ASYNC110
-        await trio.sleep(LOOK_S)
+        await trio.sleep(POLL_S)
     if problem := (store.meta(META_FALSE) or b"").decode(errors="replace"):
-        await _throw_away(driver, log, problem, lent)
+        await _discard_state(driver, log, problem, received_count)
         return
     folder = store.path.with_name("loan.check")
     try:
-        copy = await trio.to_thread.run_sync(_copied, store, folder)
-        found = await _checked(copy, STATE)
-        if found["state"]:
-            await _throw_away(driver, log, found["state"], lent)
-        elif not found["log"]:
-            log(Log("info", "loan.confirmed", (("entries", lent),)))
-        problem = found["log"] or (await _checked(copy, SIGNATURES))["log"]
+        copy = await trio.to_thread.run_sync(_copy_database, store, folder)
+        problems = await _run_check(copy, STATE)
+        if problems["state"]:
+            await _discard_state(driver, log, problems["state"], received_count)
+        elif not problems["log"]:
+            log(Log("info", "loan.confirmed", (("entries", received_count),)))
+        problem = problems["log"] or (await _run_check(copy, SIGNATURES))["log"]
         verdict = PutMeta(META_FALSE, problem.encode()) if problem else PutMeta(META_LENT, b"")
         await trio.to_thread.run_sync(store.commit, [verdict])
     except (MeshError, OSError, ValueError) as error:
@@ -72,51 +74,51 @@ async def check_loan(store: SqliteStore, driver: Driver[Any], log: Callable[[Log
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     if problem:
-        await _throw_away(driver, log, problem, lent)
+        await _discard_state(driver, log, problem, received_count)
     else:
-        (await _running(driver)).replica.held.lent_n = 0
-        log(Log("info", "loan.checked", (("entries", lent),)))
+        (await _running_engine(driver)).replica.held.lent_n = 0
+        log(Log("info", "loan.checked", (("entries", received_count),)))
 
 
-async def _throw_away(
-    driver: Driver[Any], log: Callable[[Log], None], problem: str, lent: int
+async def _discard_state(
+    driver: Driver[Any], log: Callable[[Log], None], problem: str, received_count: int
 ) -> None:
-    log(Log("error", "loan.false", (("found", problem), ("entries", lent))))
+    log(Log("error", "loan.false", (("found", problem), ("entries", received_count))))
     # An engine that is being rebuilt would miss this, and may have loaded the same state.
-    distrusted = await _running(driver)
+    distrusted = await _running_engine(driver)
     driver.distrust(StorageError(f"this node received invalid bootstrap data: {problem}"))
-    while await _running(driver) is distrusted:  # noqa: ASYNC110 - as rare as a lie
-        await trio.sleep(LOOK_S)
+    while await _running_engine(driver) is distrusted:  # noqa: ASYNC110 - as rare as a lie
+        await trio.sleep(POLL_S)
 
 
-async def _running(driver: Driver[Any]) -> Any:
+async def _running_engine(driver: Driver[Any]) -> Any:
     """Return the engine, after waiting for any rebuild to finish."""
     while driver.failure is not None:  # noqa: ASYNC110 - as rare as a failure
-        await trio.sleep(LOOK_S)
+        await trio.sleep(POLL_S)
     return driver.engine
 
 
-async def _checked(copy: Path, what: str) -> dict[str, str]:
+async def _run_check(copy: Path, check: str) -> dict[str, str]:
     program = _RUN.format(repr(sys.path))
     done = await trio.run_process(
-        [sys.executable, "-P", "-c", program, str(copy), what],
+        [sys.executable, "-P", "-c", program, str(copy), check],
         stdin=subprocess.DEVNULL,
         capture_stdout=True,
         stderr=subprocess.DEVNULL,
         check=False,
     )
-    found: dict[str, str] = json.loads(done.stdout)
-    return found
+    problems: dict[str, str] = json.loads(done.stdout)
+    return problems
 
 
-def _copied(store: SqliteStore, folder: Path) -> Path:
+def _copy_database(store: SqliteStore, folder: Path) -> Path:
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(mode=0o700)
     store.backup_to(copy := folder / "mesh.db")
     return copy
 
 
-def load_lent(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
+def load_bootstrapped(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
     """Call *load*; if the bootstrap data is invalid, keep only this node's entries and retry."""
     if store.meta(META_FALSE) is None:
         try:
@@ -124,22 +126,22 @@ def load_lent(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
         except Exception:
             if not store.meta(META_LENT):
                 raise
-    release_dead_claims(store, author)
+    discard_bootstrap(store, author)
     return load()
 
 
-def release_dead_claims(store: SqliteStore, author: NodeKey) -> None:
+def discard_bootstrap(store: SqliteStore, author: NodeKey) -> None:
     """
     Discard the bootstrap data, keeping what this node, *author*, has written since.
 
     As after a repair, the node writes again once a member has sent it the log.
     """
-    lent = int.from_bytes(store.meta(META_LENT) or b"", "big")
+    received_count = int.from_bytes(store.meta(META_LENT) or b"", "big")
     mesh_id = store.meta(META_MESH) or b""
     genesis = decode_entry(read_chain(store.meta(META_JOIN_CHAIN))[0])
-    found = Remains(
+    remains = Remains(
         mesh_id,
-        [genesis, *(stored.entry for stored in store.entries(lent))],
+        [genesis, *(stored.entry for stored in store.entries(received_count))],
         {key: value for key in META_KEYS if (value := store.meta(key)) is not None},
         store.pending(),
         store.peers(),
@@ -148,7 +150,7 @@ def release_dead_claims(store: SqliteStore, author: NodeKey) -> None:
         is_damaged=True,
     )
     rebuilt = rebuild(
-        found,
+        remains,
         author=author,
         mode=WAIT_FOR_ONE,
         is_signed=lambda entry: Salvage.is_signed(entry, mesh_id),
@@ -156,7 +158,7 @@ def release_dead_claims(store: SqliteStore, author: NodeKey) -> None:
 
     def write(connection: Any) -> None:
         forget(connection)
-        gone = [PutMeta(key, b"") for key in (META_LENT, META_FALSE, META_BEHIND)]
-        Transaction(connection, {}).write([*gone, *rebuilt.records])
+        cleared = [PutMeta(key, b"") for key in (META_LENT, META_FALSE, META_BEHIND)]
+        Transaction(connection, {}).write([*cleared, *rebuilt.records])
 
-    store.begin_anew(write)
+    store.replace_log(write)

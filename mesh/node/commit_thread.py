@@ -34,7 +34,7 @@ _Jobs: TypeAlias = "SimpleQueue[_Job | None]"
 _NAME: Final = "commits"
 
 
-def _work(jobs: _Jobs) -> None:
+def _run_jobs(jobs: _Jobs) -> None:
     while (job := jobs.get()) is not None:
         try:
             job.value = job.run(*job.arguments)
@@ -48,7 +48,7 @@ def _work(jobs: _Jobs) -> None:
         del job
 
 
-def _never(_: object) -> trio.lowlevel.Abort:
+def _refuse_abort(_: object) -> trio.lowlevel.Abort:
     return trio.lowlevel.Abort.FAILED
 
 
@@ -64,12 +64,12 @@ class Worker:
         if not self._is_running:
             self._is_running = True
             # Pass only the queue, so that the thread does not keep this object alive.
-            Thread(target=_work, args=(self._jobs,), name=_NAME, daemon=True).start()
+            Thread(target=_run_jobs, args=(self._jobs,), name=_NAME, daemon=True).start()
             weakref.finalize(self, self._jobs.put, None).atexit = False
         task, loop = trio.lowlevel.current_task(), trio.lowlevel.current_trio_token()
         job = _Job(run, arguments, task, loop)
         self._jobs.put(job)
-        await trio.lowlevel.wait_task_rescheduled(_never)
+        await trio.lowlevel.wait_task_rescheduled(_refuse_abort)
         if job.error is not None:
             raise job.error
         return job.value

@@ -31,7 +31,7 @@ NAMES: Final = (
 )
 
 
-def _nothing(name: str) -> None:
+def _ignore(name: str) -> None:
     del name
 
 
@@ -51,15 +51,15 @@ def parse(setting: str) -> tuple[str, int]:
     return name, times
 
 
-def counting_down(
+def crash_after(
     name: str, times: int, *, die: Callable[[], None] | None = None
 ) -> Callable[[str], None]:
     """Return a `reach` function that calls *die* when *name* is reached for the *times*-th time."""
     left = times
 
-    def reach(here: str) -> None:
+    def reach(point: str) -> None:
         nonlocal left
-        if here == name:
+        if point == name:
             left -= 1
             if left == 0:
                 (die or _kill)()
@@ -72,5 +72,5 @@ def _kill() -> None:
 
 
 _setting = os.environ.get(VARIABLE, "")
-reach: Final[Callable[[str], None]] = counting_down(*parse(_setting)) if _setting else _nothing
+reach: Final[Callable[[str], None]] = crash_after(*parse(_setting)) if _setting else _ignore
 is_armed: Final = bool(_setting)

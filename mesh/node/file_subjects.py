@@ -22,14 +22,14 @@ from mesh.worknode.text import id_text
 _FILE: Final = b"\x00"
 _LOG: Final = b"\x01"
 _LOG_STATE: Final = b"\x02"
-#: The key of a log: the task, the node that ran it, and the attempt.
+#: The key of an attempt's output log: the task, the node that ran it, and the attempt number.
 _RUN: Final = struct.Struct(">16s32sQ")
 #: The content of a log's state: a `LogState`, and the log's size.
 _STATE: Final = struct.Struct(">BQ")
 
 
 class LogState(IntEnum):
-    """What the node that ran an attempt says about its log."""
+    """The state of an attempt's output log, as reported by the node that ran the attempt."""
 
     MISSING = 0
     GROWING = 1
@@ -47,7 +47,7 @@ def log_subject(task: WorknodeId, node: NodeKey, attempt: int) -> bytes:
 
 
 def log_state_subject(task: WorknodeId, node: NodeKey, attempt: int) -> bytes:
-    """Name the state of that log. The node answers even if it has none."""
+    """Name the state of an attempt's output log. The node answers even if it has none."""
     return _LOG_STATE + _RUN.pack(task, node, attempt)
 
 

@@ -73,7 +73,7 @@ class ChannelKeys:
 
 @frozen
 class Authenticated:
-    """A finished handshake; *early* arrived with its last message and must still be delivered."""
+    """A finished handshake. *early* has the events that arrived with its last message."""
 
     peer: NodeKey
     handshake_hash: bytes
@@ -115,14 +115,14 @@ async def shake_hands(
                 events = channel.receive(bytes(data))
                 if events:
                     # Check before sending more, so that a wrong peer does not learn who dialled it.
-                    return _judge(events, keys, expected)
+                    return _authenticate(events, keys, expected)
     except trio.TooSlowError as error:
         raise HandshakeFailed(
             f"no handshake within {HANDSHAKE_S_MAX:g} s, {message_s_max:g} s for each message"
         ) from error
 
 
-def _judge(
+def _authenticate(
     events: Sequence[ChannelEvent], keys: ChannelKeys, expected: NodeKey | None
 ) -> Authenticated:
     done = events[0]

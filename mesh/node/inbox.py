@@ -68,13 +68,13 @@ class Inbox:
     _queues: OrderedDict[int | None, _Queue] = field(factory=OrderedDict)
     #: Engine time in ms that each source has used under contention. It covers the waiting sources,
     #: those ahead of the last one served, and at most as many others.
-    _had_ms: dict[int | None, int] = field(factory=dict)
+    _used_ms: dict[int | None, int] = field(factory=dict)
     _served_ms: int = 0
     _count: int = 0
     _bytes: int = 0
     #: When the engine last had work, by `perf_counter`.
     served_s: float = 0.0
-    _room: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
+    _space_waiters: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
     _arrived: trio.Event = field(factory=trio.Event)
 
     def __len__(self) -> int:
@@ -92,7 +92,7 @@ class Inbox:
         while source is not None and (queue := self._queues.get(source)) and queue.is_full:
             await queue.lot.park()
         while self.is_full:
-            await self._room.park()
+            await self._space_waiters.park()
         self.push(item)
 
     def put_back(self, items: Sequence[Input]) -> None:
@@ -102,7 +102,7 @@ class Inbox:
             queue = self._queue(source)
             queue.items.appendleft(item)
             queue.bytes += _size(item)
-            self._had_ms[source] = min(self._had_ms.values())
+            self._used_ms[source] = min(self._used_ms.values())
             self._queues.move_to_end(source, last=False)
             self._count += 1
             self._bytes += _size(item)
@@ -122,15 +122,15 @@ class Inbox:
         if queue is None:
             queue = self._queues[source] = _Queue()
             # An idle source earns no credit, and one that is ahead keeps its debt.
-            self._had_ms[source] = max(self._had_ms.get(source, 0), self._served_ms)
-            if len(self._had_ms) > 2 * len(self._queues):
-                self._forget_the_paid()
+            self._used_ms[source] = max(self._used_ms.get(source, 0), self._served_ms)
+            if len(self._used_ms) > 2 * len(self._queues):
+                self._prune_usage()
         return queue
 
-    def _forget_the_paid(self) -> None:
-        had_ms = self._had_ms.items()
-        self._had_ms = {
-            source: ms for source, ms in had_ms if source in self._queues or ms > self._served_ms
+    def _prune_usage(self) -> None:
+        used_ms = self._used_ms.items()
+        self._used_ms = {
+            source: ms for source, ms in used_ms if source in self._queues or ms > self._served_ms
         }
 
     async def wait(self, until_s: float) -> None:
@@ -147,8 +147,8 @@ class Inbox:
         """Remove and return the oldest item of the next source, or None if the inbox is empty."""
         if not self._count:
             return None
-        source = min(self._queues, key=self._had_ms.__getitem__)
-        self._served_ms = self._had_ms[source]
+        source = min(self._queues, key=self._used_ms.__getitem__)
+        self._served_ms = self._used_ms[source]
         queue = self._queues[source]
         item = queue.items.popleft()
         queue.bytes -= _size(item)
@@ -161,7 +161,7 @@ class Inbox:
         self._count -= 1
         self._bytes -= _size(item)
         if not self.is_full:
-            self._room.unpark()
+            self._space_waiters.unpark()
         return item
 
     def charge(self, item: Input, cost_ms: int) -> None:
@@ -169,8 +169,8 @@ class Inbox:
         self.served_s = perf_counter()
         if self._count:
             source = _source(item)
-            self._had_ms[source] = self._had_ms.get(source, self._served_ms) + cost_ms
+            self._used_ms[source] = self._used_ms.get(source, self._served_ms) + cost_ms
         else:
             # No other source was waiting.
-            self._had_ms.clear()
+            self._used_ms.clear()
             self._served_ms = 0

@@ -18,7 +18,7 @@ from mesh.node.link import Link
 
 
 @define(eq=False)
-class Heart:
+class Keepalive:
     """The keepalive timer of *links*, which it checks whenever one of them is due."""
 
     links: Mapping[int, Link]

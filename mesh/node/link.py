@@ -45,9 +45,9 @@ WRITE_BYTES: Final = 64 * 1024
 READ_BYTES: Final = 64 * 1024
 #: The dialling side's ping interval, which fits twice into the silence timeout. Pinging every
 #: second would raise an idle node's cost by half.
-ASK_S: Final = 2.0
+PING_INTERVAL_S: Final = 2.0
 #: The accepting side pings only when it has received no ping for this long.
-UNASKED_S_MAX: Final = 2.25
+PING_WAIT_S_MAX: Final = 2.25
 #: The approximate interval between each side's round-trip measurements. An estimate.
 MEASURE_S: Final = 10.0
 #: Maximum number of unanswered pings tracked; older ones are forgotten.
@@ -82,13 +82,13 @@ class Link:
     outbound: bool = True
     dropped: int = 0
     rtt_ms: float | None = None
-    has_spoken: bool = False
+    has_received_message: bool = False
     _outbox: deque[bytes] = field(factory=deque, repr=False)
     _outbox_bytes: int = 0
     _overfull: bool = False
     _is_writing: bool = False
     #: Bytes that the socket has not accepted yet.
-    _rest: bytes = b""
+    _unsent: bytes = b""
     _wake: trio.Event = field(factory=trio.Event, repr=False)
     _drained: trio.Event = field(factory=trio.Event, repr=False)
     _ping_wanted: bool = False
@@ -97,8 +97,8 @@ class Link:
     #: On trio's clock: the last data received, ping sent and report to the engine.
     heard_s: float = 0.0
     _opened_s: float = 0.0
-    _asked_s: float = 0.0
-    _told_s: float = -MEASURE_S
+    _pinged_s: float = 0.0
+    _reported_s: float = -MEASURE_S
     _waits_for_engine: bool = False
     _closing: str | None = None
     _close_queued: bool = False
@@ -135,12 +135,12 @@ class Link:
     def flush(self) -> None:
         """Write queued data, immediately if the socket accepts it, to save a loop iteration."""
         stream = self._stream
-        if isinstance(stream, trio.SocketStream) and not (self._is_writing or self._rest):
+        if isinstance(stream, trio.SocketStream) and not (self._is_writing or self._unsent):
             # A full socket takes only part and a broken one nothing; the writer task handles both.
             with contextlib.suppress(OSError, ChannelError):
-                self._rest = self._fill()
-                self._rest = self._rest[os.write(stream.socket.fileno(), self._rest) :]
-                if not (self._rest or self._outbox):
+                self._unsent = self._fill()
+                self._unsent = self._unsent[os.write(stream.socket.fileno(), self._unsent) :]
+                if not (self._unsent or self._outbox):
                     return
         self._wake.set()
 
@@ -162,13 +162,13 @@ class Link:
             The reason from the side that closed it, truncated for display.
         """
         self.heard_s = self._opened_s = trio.current_time()
-        self._ask(self.heard_s)
+        self._request_ping(self.heard_s)
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 if self._closing is not None:
                     nursery.start_soon(self._end_later)
-                nursery.start_soon(self._guarded, self._tell_drained)
+                nursery.start_soon(self._guarded, self._report_drained)
                 nursery.start_soon(self._guarded, self._write)
                 await self._guarded(lambda: self._read(early))
         finally:
@@ -214,9 +214,9 @@ class Link:
                 await self._deliver(error.events)
                 raise
             if self._channel.has_output:
-                if _turn(self.heard_s) > _turn(self._asked_s):
+                if _measurement_round(self.heard_s) > _measurement_round(self._pinged_s):
                     # A single message both answers the ping and measures the round trip.
-                    self._ask(self.heard_s)
+                    self._request_ping(self.heard_s)
                 self._wake.set()
             await self._deliver(events)
 
@@ -224,7 +224,7 @@ class Link:
         for event in events:
             match event:
                 case Message(data):
-                    self.has_spoken = True
+                    self.has_received_message = True
                     await self._put_waiting(Received(self.number, data))
                 case Pong(token):
                     await self._on_pong(token)
@@ -249,14 +249,14 @@ class Link:
         if sent_s is None:
             return
         self.rtt_ms = (trio.current_time() - sent_s) * 1000
-        if _turn(sent_s) > _turn(self._told_s):
-            self._told_s = sent_s
+        if _measurement_round(sent_s) > _measurement_round(self._reported_s):
+            self._reported_s = sent_s
             await self._put_waiting(Measured(self.number, self.rtt_ms))
 
     async def _write(self) -> None:
         while True:
             self._wake = trio.Event()
-            output, self._rest = self._rest or self._fill(), b""
+            output, self._unsent = self._unsent or self._fill(), b""
             if output:
                 self._is_writing = True
                 await self._write_all(output)
@@ -287,7 +287,7 @@ class Link:
             self._drained.set()
         if self._closing is not None and not self._outbox and not self._close_queued:
             self._close_queued = True
-            self._channel.close(_cut(self._closing))
+            self._channel.close(_truncate(self._closing))
         return self._channel.take_output()
 
     async def _write_all(self, output: bytes) -> None:
@@ -299,15 +299,15 @@ class Link:
                 self._end(f"the peer read nothing for {STALL_S_MAX:g} s")
                 return
 
-    async def _tell_drained(self) -> None:
+    async def _report_drained(self) -> None:
         # A separate task, so that waiting for the engine does not block the writer.
         while True:
             await self._drained.wait()
             self._drained = trio.Event()
             await self._put(OutboxDrained(self.number))
 
-    def _ask(self, now_s: float) -> None:
-        self._asked_s, self._ping_wanted = now_s, True
+    def _request_ping(self, now_s: float) -> None:
+        self._pinged_s, self._ping_wanted = now_s, True
 
     def look(self, now_s: float) -> float:
         """
@@ -323,24 +323,24 @@ class Link:
             self.heard_s = now_s
         elif now_s >= self.heard_s + _SILENCE_S:
             self._end(f"silent for {_SILENCE_S:g} s")
-        speak_s = math.inf if self.has_spoken else self._opened_s + FIRST_MESSAGE_S_MAX
+        speak_s = math.inf if self.has_received_message else self._opened_s + FIRST_MESSAGE_S_MAX
         if now_s >= speak_s:
             self._end(f"no message within {FIRST_MESSAGE_S_MAX:g} s")
         if self._reason is not None:
             return math.inf
-        every_s = ASK_S if self.outbound else _HEARTBEAT_S
+        every_s = PING_INTERVAL_S if self.outbound else _HEARTBEAT_S
         # A busy node cannot answer pings, so it sends its own to show that it is alive.
-        is_due = self.outbound or self._waits_for_engine or now_s >= self.heard_s + UNASKED_S_MAX
-        if is_due and now_s // every_s > self._asked_s // every_s:
-            self._ask(now_s)
+        is_due = self.outbound or self._waits_for_engine or now_s >= self.heard_s + PING_WAIT_S_MAX
+        if is_due and now_s // every_s > self._pinged_s // every_s:
+            self._request_ping(now_s)
             self._wake.set()
         return min((now_s // every_s + 1) * every_s, self.heard_s + _SILENCE_S, speak_s)
 
 
-def _turn(now_s: float) -> int:
+def _measurement_round(now_s: float) -> int:
     """Return the measurement round, which all links share so that their reports coincide."""
     return int(now_s // MEASURE_S)
 
 
-def _cut(reason: str) -> str:
+def _truncate(reason: str) -> str:
     return reason.encode(errors="replace")[:CLOSE_REASON_BYTES_MAX].decode(errors="ignore")

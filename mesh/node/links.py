@@ -27,7 +27,7 @@ from mesh.node.handshake import (
     ChannelKeys,
     shake_hands,
 )
-from mesh.node.keepalive import Heart
+from mesh.node.keepalive import Keepalive
 from mesh.node.link import CLOSE_S_MAX, Link, Put
 from mesh.transport.rate_limit import HandshakePace
 from mesh.transport.tcp import (
@@ -73,10 +73,12 @@ class Links:
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
     _next_number: int = 1
     _open: dict[int, Link] = field(factory=dict)
-    heart: Heart = field(default=Factory(lambda self: Heart(self._open), takes_self=True))
+    keepalive: Keepalive = field(
+        default=Factory(lambda self: Keepalive(self._open), takes_self=True)
+    )
     #: Links with messages queued since the last `flush`.
     _waiting: dict[int, Link] = field(factory=dict)
-    _unborn: set[trio.CancelScope] = field(factory=set)
+    _connecting: set[trio.CancelScope] = field(factory=set)
     _dials: int = 0
     _refusals: int = 0
     _emptied: trio.Event = field(factory=trio.Event)
@@ -100,7 +102,7 @@ class Links:
         """Take ownership of the listeners, and accept connections until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            nursery.start_soon(self.heart.run)
+            nursery.start_soon(self.keepalive.run)
             task_status.started()
             if listeners:
                 await serve(listeners, self._accept, nursery)
@@ -138,7 +140,7 @@ class Links:
 
     def reset(self, reason: str) -> None:
         """Close all links and cancel pending connections; new ones may be opened immediately."""
-        for scope in list(self._unborn):
+        for scope in list(self._connecting):
             scope.cancel()
         for link in list(self._open.values()):
             link.close(reason)
@@ -166,7 +168,7 @@ class Links:
         channel = self.keys.channel(outbound=False)
         ready: Authenticated | None = None
         with self.gate.enter(address[0]) as scope:
-            self._unborn.add(scope)
+            self._connecting.add(scope)
             try:
                 if self.is_paused:
                     raise DialError("this node takes no links now")  # noqa: TRY301
@@ -182,7 +184,7 @@ class Links:
             except Exception as error:  # noqa: BLE001 - a stranger's connection cannot end the node
                 self._warn("link.failed", address, f"{type(error).__name__}: {error}")
             finally:
-                self._unborn.discard(scope)
+                self._connecting.discard(scope)
                 if ready is None:
                     await trio.aclose_forcefully(stream)
         if ready is not None:
@@ -190,7 +192,7 @@ class Links:
 
     async def _dial(self, address: Address, node: NodeKey | None) -> None:
         with trio.CancelScope() as scope:
-            self._unborn.add(scope)
+            self._connecting.add(scope)
             self._dials += 1
             try:
                 opened = await self._try_dial(address, node)
@@ -206,7 +208,7 @@ class Links:
                 return
             finally:
                 self._dials -= 1
-                self._unborn.discard(scope)
+                self._connecting.discard(scope)
         if not scope.cancelled_caught:
             stream, channel, ready = opened
             await self._serve(stream, channel, ready, outbound=True, address=address)
@@ -237,28 +239,28 @@ class Links:
         self._next_number = number + 1
         link = Link(number, ready.peer, stream, channel, self.put, outbound)
         if len(self._open) >= OPEN_LINKS_MAX:
-            self._close_a_silent_one()
+            self._close_idle_link()
         if len(self._open) >= OPEN_LINKS_MAX or self.is_paused:
             self._warn("link.refused", address, f"{len(self._open)} links are open")
             await self._refuse(stream, link)
             return
         self._open[number] = link
-        self.heart.opened()
-        which: tuple[tuple[str, object], ...] = (
+        self.keepalive.opened()
+        log_fields: tuple[tuple[str, object], ...] = (
             ("link", ready.handshake_hash[:LINK_NAME_BYTES]),
             ("number", number),
             ("peer", ready.peer),
             ("outbound", outbound),
             ("address", text_of(address)),
         )
-        self.log(Log("info", "link.opened", which))
+        self.log(Log("info", "link.opened", log_fields))
         reason = "the node stopped"
         try:
             # An inbound link's port is ephemeral, so it cannot be dialled.
             known = address if outbound else None
-            where = self.listening(own_host(stream))
-            shown = ready.peer, outbound, known, ready.handshake_hash
-            await self.put(LinkOpened(number, *shown, listen=where))
+            advertised = self.listening(own_host(stream))
+            link_details = ready.peer, outbound, known, ready.handshake_hash
+            await self.put(LinkOpened(number, *link_details, listen=advertised))
             reason = await link.run(ready.early)
         finally:
             del self._open[number]
@@ -267,7 +269,7 @@ class Links:
             await trio.aclose_forcefully(stream)
         if link.dropped:
             reason = f"{reason} ({link.dropped} messages were dropped)"
-        self.log(Log("info", "link.closed", (*which, ("reason", reason))))
+        self.log(Log("info", "link.closed", (*log_fields, ("reason", reason))))
         await self.put(LinkClosed(number, reason))
 
     async def _refuse(self, stream: trio.abc.Stream, link: Link) -> None:
@@ -281,10 +283,10 @@ class Links:
         finally:
             self._refusals -= 1
 
-    def _close_a_silent_one(self) -> None:
+    def _close_idle_link(self) -> None:
         """Close a link that has sent nothing. That takes a moment, so it helps the next caller."""
         for link in self._open.values():
-            if not link.has_spoken:
+            if not link.has_received_message:
                 link.close("room is needed")
                 return
 

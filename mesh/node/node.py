@@ -57,7 +57,7 @@ from mesh.transport import tcp
 from mesh.transport.discovery import Request
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.node_profile import name_on_card
-from mesh.worknode.orphans import Astray
+from mesh.worknode.orphans import OrphanIndex
 
 #: All interfaces, on a port that the system chooses.
 LISTEN: Final = ((tcp.EVERYWHERE, 0),)
@@ -71,7 +71,7 @@ class Node:
 
     _parts: Parts = field(repr=False)
     _tasks: Backlog | None = field(default=None, repr=False)
-    _astray: Astray | None = field(default=None, repr=False)
+    _orphans: OrphanIndex | None = field(default=None, repr=False)
     services: Services = field(factory=Services, repr=False, kw_only=True)
     waiting: Waiting = field(factory=Waiting, repr=False)
     #: The join request whose pairing code is being compared.
@@ -125,12 +125,12 @@ class Node:
         return self._tasks
 
     @property
-    def astray(self) -> Astray:
+    def astray(self) -> OrphanIndex:
         """The index of Worknodes that were added to an already archived parent."""
         store = self.replica.store
-        if self._astray is None or self._astray.store is not store:
-            self._astray = Astray(store, self.node_key)
-        return self._astray
+        if self._orphans is None or self._orphans.store is not store:
+            self._orphans = OrphanIndex(store, self.node_key)
+        return self._orphans
 
     @property
     def beats(self) -> Beats:
@@ -148,7 +148,9 @@ class Node:
     def status(self) -> dict[str, object]:
         """Return the node's status, which contains only measured values."""
         parts, failure = self._parts, self.failure
-        heard_ms = {link: int(one.heard_s * 1000) for link, one in parts.links.open.items()}
+        heard_ms = {
+            link: int(connection.heard_s * 1000) for link, connection in parts.links.open.items()
+        }
         return {
             **parts.driver.engine.status(self.now(), heard_ms),
             "name": self.name,
@@ -204,12 +206,12 @@ class Node:
 
     def distances(self) -> dict[str, float]:
         """Return the lowest round-trip time in ms to each region that has a connected peer."""
-        found: dict[str, float] = {}
+        rtt_by_region: dict[str, float] = {}
         for state in self._parts.driver.engine.links.values():
             if state.hello is not None and state.rtt_ms is not None:
                 region = state.hello.region
-                found[region] = min(state.rtt_ms, found.get(region, state.rtt_ms))
-        return found
+                rtt_by_region[region] = min(state.rtt_ms, rtt_by_region.get(region, state.rtt_ms))
+        return rtt_by_region
 
     def subscribe(self, after: int | None = None) -> Subscription:
         """Subscribe to events after a cursor, or from now on; see `Subscriptions.subscribe`."""
@@ -342,13 +344,13 @@ async def open_node(
         StorageError: The disk failed, or the database is damaged.
     """
     self_test()
-    where = region_name(region)
-    options = Options(mdns, name, where, record, advertise, is_offline, _beat_ms(beat_s))
+    region_label = region_name(region)
+    options = Options(mdns, name, region_label, record, advertise, is_offline, _beat_ms(beat_s))
     failure: Exception | None = None
     with ExitStack() as stack:
-        place, store, log = _open_home(Path(home), stack)
+        opened_home, store, log = _open_home(Path(home), stack)
         listeners = await _bind(listen, stack)
-        parts = await assemble(place, store, log, tcp.bound_addresses(listeners), options)
+        parts = await assemble(opened_home, store, log, tcp.bound_addresses(listeners), options)
         stack.callback(parts.close)
         node = Node(parts, commits=store.commits)
         async with trio.open_nursery() as nursery:

@@ -33,27 +33,29 @@ PEOPLE_S_MAX: Final = 600.0
 #: Unconfirmed codes after which the joining side gives up; each one allows an attacker a guess.
 ATTEMPTS_MAX: Final = 3
 _READ_BYTES: Final = 16 * 1024
-_TROUBLE: Final = (ChannelError, trio.BrokenResourceError, trio.ClosedResourceError)
+_CHANNEL_ERRORS: Final = (ChannelError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 @define(eq=False)
-class Talk:
+class PairingChannel:
     """An encrypted channel to an unauthenticated machine."""
 
     stream: trio.abc.Stream
     channel: Channel
     handshake_hash: bytes
-    _heard: deque[bytes] = field(factory=deque)
+    _received: deque[bytes] = field(factory=deque)
 
     @classmethod
-    async def begin(cls, stream: trio.abc.Stream, *, outbound: bool) -> Talk:
+    async def begin(cls, stream: trio.abc.Stream, *, outbound: bool) -> PairingChannel:
         """Perform the handshake with single-use keys, which reveal no identity."""
         keys = ChannelKeys.create(SeedSigner(os.urandom(32)), p.PAIRING_ID)
         channel = keys.channel(outbound=outbound)
         done = await shake_hands(stream, channel, keys, expected=None)
-        talk = cls(stream, channel, done.handshake_hash)
-        talk._heard.extend(each.data for each in done.early if isinstance(each, Message))
-        return talk
+        connection = cls(stream, channel, done.handshake_hash)
+        connection._received.extend(
+            event.data for event in done.early if isinstance(event, Message)
+        )
+        return connection
 
     async def say(self, kind: int, *parts: object) -> None:
         self.channel.send(p.say(kind, *parts))
@@ -63,7 +65,7 @@ class Talk:
         """Return the next message, which must be of this kind. Raises HandshakeFailed."""
         try:
             with trio.fail_after(within_s):
-                while not self._heard:
+                while not self._received:
                     data = await self.stream.receive_some(_READ_BYTES)
                     if not data:
                         raise HandshakeFailed("the other machine has hung up")
@@ -71,10 +73,10 @@ class Talk:
                         if isinstance(event, Closed):
                             raise HandshakeFailed("the other machine has hung up")
                         if isinstance(event, Message):
-                            self._heard.append(event.data)
+                            self._received.append(event.data)
         except trio.TooSlowError as error:
             raise HandshakeFailed(f"no message within {within_s:g} s") from error
-        return p.hear(self._heard.popleft(), kind)
+        return p.hear(self._received.popleft(), kind)
 
     async def end(self) -> None:
         """Close the connection."""
@@ -87,7 +89,7 @@ class Offered:
 
     name: str
     code: str
-    _talk: Talk
+    _connection: PairingChannel
 
     @classmethod
     async def to(cls, address: Address, name: str, *, mesh: str, by: str) -> Offered:
@@ -100,27 +102,27 @@ class Offered:
         stream = None
         try:
             stream = await tcp.dial(address)
-            talk = await Talk.begin(stream, outbound=True)
+            connection = await PairingChannel.begin(stream, outbound=True)
             nonce = os.urandom(p.PAIRING_NONCE_BYTES)
-            await talk.say(p.OFFER, p.commitment(talk.handshake_hash, nonce), mesh, by)
-            (other,) = await talk.hear(p.ANSWER)
+            await connection.say(p.OFFER, p.commitment(connection.handshake_hash, nonce), mesh, by)
+            (other,) = await connection.hear(p.ANSWER)
             assert isinstance(other, bytes)
-            await talk.say(p.REVEAL, nonce)
-        except (*_TROUBLE, tcp.DialError) as error:
+            await connection.say(p.REVEAL, nonce)
+        except (*_CHANNEL_ERRORS, tcp.DialError) as error:
             if stream is not None:
                 await trio.aclose_forcefully(stream)
             raise Unavailable(
                 f"{name} does not answer at {tcp.text_of(address)}: {error}",
                 hint="check that `mesh join` is still running there",
             ) from error
-        return cls(name, p.short_code(talk.handshake_hash, nonce, other), talk)
+        return cls(name, p.short_code(connection.handshake_hash, nonce, other), connection)
 
     async def admit(self, ticket: str) -> None:
         """Send the ticket, and wait until the person at the other machine has also confirmed."""
         try:
-            await self._talk.say(p.TICKET, ticket)
-            await self._talk.hear(p.WELCOME, within_s=PEOPLE_S_MAX)
-        except _TROUBLE as error:
+            await self._connection.say(p.TICKET, ticket)
+            await self._connection.hear(p.WELCOME, within_s=PEOPLE_S_MAX)
+        except _CHANNEL_ERRORS as error:
             raise Unavailable(
                 f"{self.name} did not join: {error}", hint="revoke the ticket, and try again"
             ) from error
@@ -128,7 +130,7 @@ class Offered:
             await self.end()
 
     async def end(self) -> None:
-        await self._talk.end()
+        await self._connection.end()
 
 
 @define(eq=False)
@@ -151,23 +153,23 @@ class Newcomer:
         Raises:
             Denied: `ATTEMPTS_MAX` codes went unconfirmed, so an attacker may be guessing.
         """
-        place = trio.CapacityLimiter(1)
+        limiter = trio.CapacityLimiter(1)
 
-        async def called(stream: trio.SocketStream) -> None:
-            if place.available_tokens == 0:
+        async def serve(stream: trio.SocketStream) -> None:
+            if limiter.available_tokens == 0:
                 # A person can compare only one code at a time.
                 await trio.aclose_forcefully(stream)
                 return
-            async with place:
+            async with limiter:
                 # A peer that disconnects may try again; any guess has already been counted.
-                with suppress(*_TROUBLE):
+                with suppress(*_CHANNEL_ERRORS):
                     self._ticket = await self._answer(stream)
                 await trio.aclose_forcefully(stream)
             if self._ticket or self.attempts >= ATTEMPTS_MAX:
                 nursery.cancel_scope.cancel()
 
         async with trio.open_nursery() as nursery:
-            await tcp.serve(listeners, called, nursery)
+            await tcp.serve(listeners, serve, nursery)
         if not self._ticket:
             raise Denied(
                 f"{ATTEMPTS_MAX} codes were not confirmed, so pairing has stopped",
@@ -176,18 +178,18 @@ class Newcomer:
         return self._ticket
 
     async def _answer(self, stream: trio.SocketStream) -> str:
-        talk = await Talk.begin(stream, outbound=False)
-        said, mesh, by = await talk.hear(p.OFFER)
-        assert isinstance(said, bytes) and isinstance(mesh, str) and isinstance(by, str)
+        connection = await PairingChannel.begin(stream, outbound=False)
+        public_nonce, mesh, by = await connection.hear(p.OFFER)
+        assert isinstance(public_nonce, bytes) and isinstance(mesh, str) and isinstance(by, str)
         # From here on the peer knows the code, and could disconnect to try for another.
         self.attempts += 1
         nonce = os.urandom(p.PAIRING_NONCE_BYTES)
-        await talk.say(p.ANSWER, nonce)
-        (other,) = await talk.hear(p.REVEAL)
+        await connection.say(p.ANSWER, nonce)
+        (other,) = await connection.hear(p.REVEAL)
         assert isinstance(other, bytes)
-        p.check_commitment(said, talk.handshake_hash, other)
-        if not await self.agrees(mesh, by, p.short_code(talk.handshake_hash, other, nonce)):
+        p.check_commitment(public_nonce, connection.handshake_hash, other)
+        if not await self.agrees(mesh, by, p.short_code(connection.handshake_hash, other, nonce)):
             return ""
-        (ticket,) = await talk.hear(p.TICKET, within_s=PEOPLE_S_MAX)
-        await talk.say(p.WELCOME)
+        (ticket,) = await connection.hear(p.TICKET, within_s=PEOPLE_S_MAX)
+        await connection.say(p.WELCOME)
         return str(ticket)

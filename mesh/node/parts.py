@@ -26,7 +26,7 @@ from mesh.core.inputs import Address, Now
 from mesh.core.limits import BEAT_MS
 from mesh.core.version import DISTRIBUTION, VERSION
 from mesh.engine.engine import Engine, EngineConfig
-from mesh.node.bootstrap_verify import check_loan, load_lent
+from mesh.node.bootstrap_verify import load_bootstrapped, verify_bootstrap
 from mesh.node.clock import system_now
 from mesh.node.driver import Driver
 from mesh.node.file_jobs import FileJobs
@@ -105,7 +105,7 @@ class Parts:
                 nursery.start_soon(self.file_jobs.run)
                 if self.discovery is not None:
                     nursery.start_soon(self.discovery.run)
-                nursery.start_soon(partial(check_loan, self.store, self.driver, self.log))
+                nursery.start_soon(partial(verify_bootstrap, self.store, self.driver, self.log))
                 software = ("software", self.config.software)
                 self.log(Log("info", "node.started", (("listen", self.bound), software)))
                 # If the caller is already cancelled, nobody would ever cancel the shielded scope.
@@ -227,7 +227,7 @@ def _load(
     store: SqliteStore, signer: SeedSigner, rng: random.Random, config: EngineConfig, now: Now
 ) -> Engine:
     load = partial(Engine.load, store, signer=signer, rng=rng, config=config, now=now)
-    return load_lent(store, signer.public, load) if store.meta(META_LENT) else load()
+    return load_bootstrapped(store, signer.public, load) if store.meta(META_LENT) else load()
 
 
 def _extra(config: EngineConfig) -> tuple[object, ...]:

@@ -25,13 +25,13 @@ _ROUNDS: Final = 2
 class Readers:
     """The barrier in front of the replica, closed from a batch's first input until its commit."""
 
-    _is_held: bool = False
+    _is_closed: bool = False
     _refusal: MeshError | None = None
-    _lot: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
+    _waiters: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
 
     def hold(self) -> None:
         """Close the barrier: from now on the engine may have uncommitted state."""
-        self._is_held = True
+        self._is_closed = True
 
     async def let_in(self, *, is_answered: bool = False) -> None:
         """
@@ -40,16 +40,16 @@ class Readers:
         Args:
             is_answered: Requests were just answered, and their callers will read the result.
         """
-        self._is_held, self._refusal = False, None
-        if self._lot or is_answered:
-            self._lot.unpark_all()
+        self._is_closed, self._refusal = False, None
+        if self._waiters or is_answered:
+            self._waiters.unpark_all()
             for _ in range(_ROUNDS):
                 await trio.lowlevel.checkpoint()
 
     def turn_away(self, error: MeshError) -> None:
         """Fail readers with *error* until the next batch, because the durable state is unknown."""
         self._refusal = error
-        self._lot.unpark_all()
+        self._waiters.unpark_all()
 
     async def settled(self) -> None:
         """
@@ -59,10 +59,10 @@ class Readers:
             Unavailable: The commit is taking too long.
             MeshError: The commit failed, and the state could not be reloaded.
         """
-        if self._is_held and self._refusal is None:
-            with trio.move_on_after(REQUEST_S_MAX) as patience:
-                await self._lot.park()
-            if patience.cancelled_caught:
+        if self._is_closed and self._refusal is None:
+            with trio.move_on_after(REQUEST_S_MAX) as timeout:
+                await self._waiters.park()
+            if timeout.cancelled_caught:
                 raise Unavailable(
                     f"the disk has not responded for {REQUEST_S_MAX:g} s",
                     hint="check the system log, then try again",

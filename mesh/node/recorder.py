@@ -130,11 +130,11 @@ class Recorder:
         self.bytes_written += _LENGTH_BYTES + len(data)
         self._guard(lambda file: file.write(len(data).to_bytes(_LENGTH_BYTES, "big") + data))
 
-    def _guard(self, act: Callable[[BinaryIO], object]) -> None:
+    def _guard(self, action: Callable[[BinaryIO], object]) -> None:
         if self._file is None:
             return
         try:
-            act(self._file)
+            action(self._file)
         except OSError as error:
             self._stop(f"the disk refused: {error.strerror}")
 

@@ -31,10 +31,10 @@ DIGEST_BYTES: Final = 16
 
 def _classes(*modules: ModuleType) -> dict[str, type]:
     return {
-        name: thing
+        name: member
         for module in modules
-        for name, thing in vars(module).items()
-        if isinstance(thing, type) and attrs.has(thing)
+        for name, member in vars(module).items()
+        if isinstance(member, type) and attrs.has(member)
     }
 
 
@@ -80,18 +80,18 @@ def restore(value: Value, known: Mapping[str, type] = KNOWN) -> Any:
             try:
                 return known[name](*(restore(item, known) for item in fields))
             except TypeError as error:
-                raise _foreign(value) from error
+                raise _version_error(value) from error
         case _:
-            raise _foreign(value)
+            raise _version_error(value)
 
 
-def _foreign(value: Value) -> StorageError:
+def _version_error(value: Value) -> StorageError:
     return StorageError(f"a recording of another version: {str(value)[:80]}")
 
 
-def pack(thing: object) -> bytes:
-    """Encode *thing* as bytes."""
-    return encode(structure(thing), depth_max=DEPTH_MAX)
+def pack(item: object) -> bytes:
+    """Encode *item* as bytes."""
+    return encode(structure(item), depth_max=DEPTH_MAX)
 
 
 def unpack(data: bytes) -> Any:
@@ -102,13 +102,13 @@ def unpack(data: bytes) -> Any:
         raise StorageError(f"a recording is damaged: {error}") from error
 
 
-def digest(things: Iterable[object]) -> bytes:
-    """Hash *things* in order; an object that cannot be encoded contributes only its type."""
+def digest(items: Iterable[object]) -> bytes:
+    """Hash *items* in order; an object that cannot be encoded contributes only its type."""
     hashed = hashlib.blake2b(digest_size=DIGEST_BYTES)
-    for thing in things:
+    for item in items:
         try:
-            data = pack(thing)
+            data = pack(item)
         except CodecError:
-            data = type(thing).__name__.encode()
+            data = type(item).__name__.encode()
         hashed.update(len(data).to_bytes(4, "big") + data)
     return hashed.digest()

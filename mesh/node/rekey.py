@@ -22,20 +22,32 @@ from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, StorageError, UsageError
 from mesh.core.records import PutMeta, Record
-from mesh.node.repair import lay_database, read_files, refuse_unusable, remains_of
+from mesh.node.repair import read_files, refuse_unusable, remains_of, write_database
 from mesh.node.setup import META_TICKET_PEERS, read_ticket, refuse_expired
-from mesh.node.swap import keep_aside, keep_key_aside, new_database, new_key, put_in_place, remove
-from mesh.replica.repair.recovery import META_FORMER, WAIT_FOR_ALL, WAIT_FOR_ONE, with_former
-from mesh.replica.repair.rekey import Estate
+from mesh.node.swap import (
+    install_replacement,
+    new_database,
+    new_key,
+    preserve_database,
+    preserve_key,
+    remove,
+)
+from mesh.replica.repair.recovery import (
+    META_FORMER_KEYS,
+    WAIT_FOR_ALL,
+    WAIT_FOR_ONE,
+    add_former_key,
+)
+from mesh.replica.repair.rekey import RetiredKeyData
 from mesh.replica.write.genesis import META_JOIN_SEED, META_NAME, member_grant, membership
 from mesh.storage import Home
 from mesh.storage.keyfile import create_key
 from mesh.storage.salvage import Salvage
-from mesh.storage.schema import repair_mark, storage_error
+from mesh.storage.schema import repair_marker, storage_error
 
 
 @frozen
-class Rekeyed:
+class RekeyResult:
     """The result of a key replacement."""
 
     #: The path of the old database, next to which the old key is kept.
@@ -51,7 +63,7 @@ class Rekeyed:
 
 def rekey_home(
     home: Home, ticket_text: str, wall_ms: int, *, accept_absent: bool = False
-) -> Rekeyed:
+) -> RekeyResult:
     """
     Give *home*, whose node must be stopped, a new key that the ticket admits.
 
@@ -73,8 +85,8 @@ def rekey_home(
             raise storage_error(home.database_path, "change the key", error) from error
 
 
-def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> Rekeyed:
-    if repair_mark(home.database_path).exists():
+def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResult:
+    if repair_marker(home.database_path).exists():
         raise StorageError(
             f"{home.database_path}: a repair was interrupted",
             hint="run `mesh doctor --repair` first, then repeat this command",
@@ -82,8 +94,8 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> Rekeyed:
     ticket, facts = read_ticket(ticket_text)
     refuse_expired(facts, wall_ms)
     refuse_unusable(home)
-    found = read_files(home.database_path)
-    mesh_id = found.mesh_id()
+    salvaged = read_files(home.database_path)
+    mesh_id = salvaged.mesh_id()
     if mesh_id is None:
         raise Precondition(
             f"{home.database_path}: not even the mesh's first entry can be read",
@@ -95,13 +107,13 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> Rekeyed:
             f"{ticket.mesh.hex()[:8]}",
             hint="ask a member of this mesh",
         )
-    if found.meta.get(META_JOIN_SEED) == ticket.seed:
+    if salvaged.meta.get(META_JOIN_SEED) == ticket.seed:
         raise UsageError(
             "this ticket has admitted this home's old key", hint="ask a member for a new one"
         )
     old = SeedSigner(home.seed())
-    estate = Estate.of(
-        remains_of(found, mesh_id, is_damaged=True),
+    retired = RetiredKeyData.of(
+        remains_of(salvaged, mesh_id, is_damaged=True),
         old=old,
         wall_ms=wall_ms,
         is_signed=lambda entry: Salvage.is_signed(entry, mesh_id),
@@ -109,29 +121,29 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> Rekeyed:
     try:
         new_key(home).unlink(missing_ok=True)
         signer = SeedSigner(create_key(new_key(home)))
-        name = found.meta.get(META_NAME, b"").decode(errors="ignore")
+        name = salvaged.meta.get(META_NAME, b"").decode(errors="ignore")
         grant = member_grant(ticket, facts, signer.public, name, wall_ms)
         metas = _metas(membership(ticket, facts, grant, 1, name=name))
-        metas[META_FORMER] = with_former(found.meta.get(META_FORMER), old.public)
+        metas[META_FORMER_KEYS] = add_former_key(salvaged.meta.get(META_FORMER_KEYS), old.public)
         metas[META_TICKET_PEERS] = encode(ticket.addresses)
         remove(new_database(home))
-        lay_database(new_database(home), found, estate.records(signer.public, metas, mode))
-        old_key = keep_key_aside(home)
-        aside = keep_aside(home, word="old", is_key_new=True)
+        write_database(new_database(home), salvaged, retired.records(signer.public, metas, mode))
+        old_key = preserve_key(home)
+        aside = preserve_database(home, label="old", is_key_new=True)
     except BaseException:
         # After an error or an interruption, the old home remains; remove the unfinished new files.
-        if not repair_mark(home.database_path).exists():
+        if not repair_marker(home.database_path).exists():
             remove(new_database(home))
             new_key(home).unlink(missing_ok=True)
         raise
-    put_in_place(home)
-    return Rekeyed(
+    install_replacement(home)
+    return RekeyResult(
         aside,
         old_key=old_key,
         node_key=signer.public,
-        entries=len(estate.placed),
-        stranded=len(estate.stranded),
-        unreadable=estate.unreadable,
+        entries=len(retired.placed),
+        stranded=len(retired.stranded),
+        unreadable=retired.unreadable,
     )
 
 
@@ -139,4 +151,4 @@ def _metas(records: Iterable[Record]) -> dict[str, bytes]:
     return {record.key: record.value for record in records if isinstance(record, PutMeta)}
 
 
-__all__ = ["Rekeyed", "rekey_home"]
+__all__ = ["RekeyResult", "rekey_home"]

@@ -22,15 +22,15 @@ from mesh.consensus.voting import META_VOTING
 from mesh.core.errors import MeshError, Precondition, StorageError
 from mesh.core.records import PutMeta, Record
 from mesh.node.clock import wall_ms
-from mesh.node.side_tables import readable, readable_events, why_unreadable
+from mesh.node.side_tables import describe_unreadable, readable, readable_events
 from mesh.node.swap import (
-    aside_of,
+    install_replacement,
     is_new_key,
-    keep_aside,
     new_database,
-    put_in_place,
+    old_database,
+    preserve_database,
     remove,
-    was_whole,
+    was_intact,
 )
 from mesh.replica.repair.rebuild import Remains, rebuild
 from mesh.replica.repair.recovery import (
@@ -44,8 +44,8 @@ from mesh.replica.repair.recovery import (
 from mesh.replica.repair.reissue import META_REISSUE
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
-from mesh.storage.salvage import Salvage, lay_events, salvage
-from mesh.storage.schema import is_unusable, repair_mark, storage_error
+from mesh.storage.salvage import Salvage, copy_events, salvage
+from mesh.storage.schema import is_unusable, repair_marker, storage_error
 from mesh.storage.wal import wal_of
 
 #: Records per commit, so that repairing a large log does not keep two copies in memory.
@@ -53,7 +53,7 @@ _COMMIT_RECORDS_MAX: Final = 1_000
 
 
 @frozen
-class Repaired:
+class RepairResult:
     """The result of a repair."""
 
     #: Why the repair was needed; empty if it was not.
@@ -69,7 +69,7 @@ class Repaired:
     waits: bool = False
 
 
-def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False) -> Repaired:
+def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False) -> RepairResult:
     """
     Repair *home*, whose node must be stopped. A second call resumes an interrupted repair.
 
@@ -92,16 +92,16 @@ def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False)
             raise storage_error(home.database_path, "repair", error) from error
 
 
-def _repair(home: Home, mode: bytes) -> Repaired:
+def _repair(home: Home, mode: bytes) -> RepairResult:
     path = home.database_path
-    mark = repair_mark(path)
+    mark = repair_marker(path)
     if is_new_key(home):
-        aside = aside_of(home)
-        put_in_place(home)
-        return Repaired("a change of key was interrupted", aside, waits=True)
+        aside = old_database(home)
+        install_replacement(home)
+        return RepairResult("a change of key was interrupted", aside, waits=True)
     reason = "a repair was interrupted" if mark.exists() else why_damaged(home)
     # For an undamaged home, a resumed repair also sets aside the entries that no peer has.
-    is_damaged = not was_whole(home) if mark.exists() else bool(reason)
+    is_damaged = not was_intact(home) if mark.exists() else bool(reason)
     if not reason:
         with SqliteStore(path) as store:
             reason = (store.meta(META_BLOCKED) or b"").decode(errors="replace")
@@ -113,20 +113,22 @@ def _repair(home: Home, mode: bytes) -> Repaired:
                     # period.
                     records.append(PutMeta(META_RESTORED, str(wall_ms()).encode()))
                 store.commit(records)
-                return Repaired(reason or "it was repaired, and waits for its peers", waits=True)
+                return RepairResult(
+                    reason or "it was repaired, and waits for its peers", waits=True
+                )
             if not reason:
                 if mode == WAIT_FOR_ONE and store.meta(META_REISSUE) is not None:
                     store.commit([PutMeta(META_REISSUE, WAIT_FOR_ONE)])
-                    return Repaired("the work of the old key waits for members", waits=True)
-                return Repaired()
-    source = aside_of(home) if mark.exists() else path
+                    return RepairResult("the work of the old key waits for members", waits=True)
+                return RepairResult()
+    source = old_database(home) if mark.exists() else path
     new = new_database(home)
-    found = read_files(source)
+    salvaged = read_files(source)
     remove(new)
-    result = _build(new, home, found, mode, reason, is_damaged=is_damaged)
-    aside = source if source != path else keep_aside(home, is_whole=not is_damaged)
-    put_in_place(home)
-    return Repaired(reason, aside, *result)
+    result = _build(new, home, salvaged, mode, reason, is_damaged=is_damaged)
+    aside = source if source != path else preserve_database(home, is_intact=not is_damaged)
+    install_replacement(home)
+    return RepairResult(reason, aside, *result)
 
 
 def why_damaged(home: Home) -> str:
@@ -150,7 +152,7 @@ def why_damaged(home: Home) -> str:
             mesh_id = store.meta(META_MESH)
             if mesh_id is None:
                 return "the name of the mesh is gone"
-            return _first_unsigned(store, mesh_id) or why_unreadable(store)
+            return _first_unsigned(store, mesh_id) or describe_unreadable(store)
     except MeshError as error:
         if is_unusable(error):
             raise
@@ -186,18 +188,18 @@ def read_files(source: Path) -> Salvage:
             shutil.copyfile(source, copy)
         if wal_of(source).exists():
             shutil.copyfile(wal_of(source), wal_of(copy))
-        found = salvage(copy)
-        found.events = readable_events(found.events)
-        return found
+        salvaged = salvage(copy)
+        salvaged.events = readable_events(salvaged.events)
+        return salvaged
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
 def _build(
-    new: Path, home: Home, found: Salvage, mode: bytes, reason: str, *, is_damaged: bool
+    new: Path, home: Home, salvaged: Salvage, mode: bytes, reason: str, *, is_damaged: bool
 ) -> tuple[int, int, int, bool]:
     """Write the new database; return (entries kept, set aside, unreadable, must wait)."""
-    mesh_id = found.mesh_id()
+    mesh_id = salvaged.mesh_id()
     if mesh_id is None:
         raise Precondition(
             f"{home.database_path}: not even the mesh's first entry can be read ({reason})",
@@ -205,46 +207,46 @@ def _build(
         )
     author = SeedSigner(home.seed()).public
     rebuilt = rebuild(
-        remains_of(found, mesh_id, is_damaged=is_damaged),
+        remains_of(salvaged, mesh_id, is_damaged=is_damaged),
         author=author,
         mode=mode,
         is_signed=lambda entry: Salvage.is_signed(entry, mesh_id),
     )
     # Votes are not salvaged: the ones that can be read may not be the latest.
     abstention = [PutMeta(META_VOTING, author)] if rebuilt.waits else []
-    lay_database(new, found, [*rebuilt.records, *abstention])
+    write_database(new, salvaged, [*rebuilt.records, *abstention])
     return rebuilt.entries, rebuilt.kept, rebuilt.unreadable, rebuilt.waits
 
 
-def remains_of(found: Salvage, mesh_id: bytes, *, is_damaged: bool) -> Remains:
+def remains_of(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> Remains:
     """Return the salvaged data that can be trusted."""
     # Do this before counting unreadable records, since bad signatures add to that count.
-    entries = found.signed(mesh_id)
+    entries = salvaged.signed(mesh_id)
     remains = Remains(
         mesh_id,
         entries,
-        found.meta,
-        found.pending,
-        found.peers,
-        found.proofs,
-        found.unreadable,
+        salvaged.meta,
+        salvaged.pending,
+        salvaged.peers,
+        salvaged.proofs,
+        salvaged.unreadable,
         is_damaged,
     )
     return readable(remains)
 
 
-def lay_database(new: Path, found: Salvage, records: Sequence[Record]) -> None:
+def write_database(new: Path, salvaged: Salvage, records: Sequence[Record]) -> None:
     """Write a complete database, durable on return. On failure nothing is left behind."""
     try:
-        _lay(new, found, records)
+        _write_records(new, salvaged, records)
     except BaseException:
         remove(new)
         raise
 
 
-def _lay(new: Path, found: Salvage, records: Sequence[Record]) -> None:
+def _write_records(new: Path, salvaged: Salvage, records: Sequence[Record]) -> None:
     SqliteStore(new).close()
-    lay_events(new, found, wall_ms=wall_ms())
+    copy_events(new, salvaged, wall_ms=wall_ms())
     with SqliteStore(new) as store:
         for first in range(0, len(records), _COMMIT_RECORDS_MAX):
             store.commit(records[first : first + _COMMIT_RECORDS_MAX])

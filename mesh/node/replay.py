@@ -78,10 +78,10 @@ class Replayer(Generic[S]):
             mismatch = self._frame(frame)
             if mismatch is not None:
                 break
-        found = self._state_hash(self._engine) if self._engine is not None else b""
-        if mismatch is None and self._recorded_hash not in (b"", found):
+        state_hash = self._state_hash(self._engine) if self._engine is not None else b""
+        if mismatch is None and self._recorded_hash not in (b"", state_hash):
             mismatch = "the state at the end has another hash"
-        return ReplayResult(self._batches, self._inputs, mismatch, found, self._recorded_hash)
+        return ReplayResult(self._batches, self._inputs, mismatch, state_hash, self._recorded_hash)
 
     def _frame(self, frame: tuple[object, ...]) -> str | None:
         match frame:
@@ -90,7 +90,7 @@ class Replayer(Generic[S]):
                     raise StorageError(f"a recording of version {version}, expected {VERSION}")
                 self._extra = (seed, extra)
             case (str(kind), int(mono_ms), int(wall_ms), *rest):
-                return self._at(kind, Now(mono_ms, wall_ms), rest)
+                return self._timed_frame(kind, Now(mono_ms, wall_ms), rest)
             case ("commit", bool(is_durable)):
                 self._commit(is_durable=is_durable)
             case ("end", bytes(state_hash)):
@@ -98,10 +98,10 @@ class Replayer(Generic[S]):
             case ("full",):
                 pass
             case _:
-                raise _foreign(frame)
+                raise _version_error(frame)
         return None
 
-    def _at(self, kind: str, now: Now, rest: list[object]) -> str | None:
+    def _timed_frame(self, kind: str, now: Now, rest: list[object]) -> str | None:
         match kind, rest:
             case "loaded", []:
                 self._engine = self._load(self._store, self._extra, now)
@@ -117,7 +117,7 @@ class Replayer(Generic[S]):
                 if digest(self._effects) != expected:
                     return f"batch {self._batches} (after input {self._inputs}) has other effects"
             case _:
-                raise _foreign((kind, *rest))
+                raise _version_error((kind, *rest))
         return None
 
     def _step(self, call: Callable[[EnginePort], list[Effect]]) -> None:
@@ -143,7 +143,7 @@ class Replayer(Generic[S]):
             self._engine.committed()
 
 
-def _foreign(frame: tuple[object, ...]) -> StorageError:
+def _version_error(frame: tuple[object, ...]) -> StorageError:
     return StorageError(f"a recording of another version: frame {str(frame)[:60]}")
 
 

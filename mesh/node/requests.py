@@ -28,7 +28,7 @@ REQUEST_S_MAX: Final = 30.0
 @define(eq=False)
 class _Waiter:
     done: trio.Event = field(factory=trio.Event)
-    is_handed_over: bool = False
+    is_accepted: bool = False
     value: object = None
     error: MeshError | None = None
 
@@ -79,7 +79,7 @@ class Requests:
                 # traceback.
                 raise copy(waiter.error) from waiter.error.__cause__
             return waiter.value
-        if waiter.is_handed_over:
+        if waiter.is_accepted:
             raise Unknown(
                 f"no answer within {timeout_s:g} s: it may or may not have happened",
                 hint="check whether it did before you try again",
@@ -102,7 +102,7 @@ class Requests:
         waiter = self._waiting.get(number)
         if waiter is None:
             return False
-        waiter.is_handed_over = True
+        waiter.is_accepted = True
         return True
 
     def answer(self, reply: Reply) -> None:
@@ -121,7 +121,7 @@ class Requests:
     def fail_handed_over(self, error: MeshError) -> None:
         """Fail the requests that the engine had taken but not answered."""
         for number, waiter in list(self._waiting.items()):
-            if waiter.is_handed_over:
+            if waiter.is_accepted:
                 self.answer(Reply(number, error=error))
 
     def stop(self) -> None:

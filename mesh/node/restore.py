@@ -33,7 +33,7 @@ from mesh.node.backup import (
     KEY,
     MANIFEST,
     SETTINGS,
-    copy_summed,
+    copy_with_checksum,
     read_passphrase,
 )
 from mesh.node.repair import repair_home
@@ -49,11 +49,11 @@ from mesh.worknode.text import iso
 
 #: The manifest names only a few files.
 MANIFEST_BYTES_MAX: Final = 64 * 1024
-_OTHER_COPY: Final = "use another backup, or fetch the replicated data with `mesh join`"
+_DAMAGED_HINT: Final = "use another backup, or fetch the replicated data with `mesh join`"
 
 
 @frozen
-class Restored:
+class RestoreResult:
     """The result of a restore."""
 
     home: Path
@@ -67,7 +67,7 @@ class Restored:
 
 def restore_home(
     source: Path, home_path: Path, wall_ms: int, *, passphrase_file: Path | None = None
-) -> Restored:
+) -> RestoreResult:
     """
     Create a new home at *home_path* from the backup *source*.
 
@@ -95,20 +95,20 @@ def restore_home(
             shutil.rmtree(stage, ignore_errors=True)
             stage.mkdir(mode=0o700)
             try:
-                with _plain(source, stage, passphrase_file) as file:
+                with _open_archive(source, stage, passphrase_file) as file:
                     manifest = _unpack(file, source, stage)
-                done = _made(Home(stage), manifest, wall_ms)
+                done = _prepare_home(Home(stage), manifest, wall_ms)
                 _put_in_place(Home(stage), home)
             finally:
                 if not home.database_path.exists() or home.exists:
                     shutil.rmtree(stage, ignore_errors=True)
     except (OSError, sqlite3.Error) as error:
         raise storage_error(source, "restore the backup", error) from error
-    return Restored(home.path, *done)
+    return RestoreResult(home.path, *done)
 
 
 @contextmanager
-def _plain(source: Path, stage: Path, passphrase_file: Path | None) -> Iterator[BinaryIO]:
+def _open_archive(source: Path, stage: Path, passphrase_file: Path | None) -> Iterator[BinaryIO]:
     """Return the archive: the file itself, or its decrypted contents."""
     with source.open("rb") as file:
         is_sealed = file.read(len(SEALED)) == SEALED
@@ -148,22 +148,22 @@ def _unpack(file: Any, source: Path, stage: Path) -> dict[str, Any]:
                     hint="upgrade worknode-mesh on this machine",
                 )
             sums = manifest["blake2b"]
-            for name in (DATABASE, KEY, *(each for each in SETTINGS if each in sums)):
+            for name in (DATABASE, KEY, *(setting for setting in SETTINGS if setting in sums)):
                 flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
                 with (
                     archive.open(name) as packed,
                     os.fdopen(os.open(stage / name, flags, 0o600), "wb") as sink,
                 ):
-                    if copy_summed(packed, sink) != sums[name]:
-                        raise _refused(source, f"{name} does not match its checksum")
+                    if copy_with_checksum(packed, sink) != sums[name]:
+                        raise _invalid_backup(source, f"{name} does not match its checksum")
                     sink.flush()
                     full_fsync(sink.fileno())
             _unpack_blobs(archive, source, BlobStore.of(stage))
             return manifest
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError) as error:
-        raise _refused(source, str(error)) from error
+        raise _invalid_backup(source, str(error)) from error
     except (ValueError, KeyError, TypeError, RuntimeError) as error:
-        raise _refused(source, f"its manifest is invalid: {error}") from error
+        raise _invalid_backup(source, f"its manifest is invalid: {error}") from error
 
 
 def _unpack_blobs(archive: zipfile.ZipFile, source: Path, store: BlobStore) -> None:
@@ -173,32 +173,34 @@ def _unpack_blobs(archive: zipfile.ZipFile, source: Path, store: BlobStore) -> N
                 while data := packed.read(blobs.BLOCK_BYTES):
                     writer.write(data)
                 if name != f"{blobs.FOLDER}/{writer.digest.hex()}":
-                    raise _refused(source, f"{name!r:.80} does not match its hash")
+                    raise _invalid_backup(source, f"{name!r:.80} does not match its hash")
                 writer.commit()
 
 
-def _refused(source: Path, why: str) -> Precondition:
-    return Precondition(f"{source} is damaged or is not a backup: {why}", hint=_OTHER_COPY)
+def _invalid_backup(source: Path, reason: str) -> Precondition:
+    return Precondition(f"{source} is damaged or is not a backup: {reason}", hint=_DAMAGED_HINT)
 
 
-def _made(stage: Home, manifest: dict[str, Any], wall_ms: int) -> tuple[NodeKey, int, int, bool]:
+def _prepare_home(
+    stage: Home, manifest: dict[str, Any], wall_ms: int
+) -> tuple[NodeKey, int, int, bool]:
     """Prepare the home in *stage* to run; return (key, entries, backup time, must wait)."""
     key = SeedSigner(stage.seed()).public
-    made_ms = int(manifest["made_ms"])
+    backup_ms = int(manifest["made_ms"])
     with SqliteStore(stage.database_path) as store:
         # If the node never contacted a peer, nobody else can have more of its log.
-        has_met = bool(store.peers()) or store.meta("sent") is not None
-        if has_met:
-            reason = f"this home was restored from a back-up of {iso(made_ms)}"
+        had_peers = bool(store.peers()) or store.meta("sent") is not None
+        if had_peers:
+            reason = f"this home was restored from a back-up of {iso(backup_ms)}"
             restored = PutMeta(META_RESTORED, str(wall_ms).encode())
             store.commit([PutMeta(META_BLOCKED, reason.encode()), restored])
     try:
-        waits = repair_home(stage).waits
+        must_wait = repair_home(stage).waits
     except MeshError as error:
-        error.hint = error.hint or _OTHER_COPY
+        error.hint = error.hint or _DAMAGED_HINT
         raise
     with SqliteStore(stage.database_path) as store:
-        return key, store.last_n(), made_ms, waits
+        return key, store.last_n(), backup_ms, must_wait
 
 
 def _put_in_place(stage: Home, home: Home) -> None:

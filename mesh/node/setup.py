@@ -48,7 +48,7 @@ class OtherTicket(Conflict):
 
 
 @frozen
-class Made:
+class CreatedHome:
     """A newly created home. *replaced* is the name of the empty mesh that it had before."""
 
     home: Path
@@ -60,7 +60,7 @@ class Made:
     recovery_code: str = ""
 
 
-def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") -> Made:
+def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") -> CreatedHome:
     """
     Create a mesh in which this node has the only root key.
 
@@ -79,13 +79,13 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
     _check_name(node_name)
     home = _home_at(home_path)
     with home.lock(), SqliteStore(home.database_path) as store:
-        held = store.meta(META_MESH)
-        if held is not None:
+        existing_mesh = store.meta(META_MESH)
+        if existing_mesh is not None:
             raise Conflict(
-                f"{home.path} belongs to the mesh {held.hex()[:8]} already",
+                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]} already",
                 hint="use it (`mesh up`), or choose another --home",
             )
-        _refuse_lost(home)
+        _refuse_lost_database(home)
         signer = SeedSigner(home.seed())
         nonce = os.urandom(NONCE_BYTES)
         code = recovery_code(os.urandom(SECRET_BYTES))
@@ -93,10 +93,10 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
         genesis = genesis_entry(signer, name, nonce=nonce, wall_ms=wall_ms, recovery=recovery)
         n = store.last_n() + 1
         store.commit(founding(genesis, n, mesh_name=name, name=node_name or name))
-    return Made(home.path, genesis.id, signer.public, node_name or name, recovery_code=code)
+    return CreatedHome(home.path, genesis.id, signer.public, node_name or name, recovery_code=code)
 
 
-def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> Made:
+def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> CreatedHome:
     """
     Create what a new member needs before it dials: its key, grant and delegation chain.
 
@@ -115,12 +115,12 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
     home = _home_at(home_path)
     with home.lock(), ExitStack() as stack:
         signer = SeedSigner(home.seed())
-        replaced = _make_room(home, ticket, facts, wall_ms)
+        replaced = _remove_empty_mesh(home, ticket, facts, wall_ms)
         store = stack.enter_context(SqliteStore(home.database_path))
-        held = store.meta(META_MESH)
+        existing_mesh = store.meta(META_MESH)
         records: list[Record] = [PutMeta(META_TICKET_PEERS, encode(ticket.addresses))]
-        if held is None:
-            _refuse_lost(home)
+        if existing_mesh is None:
+            _refuse_lost_database(home)
             refuse_expired(facts, wall_ms)
             grant = member_grant(ticket, facts, signer.public, name, wall_ms)
             records += membership(ticket, facts, grant, store.last_n() + 1, name=name)
@@ -130,32 +130,32 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
                 hint="start it (`mesh up`) to use that ticket, or join from another --home",
             )
         store.commit(records)
-        named = store.meta(META_NAME) or b""
-    return Made(home.path, ticket.mesh, signer.public, named.decode(), replaced)
+        stored_name = store.meta(META_NAME) or b""
+    return CreatedHome(home.path, ticket.mesh, signer.public, stored_name.decode(), replaced)
 
 
-def _make_room(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> str:
+def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> str:
     """Remove the home's other mesh and return its name. Raises Conflict unless it is empty."""
     with SqliteStore(home.database_path) as store:
-        held = store.meta(META_MESH)
-        if held in {None, ticket.mesh}:
+        existing_mesh = store.meta(META_MESH)
+        if existing_mesh in {None, ticket.mesh}:
             return ""
-        assert held is not None
+        assert existing_mesh is not None
         is_founder = store.meta(META_JOIN_SEED) is None
         if not is_founder or len(list(islice(store.entries(), 2))) > 1 or store.pending():
             raise Conflict(
-                f"{home.path} belongs to the mesh {held.hex()[:8]}, the ticket is for "
+                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]}, the ticket is for "
                 f"{ticket.mesh.hex()[:8]}",
                 hint="choose another --home; one home is one node of one mesh",
             )
-        name = (store.meta(META_MESH_NAME) or held.hex()[:8].encode()).decode()
+        name = (store.meta(META_MESH_NAME) or existing_mesh.hex()[:8].encode()).decode()
     # Check this first, so that an unusable ticket deletes nothing.
     refuse_expired(facts, wall_ms)
     member_grant(ticket, facts, SeedSigner(home.seed()).public, "", wall_ms)
     # Remove the node's log first: a log without a database looks like a lost database.
     database = home.database_path
-    beside = [database.with_name(database.name + end) for end in ("-shm", "-wal")]
-    for path in (home.log_path, *beside, database):
+    companions = [database.with_name(database.name + suffix) for suffix in ("-shm", "-wal")]
+    for path in (home.log_path, *companions, database):
         path.unlink(missing_ok=True)
     return name
 
@@ -167,8 +167,8 @@ def read_ticket(text: str) -> tuple[Ticket, TicketFacts]:
         return ticket, verify_ticket(ticket)
     except CapabilityError as error:
         # The message ends with the remedy. Drop the traceback, whose frames contain the secret.
-        what, _, remedy = str(error).partition("; ")
-        raise UsageError(what, hint=remedy) from None
+        problem, _, remedy = str(error).partition("; ")
+        raise UsageError(problem, hint=remedy) from None
 
 
 def refuse_expired(facts: TicketFacts, wall_ms: int) -> None:
@@ -193,7 +193,7 @@ def _home_at(path: Path) -> Home:
     return Home.create(path)
 
 
-def _refuse_lost(home: Home) -> None:
+def _refuse_lost_database(home: Home) -> None:
     # A node has run here, so the key has signed entries. Signing others at the same positions would
     # fork its log and invalidate everything after the fork.
     if home.log_path.exists():
@@ -222,9 +222,9 @@ def read_addresses(data: bytes | None) -> tuple[Address, ...]:
     except CodecError:
         # These are only hints, which peers also supply.
         return ()
-    found: list[Address] = []
+    addresses: list[Address] = []
     for pair in value if isinstance(value, tuple) else ():
         match pair:
             case (str(host), int(port)):
-                found.append((host, port))
-    return tuple(found)
+                addresses.append((host, port))
+    return tuple(addresses)

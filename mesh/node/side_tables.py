@@ -22,7 +22,7 @@ from crdt.errors import CodecError
 from mesh.node.setup import read_chain
 from mesh.replica.repair.rebuild import Remains
 from mesh.replica.repair.recovery import META_KEPT, decode_kept
-from mesh.replica.repair.reissue import META_REISSUED, META_STRANDED, progress
+from mesh.replica.repair.reissue import META_REISSUED, META_STRANDED, decode_progress
 from mesh.replica.write.genesis import META_JOIN_CHAIN
 from mesh.replica.write.pending import decode_row
 from mesh.storage import SqliteStore
@@ -30,30 +30,30 @@ from mesh.storage.packing import unpack_events
 
 #: Events checked per page.
 _PAGE_EVENTS: Final = 1_000
-_NAMED: Final[dict[str, Callable[[bytes], object]]] = {
+_META_DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
     META_KEPT: decode_kept,
     META_STRANDED: decode_kept,
-    META_REISSUED: progress,
+    META_REISSUED: decode_progress,
     META_JOIN_CHAIN: read_chain,
 }
 #: The errors that decoding corrupt bytes can raise, as in `mesh.replica.state.snapshot`.
-_DISORDER: Final = (CapabilityError, CodecError, AssertionError, TypeError, ValueError)
+_DECODE_ERRORS: Final = (CapabilityError, CodecError, AssertionError, TypeError, ValueError)
 
 
-def why_unreadable(store: SqliteStore) -> str:
+def describe_unreadable(store: SqliteStore) -> str:
     """
     Describe the first unreadable value outside the log, or return "" if there is none.
 
     Raises:
         StorageError: The store itself found unreadable data.
     """
-    if not all(_is_read(decode_row, data) for _, data in store.pending()):
+    if not all(_is_decodable(decode_row, data) for _, data in store.pending()):
         return f"{store.path}: a local write that waits cannot be read"
-    if not all(_is_read(_proof, data) for data in store.proofs()):
+    if not all(_is_decodable(_decode_proof, data) for data in store.proofs()):
         return f"{store.path}: a fork proof cannot be read"
-    for key, read in _NAMED.items():
+    for key, read in _META_DECODERS.items():
         data = store.meta(key)
-        if data is not None and not _is_read(read, data):
+        if data is not None and not _is_decodable(read, data):
             return f"{store.path}: the stored value {key!r} cannot be read"
     after = 0
     while events := store.events(after, _PAGE_EVENTS):
@@ -61,59 +61,59 @@ def why_unreadable(store: SqliteStore) -> str:
     return ""
 
 
-def readable(found: Remains) -> Remains:
-    """Return *found* without its unreadable values, which are counted."""
-    pending = [row for row in found.pending if _is_read(decode_row, row[1])]
-    proofs = [row for row in found.proofs if _is_read(_proof, row[2])]
-    peers = [row for row in found.peers if set(map(type, row)) == {bytes}]
-    lost = len(found.pending) - len(pending) + len(found.proofs) - len(proofs)
-    meta = dict(found.meta)
-    for key, read in _NAMED.items():
-        if key in meta and not _is_read(read, meta[key]):
+def readable(remains: Remains) -> Remains:
+    """Return *remains* without its unreadable values, which are counted."""
+    pending = [row for row in remains.pending if _is_decodable(decode_row, row[1])]
+    proofs = [row for row in remains.proofs if _is_decodable(_decode_proof, row[2])]
+    peers = [row for row in remains.peers if set(map(type, row)) == {bytes}]
+    lost = len(remains.pending) - len(pending) + len(remains.proofs) - len(proofs)
+    meta = dict(remains.meta)
+    for key, read in _META_DECODERS.items():
+        if key in meta and not _is_decodable(read, meta[key]):
             lost += 1
             # Usually only one of the many entries in a value is damaged.
             meta[key] = encode(tuple(_entries(meta[key]))) if read is decode_kept else b""
     return evolve(
-        found,
+        remains,
         pending=pending,
         proofs=proofs,
         peers=peers,
         meta=meta,
-        unreadable=found.unreadable + lost,
+        unreadable=remains.unreadable + lost,
     )
 
 
 def readable_events(rows: Iterable[tuple[Any, ...]]) -> list[tuple[int, int, bytes]]:
     """Return the readable event rows, one per cursor; *rows* are ordered newest first."""
-    kept: list[tuple[int, int, bytes]] = []
+    readable_rows: list[tuple[int, int, bytes]] = []
     for first, last, data in rows:
-        is_before = not kept or (type(last) is int and last < kept[-1][0])
-        if is_before and _is_read(partial(unpack_events, first), data):
-            kept.append((first, last, data))
-    return kept
+        is_before = not readable_rows or (type(last) is int and last < readable_rows[-1][0])
+        if is_before and _is_decodable(partial(unpack_events, first), data):
+            readable_rows.append((first, last, data))
+    return readable_rows
 
 
-def _is_read(read: Callable[[bytes], object], data: object) -> bool:
+def _is_decodable(read: Callable[[bytes], object], data: object) -> bool:
     # In a damaged SQLite database, any column can have any type.
     if not isinstance(data, bytes):
         return False
     try:
         read(data)
-    except _DISORDER:
+    except _DECODE_ERRORS:
         return False
     return True
 
 
-def _proof(data: bytes) -> None:
-    for half in record(decode(data, size_max=len(data)), 2, "fork proof"):
-        decode_signed_header(half)
+def _decode_proof(data: bytes) -> None:
+    for header in record(decode(data, size_max=len(data)), 2, "fork proof"):
+        decode_signed_header(header)
 
 
 def _entries(data: bytes) -> Iterator[bytes]:
     try:
-        listed = decode(data, size_max=len(data))
+        items = decode(data, size_max=len(data))
     except CodecError:
         return
-    for item in listed if isinstance(listed, tuple) else ():
-        if isinstance(item, bytes) and _is_read(decode_entry, item):
+    for item in items if isinstance(items, tuple) else ():
+        if isinstance(item, bytes) and _is_decodable(decode_entry, item):
             yield item

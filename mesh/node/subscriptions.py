@@ -78,10 +78,10 @@ class Subscription:
         await trio.lowlevel.checkpoint()
         while True:
             self._wake = trio.Event()
-            found = self._next()
-            if found is not None:
-                self.cursor = found.cursor
-                return found
+            item = self._next()
+            if item is not None:
+                self.cursor = item.cursor
+                return item
             await self._wake.wait()
 
     def offer(self, event: Event) -> None:

@@ -19,7 +19,7 @@ from mesh.core.errors import StorageError
 from mesh.storage import Home
 from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
-from mesh.storage.schema import repair_mark
+from mesh.storage.schema import repair_marker
 from mesh.storage.wal import wal_of
 
 #: The temporary name of a file being written. If a crash leaves it, the next swap removes it.
@@ -27,7 +27,7 @@ PART: Final = "mesh.db.part"
 #: The marker's second word when the new database and key are complete and only need moving.
 _NEW_KEY: Final = "key"
 #: The marker's second word when the old database is intact and merely behind its peers.
-_WHOLE: Final = "whole"
+_INTACT: Final = "whole"
 
 
 def new_database(home: Home) -> Path:
@@ -40,9 +40,9 @@ def new_key(home: Home) -> Path:
     return home.key_path.with_name(home.key_path.name + ".next")
 
 
-def aside_of(home: Home) -> Path:
-    """Return the old database that the marker names. Raises StorageError if it is damaged."""
-    return home.database_path.with_name(_words(home)[0])
+def old_database(home: Home) -> Path:
+    """Return the old database that the repair marker file names. StorageError if it is damaged."""
+    return home.database_path.with_name(_read_marker(home)[0])
 
 
 def is_new_key(home: Home) -> bool:
@@ -52,33 +52,33 @@ def is_new_key(home: Home) -> bool:
     Raises:
         StorageError: The marker is damaged.
     """
-    return repair_mark(home.database_path).exists() and _words(home)[1:] == [_NEW_KEY]
+    return repair_marker(home.database_path).exists() and _read_marker(home)[1:] == [_NEW_KEY]
 
 
-def was_whole(home: Home) -> bool:
+def was_intact(home: Home) -> bool:
     """
     Whether the interrupted repair was of an undamaged database.
 
     Raises:
         StorageError: The marker is damaged.
     """
-    return _words(home)[1:] == [_WHOLE]
+    return _read_marker(home)[1:] == [_INTACT]
 
 
-def _words(home: Home) -> list[str]:
+def _read_marker(home: Home) -> list[str]:
     path = home.database_path
-    mark = repair_mark(path)
-    words = mark.read_bytes().decode(errors="replace").split()
-    if not words or not words[0].startswith(path.name + ".") or "/" in words[0]:
+    marker = repair_marker(path)
+    fields = marker.read_bytes().decode(errors="replace").split()
+    if not fields or not fields[0].startswith(path.name + ".") or "/" in fields[0]:
         raise StorageError(
-            f"{mark}: does not name the old database",
+            f"{marker}: does not name the old database",
             hint=f"write the name of the newest {path.name}.damaged-… or {path.name}.old-… that "
             "is in the same folder into this file, then try again",
         )
-    return words
+    return fields
 
 
-def put_in_place(home: Home) -> None:
+def install_replacement(home: Home) -> None:
     """Move the new database, and any new key, into place. Safe to repeat after a crash."""
     path = home.database_path
     if new_database(home).exists():
@@ -87,47 +87,50 @@ def put_in_place(home: Home) -> None:
     if is_new_key(home) and new_key(home).exists():
         new_key(home).replace(home.key_path)
     sync_folder(path.parent)
-    repair_mark(path).unlink(missing_ok=True)
+    repair_marker(path).unlink(missing_ok=True)
     sync_folder(path.parent)
 
 
-def keep_key_aside(home: Home) -> Path:
+def preserve_key(home: Home) -> Path:
     """Keep the old key under a second name, and return that path."""
     for known in sorted(home.path.glob(f"{home.key_path.name}.old-*")):
         if known.samefile(home.key_path):
             # An interrupted replacement has already kept this key.
             return known
-    aside = _free(home.key_path, "old")
+    aside = _unused_path(home.key_path, "old")
     os.link(home.key_path, aside, follow_symlinks=False)
     sync_folder(home.path)
     return aside
 
 
-def _free(path: Path, word: str) -> Path:
+def _unused_path(path: Path, label: str) -> Path:
     stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
-    names = (f"{path.name}.{word}-{stamp}{end}" for end in chain([""], map("-{}".format, count(2))))
-    return next(place for name in names if not (place := path.with_name(name)).exists())
+    names = (
+        f"{path.name}.{label}-{stamp}{suffix}"
+        for suffix in chain([""], map("-{}".format, count(2)))
+    )
+    return next(candidate for name in names if not (candidate := path.with_name(name)).exists())
 
 
-def keep_aside(
-    home: Home, *, word: str = "damaged", is_key_new: bool = False, is_whole: bool = False
+def preserve_database(
+    home: Home, *, label: str = "damaged", is_key_new: bool = False, is_intact: bool = False
 ) -> Path:
     """Copy the old files durably before anything changes them, then write the marker."""
     path = home.database_path
-    mark = repair_mark(path)
-    aside = _free(path, word)
+    mark = repair_marker(path)
+    aside = _unused_path(path, label)
     # Copy the write-ahead log first, so that the copy is complete once the database file exists.
     for old, copy in ((wal_of(path), wal_of(aside)), (path, aside)):
         if old.exists():
-            _whole(copy, old)
+            _write_atomically(copy, old)
     sync_folder(path.parent)
-    state = _NEW_KEY if is_key_new else _WHOLE if is_whole else ""
-    _whole(mark, f"{aside.name} {state}".rstrip())
+    state = _NEW_KEY if is_key_new else _INTACT if is_intact else ""
+    _write_atomically(mark, f"{aside.name} {state}".rstrip())
     sync_folder(path.parent)
     return aside
 
 
-def _whole(path: Path, content: Path | str) -> None:
+def _write_atomically(path: Path, content: Path | str) -> None:
     """Create a file with *content* atomically."""
     part = path.parent / PART
     part.unlink(missing_ok=True)

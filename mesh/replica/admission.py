@@ -3,13 +3,13 @@ Admission of entries received from peers (see docs/internals/formats/log.md).
 
     bad encoding, hash, size, signature   close the link
     wrong mesh, or timestamp too early    reject permanently, and report
-    author has no known grant             buffer in the waiting room
+    author has no known grant             buffer until the grant arrives
     gap before it                         defer, and request from the local head
     a different predecessor is stored     report; bisection of headers finds the fork
     chained, with a known author          store (`mesh.replica.state.entry_store`)
 
 Signatures are verified before an entry is buffered, so nobody can fill a buffer in another author's
-name.
+name. A *lane* is one of an author's two logs.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from mesh.core.limits import (
 )
 from mesh.core.records import PutEntry, Record
 from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.waiting_rooms import LaneKey, Room
+from mesh.replica.waiting_rooms import EntryBuffer, LaneKey
 
 _REFUSED: Final = {
     Place.STALE: "stamp not after the one before it",
@@ -81,11 +81,11 @@ class Outcome:
 
     @property
     def parted(self) -> list[tuple[tuple[int, NodeKey], int]]:
-        """The positions at which a peer's lanes diverge, keyed as anti-entropy expects."""
+        """The positions at which a peer's logs diverge from ours, keyed by (lane, author)."""
         return sorted(((lane, author), seq) for (author, lane), seq in self.mismatches.items())
 
     def note(self, change: Change) -> None:
-        """Merge in the ledger's result for one entry or proof."""
+        """Merge in the ledger's result for one entry or fork proof."""
         self.introduced.extend(change.introduced)
         self.settled.update(change.lanes)
         self.ended.update(change.ended)
@@ -101,8 +101,12 @@ class Admission:
     #: This node's key. A second branch of its own log is never accepted from a peer.
     own: NodeKey
     notary: Notary = ED25519
-    deferred: Room = field(factory=lambda: Room(DEFERRED_ENTRIES_MAX, DEFERRED_BYTES_MAX))
-    waiting: Room = field(factory=lambda: Room(WAITING_ENTRIES_MAX, WAITING_BYTES_MAX))
+    deferred: EntryBuffer = field(
+        factory=lambda: EntryBuffer(DEFERRED_ENTRIES_MAX, DEFERRED_BYTES_MAX)
+    )
+    waiting: EntryBuffer = field(
+        factory=lambda: EntryBuffer(WAITING_ENTRIES_MAX, WAITING_BYTES_MAX)
+    )
     refusals: list[Refusal] = field(factory=list)
 
     def receive(self, batch: Sequence[bytes], *, wall_ms: int) -> Outcome:
@@ -134,7 +138,7 @@ class Admission:
 
     def receive_proof(self, first: SignedHeader, second: SignedHeader) -> Outcome:
         """
-        Admit a fork proof.
+        Admit a fork proof: two signed headers for the same position of one log.
 
         Raises:
             ProtocolViolation: The headers prove no fork, or a signature is invalid.
@@ -150,16 +154,16 @@ class Admission:
             outcome.note(change)
             self.held.apply_change(change)
         if change is None:
-            self._note_parting(first, outcome)
+            self._note_earlier_fork(first, outcome)
         return outcome
 
-    def _note_parting(self, half: SignedHeader, outcome: Outcome) -> None:
-        """Note an earlier fork if a proof's predecessor differs from the stored entry."""
-        key, before = (half.header.author, half.header.lane), half.header.seq - 1
+    def _note_earlier_fork(self, signed: SignedHeader, outcome: Outcome) -> None:
+        """Note an earlier fork if a fork proof's predecessor differs from the stored entry."""
+        key, before = (signed.header.author, signed.header.lane), signed.header.seq - 1
         lane = self.held.ledger.lane(*key)
-        if lane is None or lane.lacks(before) or lane.holds(before, half.header.prev):
+        if lane is None or lane.lacks(before) or lane.holds(before, signed.header.prev):
             return
-        if self._parts_below(key, before):
+        if self._forks_earlier(key, before):
             outcome.mismatches[key] = before
 
     def _known(self, entry: Entry) -> bool:
@@ -174,7 +178,7 @@ class Admission:
     def admit_newcomers(self, *, wall_ms: int) -> Outcome:
         """Retry the buffered entries of authors introduced since the last admission."""
         outcome = Outcome()
-        self._admit(self._of_newcomers(), outcome, wall_ms)
+        self._admit(self._take_new_authors(), outcome, wall_ms)
         return outcome
 
     def _admit(self, queue: list[Entry], outcome: Outcome, wall_ms: int) -> None:
@@ -182,10 +186,10 @@ class Admission:
             item = queue.pop()
             if self._place(item, outcome, wall_ms):
                 queue.extend(self._next_in_lane(item))
-                queue.extend(self._of_newcomers())
+                queue.extend(self._take_new_authors())
 
-    def _of_newcomers(self) -> list[Entry]:
-        """Remove the new authors' entries from the waiting room, in reverse order of placement."""
+    def _take_new_authors(self) -> list[Entry]:
+        """Remove the new authors' entries from the buffer, in reverse order of placement."""
         if not self.held.newcomers:
             return []
         authors, self.held.newcomers = self.held.newcomers, []
@@ -204,16 +208,16 @@ class Admission:
         """Store, buffer or reject one entry. Return whether it is newly stored."""
         header = entry.header
         key = (header.author, header.lane)
-        place = self.held.ledger.place(header, entry.id)
-        if place is Place.FULL and entry.id in self.held.expected:
-            place = self.held.ledger.continues(header, entry.id)
-        if header.author == self.own and place is not Place.HELD:
+        placement = self.held.ledger.place(header, entry.id)
+        if placement is Place.FULL and entry.id in self.held.expected:
+            placement = self.held.ledger.continues(header, entry.id)
+        if header.author == self.own and placement is not Place.HELD:
             # Only this node's key can sign it, so the home has been copied.
             outcome.own_branch = True
-        if header.author == self.own and place in (Place.BRANCH, Place.MISMATCH):
+        if header.author == self.own and placement in (Place.BRANCH, Place.MISMATCH):
             self.refuse(entry, "another branch of this node's own log", outcome)
             return False
-        match place:
+        match placement:
             case Place.NEXT | Place.BRANCH:
                 n, touched, change = self.held.hold(entry, wall_ms=wall_ms)
                 outcome.records.append(PutEntry(n, entry, touched, own=False))
@@ -229,13 +233,13 @@ class Admission:
                 self.deferred.put(entry)
                 outcome.gaps.add(key)
             case Place.MISMATCH:
-                if self._parts_below(key, header.seq - 1):
+                if self._forks_earlier(key, header.seq - 1):
                     outcome.mismatches[key] = header.seq - 1
             case _:
-                self.refuse(entry, _REFUSED[place], outcome)
+                self.refuse(entry, _REFUSED[placement], outcome)
         return False
 
-    def _parts_below(self, key: LaneKey, seq: int) -> bool:
+    def _forks_earlier(self, key: LaneKey, seq: int) -> bool:
         """Whether a conflicting entry at *seq* reveals an earlier fork than the known one."""
         lane = self.held.ledger.lane(*key)
         return lane is not None and (lane.fork_seq is None or seq < lane.fork_seq)

@@ -24,7 +24,7 @@ _ENTRIES_AT_ONCE_MAX: Final = 4_096
 
 @define
 class Serving:
-    """Frontier rows kept current with the ledger, and reads by (author, lane, seq)."""
+    """Serves the log to peers, with one frontier row (the known head) for each author's log."""
 
     held: EntryStore
     mesh_id: bytes
@@ -33,11 +33,11 @@ class Serving:
 
     @property
     def version(self) -> int:
-        """A counter that increases when a row changes. It is local to this process."""
+        """A counter, local to this process, that increases when a frontier row changes."""
         return self.frontier.version
 
     def refresh(self) -> None:
-        """Update the rows of lanes that may have changed from the ledger."""
+        """Update the frontier rows of the logs that may have changed."""
         if not self.held.moved:
             return
         for author, lane in sorted(self.held.moved):
@@ -45,25 +45,25 @@ class Serving:
         self.held.moved.clear()
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Return the frontier roots of the authority and data lanes."""
+        """Return the frontier's root hashes: of all authority logs, and of all data logs."""
         return self.frontier.auth_root, self.frontier.data_root
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """Return all rows of one lane number, ascending by author."""
+        """Return the frontier rows of all authority logs, or all data logs, ascending by author."""
         return list(self.frontier.rows(lane))
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """Return the rows that changed after *version*, ascending by (lane, author)."""
+        """Return the frontier rows that changed after *version*, ascending by (lane, author)."""
         moved = self.frontier.rows_since(version)
         return sorted(moved, key=lambda row: (row.lane, row.author))
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """Return one row. Its seq is 0 if no entry is stored."""
+        """Return the frontier row of one log. Its seq is 0 if no entry is stored."""
         row = self.frontier.row(author, lane)
         return row or FrontierRow(author, lane, 0, self.mesh_id, b"")
 
     def own_heads(self, author: NodeKey) -> tuple[int, int]:
-        """Return the length of an author's two lanes, including entries that are not required."""
+        """Return the lengths of an author's two logs, including entries beyond the frontier."""
         # Called for every input, so the loop is unrolled.
         ledger = self.held.ledger
         authority, data = ledger.lane(author, LANE_AUTHORITY), ledger.lane(author, LANE_DATA)
@@ -73,23 +73,23 @@ class Serving:
         )
 
     def _id_at(self, author: NodeKey, lane: int, seq: int) -> bytes | None:
-        """Return the id at *seq* on the row's branch, or else on the first stored branch."""
+        """Return the entry id at *seq* on the frontier's branch, else on the first branch."""
         return self._ids_at(author, lane, (seq,))[0]
 
     def _ids_at(self, author: NodeKey, lane: int, seqs: Sequence[int]) -> list[bytes | None]:
-        held = self.held.ledger.lane(author, lane)
-        if held is None:
+        author_log = self.held.ledger.lane(author, lane)
+        if author_log is None:
             return [None] * len(seqs)
         path = self.held.ledger.pinned(author, lane)
-        on_main = range(1, len(held) + 1)
+        on_main = range(1, len(author_log) + 1)
         # A peer following a branch requests only a few headers at a time, so look each one up.
         branch = [path.beyond_trunk(seq) if path is not None else None for seq in seqs]
         return [
-            off_main or (held.at(seq) if seq in on_main else None)
+            off_main or (author_log.at(seq) if seq in on_main else None)
             for seq, off_main in zip(seqs, branch, strict=True)
         ]
 
-    def _shown(self, n: int) -> Entry | None:
+    def _forwardable(self, n: int) -> Entry | None:
         """Return an entry that may be forwarded. Unverified bootstrap entries are checked first."""
         try:
             entry = self.held.read(n)
@@ -105,23 +105,23 @@ class Serving:
     def read_range(
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
-        """Return encoded entries first..last, as far as the row and the budget allow."""
-        found: list[bytes] = []
+        """Return one log's encoded entries first..last, as far as frontier and budget allow."""
+        encoded: list[bytes] = []
         size = 0
         first, last = max(first, 1), min(last, self.row(author, lane).seq)
         last = min(last, first + _ENTRIES_AT_ONCE_MAX - 1)
         for entry_id in self._ids_at(author, lane, range(first, last + 1)):
             if entry_id is None:
                 break
-            entry = self._shown(self.held.table.number[entry_id])
+            entry = self._forwardable(self.held.table.number[entry_id])
             if entry is None:
                 break
             data = entry.encode()
-            if found and size + len(data) > bytes_max:
+            if encoded and size + len(data) > bytes_max:
                 break
-            found.append(data)
+            encoded.append(data)
             size += len(data)
-        return found
+        return encoded
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
         """Return the signed header at *seq*."""
@@ -132,33 +132,33 @@ class Serving:
         """Return the header of a stored entry, or of one half of a stored fork proof."""
         n = self.held.table.number.get(entry_id)
         if n is not None:
-            entry = self._shown(n)
+            entry = self._forwardable(n)
             return None if entry is None else entry.signed_header
-        held = self.held.ledger.lane(author, lane)
-        return held.witness(entry_id) if held is not None else None
+        author_log = self.held.ledger.lane(author, lane)
+        return author_log.witness(entry_id) if author_log is not None else None
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
         """Return the stored entries among *ids*, encoded and in order, within the budget."""
-        found: list[bytes] = []
+        encoded: list[bytes] = []
         size = 0
         for entry_id in ids:
             n = self.held.table.number.get(entry_id)
-            entry = None if n is None else self._shown(n)
+            entry = None if n is None else self._forwardable(n)
             if entry is None:
                 continue
             data = entry.encode()
-            if found and size + len(data) > bytes_max:
+            if encoded and size + len(data) > bytes_max:
                 break
-            found.append(data)
+            encoded.append(data)
             size += len(data)
-        return found
+        return encoded
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
-        """Return the canonical proof that the lane is forked."""
-        held = self.held.ledger.lane(author, lane)
-        if held is None or not held.proof:
+        """Return the canonical pair of conflicting headers that proves this log has forked."""
+        author_log = self.held.ledger.lane(author, lane)
+        if author_log is None or not author_log.proof:
             return None
-        first, second = (self.signed_header(author, lane, half) for half in held.proof)
+        first, second = (self.signed_header(author, lane, half) for half in author_log.proof)
         # A proof has both headers, but unverified bootstrap data may have forged ones.
         return None if first is None or second is None else (first, second)
 
@@ -179,13 +179,13 @@ class Serving:
         return (self.held.read(genesis).encode(), *reversed(chain))
 
     def pin_of(self, grant_id: bytes) -> tuple[bytes, ...]:
-        """Return the encoded pin that confirms the join behind this grant; empty if none."""
+        """Return the encoded entry in which the inviter confirmed this grant's join, if any."""
         pin_id = self.held.ledger.join_keys.confirmation(grant_id)
         n = self.held.table.number.get(pin_id) if pin_id is not None else None
         return () if n is None else (self.held.read(n).encode(),)
 
     def heads_of(self, author: NodeKey) -> tuple[SignedHeader | None, SignedHeader | None]:
-        """Return the signed headers of the last stored entries in the author's two lanes."""
+        """Return the signed headers of the last stored entries in the author's two logs."""
         authority, data = (
             self.header_at(author, lane, self.row(author, lane).seq)
             for lane in (LANE_AUTHORITY, LANE_DATA)
@@ -193,20 +193,20 @@ class Serving:
         return authority, data
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return the last seq of a lane that has ended, or None if it is open."""
+        """Return the last seq of a log that accepts no more entries; None if it is open."""
         return self.held.ledger.end(author, lane)
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
         """Whether this exact entry is stored on any branch. True for the predecessor of seq 1."""
         if seq == 0:
             return entry_id == self.mesh_id
-        held = self.held.ledger.lane(author, lane)
-        return held is not None and held.holds(seq, entry_id)
+        author_log = self.held.ledger.lane(author, lane)
+        return author_log is not None and author_log.holds(seq, entry_id)
 
     def awaits(self, row: FrontierRow) -> bool:
-        """Whether the row's tip is pinned but not stored yet."""
+        """Whether another entry confirms (pins) the row's last entry, which is not stored yet."""
         return self.held.ledger.awaits(row.author, row.lane, row.seq, row.head)
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Accept these pinned entries even though their lane is full."""
+        """Accept these entries, which a pin confirms, even though their log is full."""
         self.held.expect(ids)

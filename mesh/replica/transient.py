@@ -32,7 +32,7 @@ def ephemeral_label(role: str) -> str:
 
 def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
     """Whether the member joined with an ephemeral ticket."""
-    tickets = (one.parent for _, one in replica.held.ledger.grants_to(member))
+    tickets = (authority.parent for _, authority in replica.held.ledger.grants_to(member))
     return any(
         ticket and ticket.akind == JOIN and ticket.grant and ticket.grant.label.endswith(_EPHEMERAL)
         for ticket in tickets
@@ -47,11 +47,11 @@ def forget_write(replica: Replica, member: NodeKey) -> Write:
 def forgotten(replica: Replica) -> dict[bytes, int]:
     """Return when each member was last forgotten mesh-wide, in wall ms."""
     cell = replica.store.cell(replica.store.root, (*_FORGOTTEN, SET))
-    found: dict[bytes, int] = {}
+    forgotten_ms: dict[bytes, int] = {}
     for hlc, key in cell.dots.values() if isinstance(cell, DotCell) else ():
         if isinstance(key, bytes):
-            found[key] = max(found.get(key, 0), milliseconds(hlc))
-    return found
+            forgotten_ms[key] = max(forgotten_ms.get(key, 0), milliseconds(hlc))
+    return forgotten_ms
 
 
 def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeKey]:

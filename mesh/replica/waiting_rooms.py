@@ -19,8 +19,8 @@ LaneKey = tuple[NodeKey, int]
 
 
 @define
-class Room:
-    """Entries by id in arrival order, with an index by lane and each author's share."""
+class EntryBuffer:
+    """A bounded buffer of entries in arrival order, indexed by log, with each author's share."""
 
     entries_max: int
     bytes_max: int
@@ -51,7 +51,7 @@ class Room:
         self._shares.setdefault(author, {})[entry.id] = charge
         self._charge(author, charge)
         while len(self.entries) > self.entries_max or self.size > self.bytes_max:
-            self.take(next(iter(self._shares[self._greediest()])))
+            self.take(next(iter(self._shares[self._largest_author()])))
             self.evicted += 1
         return True
 
@@ -61,7 +61,7 @@ class Room:
             self._charged[author] = total
             heappush(self._greatest, (-total, author))
 
-    def _greediest(self) -> NodeKey:
+    def _largest_author(self) -> NodeKey:
         """Return the author using the most space; the lowest key wins a tie."""
         if len(self._greatest) > 4 * len(self.entries) + 4:
             self._greatest = sorted((-total, author) for author, total in self._charged.items())
@@ -93,18 +93,18 @@ class Room:
         return list(self._lanes.get(key, {}).get(seq, ()))
 
     def least(self, author: NodeKey, lane: int) -> int:
-        """Return the lowest buffered seq in a lane, or 0."""
+        """Return the lowest buffered sequence number in one of an author's logs, or 0."""
         return min(self._lanes.get((author, lane), ()), default=0)
 
     def of_author(self, author: NodeKey) -> list[bytes]:
         """Return one author's buffered ids, ascending by lane and seq."""
-        found: list[bytes] = []
+        ids: list[bytes] = []
         for lane in (0, 1):
             seqs = self._lanes.get((author, lane), {})
             for seq in sorted(seqs):
-                found.extend(seqs[seq])
-        return found
+                ids.extend(seqs[seq])
+        return ids
 
     def lanes(self) -> list[LaneKey]:
-        """Return the lanes with buffered entries, ascending."""
+        """Return the logs, as (author, lane), that have buffered entries, ascending."""
         return sorted(self._lanes)

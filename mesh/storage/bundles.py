@@ -92,9 +92,13 @@ class Bundle:
             columns: Any = decode(
                 plain, size_max=_SIZE_MAX, depth_max=_DEPTH_MAX, length_max=_LENGTH_MAX
             )
-            _, by, _, under, lanes, kinds, seqs, stamps, prevs, sizes, _ = columns
+            _, author_indexes, _, leaf_indexes, lanes, kinds, seqs, stamps, prevs, sizes, _ = (
+                columns
+            )
             self._ends = list(accumulate(sizes, initial=0))
-            counts = set(map(len, (by, under, lanes, kinds, seqs, stamps, prevs, sizes)))
+            counts = set(
+                map(len, (author_indexes, leaf_indexes, lanes, kinds, seqs, stamps, prevs, sizes))
+            )
         except (CodecError, TypeError, ValueError, zlib.error) as error:
             raise ValueError(f"{type(error).__name__}: {error}") from error
         if counts != {count}:
@@ -106,14 +110,24 @@ class Bundle:
 
     def glance(self, at: int) -> Entry:
         """Return one entry's header and body, without the fields derived from other entries."""
-        authors, by, leaves, under, lanes, kinds, seqs, _, _, sizes, bodies = self._columns
+        authors, author_indexes, leaves, leaf_indexes, lanes, kinds, seqs, _, _, sizes, bodies = (
+            self._columns
+        )
         header = Header(
-            *(authors[by[at]], lanes[at], seqs[at], b"", 0, kinds[at], leaves[under[at]]),
+            *(
+                authors[author_indexes[at]],
+                lanes[at],
+                seqs[at],
+                b"",
+                0,
+                kinds[at],
+                leaves[leaf_indexes[at]],
+            ),
             *(sizes[at], b""),
         )
         return Entry(b"", header, b"", b"", bodies[self._ends[at] : self._ends[at + 1]])
 
-    def whole(self) -> list[Entry]:
+    def entries(self) -> list[Entry]:
         """
         Return all entries with recomputed hashes. Cost: 18 µs each, once.
 
@@ -122,14 +136,28 @@ class Bundle:
         """
         if not self._entries:
             try:
-                self._entries = list(self._built())
+                self._entries = list(self._rebuild())
             except (CodecError, FormError, LookupError, TypeError, OverflowError) as error:
                 raise ValueError(f"{type(error).__name__}: {error}") from error
         return self._entries
 
-    def _built(self) -> Iterator[Entry]:
-        authors, by, leaves, under, lanes, kinds, seqs, stamps, prevs, _, bodies = self._columns
-        rows = zip(by, under, lanes, kinds, seqs, accumulate(stamps), prevs, strict=True)
+    def _rebuild(self) -> Iterator[Entry]:
+        (
+            authors,
+            author_indexes,
+            leaves,
+            leaf_indexes,
+            lanes,
+            kinds,
+            seqs,
+            stamps,
+            prevs,
+            _,
+            bodies,
+        ) = self._columns
+        rows = zip(
+            author_indexes, leaf_indexes, lanes, kinds, seqs, accumulate(stamps), prevs, strict=True
+        )
         last: dict[tuple[NodeKey, int], bytes] = {}
         for number, (author, leaf, lane, kind, seq, hlc, prev) in enumerate(rows):
             body = bodies[self._ends[number] : self._ends[number + 1]]
@@ -147,7 +175,7 @@ class Bundle:
 
 def unpack_entries(data: bytes, count: int) -> list[Entry]:
     """Unpack the *count* entries of one row. Raises ValueError if the data is invalid."""
-    return Bundle(data, count).whole()
+    return Bundle(data, count).entries()
 
 
 def fitting(entries: Sequence[Entry]) -> int:

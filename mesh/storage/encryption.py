@@ -80,7 +80,7 @@ def _replace(home: Home, stage: Path, passphrase: bytes) -> None:
             )
             for folder, _, _ in os.walk(stage):
                 sync_folder(Path(folder))
-            _keep(stage, key, passphrase)
+            _store_key(stage, key, passphrase)
             _exchange(home.path, stage)
             shutil.rmtree(stage)
     finally:
@@ -108,16 +108,16 @@ def _copy(source: str, target: str) -> None:
             full_fsync(file.fileno())
 
 
-def _exchange(one: Path, other: Path) -> None:
+def _exchange(first: Path, second: Path) -> None:
     """Swap two folders atomically. Python has no wrapper for this call."""
     rename = ctypes.CDLL(None, use_errno=True).renameat2
-    if rename(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE):
+    if rename(_AT_FDCWD, bytes(first), _AT_FDCWD, bytes(second), _RENAME_EXCHANGE):
         code = ctypes.get_errno()
-        raise OSError(code, f"it cannot be replaced: {os.strerror(code)}", str(one))
-    sync_folder(one.parent)
+        raise OSError(code, f"it cannot be replaced: {os.strerror(code)}", str(first))
+    sync_folder(first.parent)
 
 
-def _keep(folder: Path, key: bytes, passphrase: bytes) -> None:
+def _store_key(folder: Path, key: bytes, passphrase: bytes) -> None:
     data = b"".join(sealed(BytesIO(key), passphrase, salt=os.urandom(SALT_BYTES)))
     os.setxattr(folder, _ATTRIBUTE, data)
     sync_folder(folder)
@@ -125,10 +125,10 @@ def _keep(folder: Path, key: bytes, passphrase: bytes) -> None:
 
 def state(home: Home) -> str:
     """Like `fscrypt.state`, but raises HomeMissing for a plain folder without a node."""
-    found = fscrypt.state(home.path)
-    if found == fscrypt.OFF:
+    current = fscrypt.state(home.path)
+    if current == fscrypt.OFF:
         Home.open(home.path)
-    return found
+    return current
 
 
 def require_encrypted(home: Home) -> None:
@@ -159,7 +159,7 @@ def unlock(home: Home, passphrase: bytes) -> None:
 
 def change_passphrase(home: Home, *, old: bytes, new: bytes) -> None:
     """Change the passphrase without rewriting any file. Raises Denied or Precondition."""
-    _keep(home.path, _key(home, old), new)
+    _store_key(home.path, _key(home, old), new)
 
 
 def lock(home: Home) -> None:

@@ -56,8 +56,8 @@ def state(folder: Path) -> str:
     key = _identifier(folder) if sys.platform == "linux" else b""
     if not key:
         return OFF
-    found = _call(folder, _KEY_STATUS, struct.pack(f"{_SPECIFIER}88x", _BY_IDENTIFIER, key))
-    status: int = struct.unpack_from("=64xI", found)[0]
+    reply = _call(folder, _KEY_STATUS, struct.pack(f"{_SPECIFIER}88x", _BY_IDENTIFIER, key))
+    status: int = struct.unpack_from("=64xI", reply)[0]
     return _STATES[status]
 
 
@@ -69,9 +69,9 @@ def refuse_locked(folder: Path) -> None:
 
 def add_key(folder: Path, key: bytes) -> bytes:
     """Add a key to the file system of *folder* until it is unmounted, and return its id."""
-    asked = struct.pack(f"{_SPECIFIER}I36x", _BY_IDENTIFIER, b"", len(key)) + key
-    found: bytes = struct.unpack_from(_SPECIFIER, _call(folder, _ADD_KEY, asked))[1]
-    return found[:_IDENTIFIER_BYTES]
+    argument = struct.pack(f"{_SPECIFIER}I36x", _BY_IDENTIFIER, b"", len(key)) + key
+    identifier: bytes = struct.unpack_from(_SPECIFIER, _call(folder, _ADD_KEY, argument))[1]
+    return identifier[:_IDENTIFIER_BYTES]
 
 
 def encrypt(folder: Path, key: bytes) -> None:
@@ -81,6 +81,6 @@ def encrypt(folder: Path, key: bytes) -> None:
 
 def remove_key(folder: Path) -> None:
     """Remove the key that this user added for *folder*."""
-    asked = struct.pack(f"{_SPECIFIER}24x", _BY_IDENTIFIER, _identifier(folder))
+    argument = struct.pack(f"{_SPECIFIER}24x", _BY_IDENTIFIER, _identifier(folder))
     # Opening the folder itself would keep its key in use.
-    _call(folder.parent, _REMOVE_KEY, asked)
+    _call(folder.parent, _REMOVE_KEY, argument)

@@ -34,9 +34,9 @@ _LOCK_BYTES_MAX: Final = 32
 
 def default_home() -> Path:
     """Return `MESH_HOME` if it is set, else the platform's user data folder."""
-    named = os.environ.get("MESH_HOME")
-    if named:
-        return Path(named)
+    configured = os.environ.get("MESH_HOME")
+    if configured:
+        return Path(configured)
     if sys.platform == "darwin":
         return _user_folder() / "Library" / "Application Support" / NAME
     data = Path(os.environ.get("XDG_DATA_HOME", ""))
@@ -88,17 +88,17 @@ class HomeLock:
 
 _LOCKS: Final[WeakSet[HomeLock]] = WeakSet()
 #: Locks that this process holds until it exits.
-_KEPT: Final[dict[Path, HomeLock]] = {}
+_PROCESS_LOCKS: Final[dict[Path, HomeLock]] = {}
 
 
-def _let_go() -> None:
+def _release_locks() -> None:
     # A forked child inherits open files, and would keep the lock after its parent exits.
     for lock in list(_LOCKS):
         lock.release()
-    _KEPT.clear()
+    _PROCESS_LOCKS.clear()
 
 
-os.register_at_fork(after_in_child=_let_go)
+os.register_at_fork(after_in_child=_release_locks)
 
 
 class Home:
@@ -198,7 +198,7 @@ class Home:
             refuse_locked(self.path)
             return False
         except PermissionError as error:
-            raise _closed(self.path, error) from error
+            raise _inaccessible_error(self.path, error) from error
         except OSError as error:
             # For example, the name is too long or the disk is unavailable.
             raise HomeRefused(
@@ -262,10 +262,10 @@ class Home:
         with suppress(FileExistsError):
             (self._short_folder / self._hashed).symlink_to(self._run_path)
 
-    def _former_sockets(self) -> list[Path]:
+    def _legacy_sockets(self) -> list[Path]:
         """Return where version 0.1 put the socket of a home with a long path."""
         runtime = (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}")
-        folders = [Path(each) / NAME for each in runtime if Path(each).is_absolute()]
+        folders = [Path(candidate) / NAME for candidate in runtime if Path(candidate).is_absolute()]
         return [folder / f"{self._hashed}.sock" for folder in (*folders, self._short_folder)]
 
     def seed(self) -> bytes:
@@ -307,7 +307,7 @@ class Home:
                 return self.socket_path
         except OSError as error:
             raise _folder_error(self._run_path, "look for the socket", error) from error
-        for path in () if self._is_short else self._former_sockets():
+        for path in () if self._is_short else self._legacy_sockets():
             # Skip another user's folder, such as XDG_RUNTIME_DIR after `su`.
             with suppress(OSError):
                 if path.is_socket():
@@ -323,8 +323,8 @@ class Home:
             HomeInUse: Another process holds the lock.
             StorageError: The lock file cannot be opened.
         """
-        if self.path in _KEPT:
-            return HomeLock(os.dup(_KEPT[self.path].fileno()))
+        if self.path in _PROCESS_LOCKS:
+            return HomeLock(os.dup(_PROCESS_LOCKS[self.path].fileno()))
         flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC
         try:
             handle = os.open(self.lock_path, flags, 0o600)
@@ -332,7 +332,7 @@ class Home:
             raise _folder_error(self.lock_path, "open the lock", error) from error
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            _sign(handle)
+            _record_holder(handle)
         except BlockingIOError as error:
             holder = os.pread(handle, _LOCK_BYTES_MAX, 0).decode(errors="replace").strip()
             os.close(handle)
@@ -347,11 +347,11 @@ class Home:
 
     def keep(self, lock: HomeLock) -> None:
         """Hold *lock*, possibly inherited, until exit, and share it within this process."""
-        _sign(lock.fileno())
-        _KEPT[self.path] = lock
+        _record_holder(lock.fileno())
+        _PROCESS_LOCKS[self.path] = lock
 
 
-def _sign(handle: int) -> None:
+def _record_holder(handle: int) -> None:
     """Record the holder in the lock file."""
     os.ftruncate(handle, 0)
     os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
@@ -384,25 +384,25 @@ def _refuse_exposed_folder(path: Path) -> None:
         )
 
 
-def _closed(home: Path, error: OSError) -> HomeRefused:
+def _inaccessible_error(home: Path, error: OSError) -> HomeRefused:
     """Return the error naming the first inaccessible folder on the path, and its owner."""
-    way = (*reversed(home.parents), home)
-    folder = next((each for each in way if not os.access(each, os.X_OK)), home)
+    ancestors = (*reversed(home.parents), home)
+    folder = next((ancestor for ancestor in ancestors if not os.access(ancestor, os.X_OK)), home)
     try:
         owner = f"its owner, user {folder.stat().st_uid}"
     except OSError:
         owner = "its owner"
-    where = "" if folder == home else f", nor {folder}"
+    detail = "" if folder == home else f", nor {folder}"
     return HomeRefused(
-        f"user {os.geteuid()} may not access {home}{where}: {error.strerror}",
+        f"user {os.geteuid()} may not access {home}{detail}: {error.strerror}",
         hint=f"run as {owner}, or choose another --home",
     )
 
 
-def _folder_error(path: Path, doing: str, error: OSError) -> StorageError:
+def _folder_error(path: Path, action: str, error: OSError) -> StorageError:
     hint = f"check that you can write to {path.parent} and that its disk has space"
     if isinstance(error, FileExistsError | IsADirectoryError):
         hint = f"{error.filename} is in the way: move it away, or choose another --home"
     elif isinstance(error, PermissionError) and os.path.lexists(path):
         hint = f"check the owner with `ls -ld {path}`; `chown` files that another user created"
-    return StorageError(f"{path}: cannot {doing}: {error.strerror}", hint=hint)
+    return StorageError(f"{path}: cannot {action}: {error.strerror}", hint=hint)

@@ -70,7 +70,7 @@ def create_key(path: Path) -> bytes:
         # Remove an unused seed left by a crash before the link.
         new.unlink(missing_ok=True)
         try:
-            _write_whole(new, _encode(seed))
+            _write_synced(new, _encode(seed))
             os.link(new, path, follow_symlinks=False)
         finally:
             # A partial or unlinked key was never in use.
@@ -120,7 +120,7 @@ def sync_folder(path: Path) -> None:
         os.close(handle)
 
 
-def _write_whole(path: Path, data: bytes) -> None:
+def _write_synced(path: Path, data: bytes) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     handle = os.open(path, flags, 0o600)
     try:

@@ -64,9 +64,9 @@ def is_bundle(row: tuple[Any, ...]) -> bool:
 def read_bundle(row: tuple[Any, ...]) -> Bundle:
     """Decode a bundle row. Raises ValueError if it is damaged."""
     first, checksum, _, _, data, last = row
-    what = f"entries {first} to {last}"
+    description = f"entries {first} to {last}"
     if not isinstance(data, bytes) or bundle_checksum(first, data) != checksum:
-        raise ValueError(f"{what} are not those that were written")
+        raise ValueError(f"{description} are not those that were written")
     return Bundle(data, last - first + 1)
 
 
@@ -90,7 +90,7 @@ class Log:
         while True:
             row = self.row_at(after + 1)
             if row is not None and is_bundle(row) and row[5] > after:
-                for n, entry in enumerate(self._whole(self._unpacked(row)), row[0]):
+                for n, entry in enumerate(self._bundle_entries(self._unpacked(row)), row[0]):
                     if n > after:
                         yield StoredEntry(n, entry)
                 after = row[5]
@@ -106,13 +106,17 @@ class Log:
 
     def entry(self, n: int) -> Entry | None:
         """Return the entry with this local number."""
-        found = self._find(n)
-        return self._whole(found[1])[n - found[0]] if isinstance(found, tuple) else found
+        located = self._find(n)
+        return (
+            self._bundle_entries(located[1])[n - located[0]]
+            if isinstance(located, tuple)
+            else located
+        )
 
     def glance(self, n: int) -> Entry | None:
         """Return only an entry's kind and body; see `mesh.core.ports`."""
-        found = self._find(n)
-        return found[1].glance(n - found[0]) if isinstance(found, tuple) else found
+        located = self._find(n)
+        return located[1].glance(n - located[0]) if isinstance(located, tuple) else located
 
     def _find(self, n: int) -> tuple[int, Bundle] | Entry | None:
         """Return the entry, or the bundle that contains it and the bundle's first number."""
@@ -129,16 +133,16 @@ class Log:
 
     def by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
         """Return the stored entries among *ids*. Only for tests: bundled ones cost a full scan."""
-        found = {
+        by_id = {
             key: StoredEntry(row[0], self._read(row))
             for key in ids
             for row in self.rows(_BY_ID, key)
         }
-        wanted = set(ids) - found.keys()
-        if wanted and (row := self.row_at(1)) is not None and is_bundle(row):
-            old = (stored for stored in self.entries(0) if stored.entry.id in wanted)
-            found.update((stored.entry.id, stored) for stored in old)
-        return [found[key] for key in ids if key in found]
+        missing = set(ids) - by_id.keys()
+        if missing and (row := self.row_at(1)) is not None and is_bundle(row):
+            old = (stored for stored in self.entries(0) if stored.entry.id in missing)
+            by_id.update((stored.entry.id, stored) for stored in old)
+        return [by_id[key] for key in ids if key in by_id]
 
     def row_at(self, n: int) -> tuple[Any, ...] | None:
         """Return the last row that starts at or before *n*: the entry, or its possible bundle."""
@@ -151,9 +155,9 @@ class Log:
         except ValueError as error:
             raise damaged(self.path, str(error)) from error
 
-    def _whole(self, bundle: Bundle) -> list[Entry]:
+    def _bundle_entries(self, bundle: Bundle) -> list[Entry]:
         try:
-            return bundle.whole()
+            return bundle.entries()
         except ValueError as error:
             raise damaged(self.path, str(error)) from error
 

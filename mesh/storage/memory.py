@@ -144,9 +144,9 @@ class MemoryStore:
             case PutEvents(events):
                 self._put_events(events)
             case PutMeta(key, value):
-                _put_or_forget(self._meta, key, value)
+                _put_or_delete(self._meta, key, value)
             case PutPeer(node, data):
-                _put_or_forget(self._peers, node, data)
+                _put_or_delete(self._peers, node, data)
             case PutProof(author, lane, data):
                 self._proofs[author, lane] = data
             case PutSnapshot(n, data, pages):
@@ -232,7 +232,7 @@ class MemoryStore:
         return list(islice(self._events, start, start + limit))
 
 
-def _put_or_forget(table: dict[Key, bytes], key: Key, value: bytes) -> None:
+def _put_or_delete(table: dict[Key, bytes], key: Key, value: bytes) -> None:
     if value:
         table[key] = value
     else:

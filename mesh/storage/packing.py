@@ -30,13 +30,13 @@ def _runs(column: Iterable[Value]) -> Value:
     # Compare by identity: True == 1 in Python, and an entry's events share the same objects.
     values, counts = [], []
     for _, run in groupby(column, key=id):
-        found = list(run)
-        values.append(found[0])
-        counts.append(len(found))
+        items = list(run)
+        values.append(items[0])
+        counts.append(len(items))
     return (tuple(values), tuple(counts))
 
 
-def _spread(runs: Any) -> Iterator[Value]:
+def _expand_runs(runs: Any) -> Iterator[Value]:
     return chain.from_iterable(map(repeat, *runs))
 
 
@@ -70,7 +70,7 @@ def unpack_events(first: int, data: bytes) -> list[Event]:
     packed: Any = decode(plain, size_max=len(plain), depth_max=_DEPTH_MAX)
     try:
         hlcs, types, nodes, *others = packed
-        columns = (_spread(hlcs), _spread(types), nodes, *map(_spread, others))
+        columns = (_expand_runs(hlcs), _expand_runs(types), nodes, *map(_expand_runs, others))
         return [Event(first + i, *fields) for i, fields in enumerate(zip(*columns, strict=True))]
     except (TypeError, ValueError) as error:
         raise CodecError(f"events from {first}: {error}") from error

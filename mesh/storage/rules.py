@@ -12,29 +12,29 @@ from mesh.core import limits
 TRIM_SLACK_DIVISOR: Final = 10
 CHECKSUM_BYTES: Final = 32
 #: Size of a snapshot's CRC, which takes a sixth of the time of BLAKE2b on up to fifty megabytes.
-_QUICK_BYTES: Final = 4
+_CRC_BYTES: Final = 4
 
 _SNAPSHOT_DOMAIN: Final = b"worknode-mesh/v1/snapshot\0"
 
 
 def events_kept_from(first: int, last: int) -> int | None:
     """Return the lowest cursor to keep among *first*..*last*, or None if no trim is due."""
-    most = limits.EVENTS_KEPT_MAX
-    if last - first + 1 <= most + most // TRIM_SLACK_DIVISOR:
+    events_max = limits.EVENTS_KEPT_MAX
+    if last - first + 1 <= events_max + events_max // TRIM_SLACK_DIVISOR:
         return None
-    return last - most + 1
+    return last - events_max + 1
 
 
 def snapshot_checksum(n: int, data: bytes) -> bytes:
     """Return the CRC-32 of a snapshot's log position and data."""
-    return zlib.crc32(data, zlib.crc32(n.to_bytes(8, "big"))).to_bytes(_QUICK_BYTES, "big")
+    return zlib.crc32(data, zlib.crc32(n.to_bytes(8, "big"))).to_bytes(_CRC_BYTES, "big")
 
 
-def is_undamaged(n: int, data: bytes, found: object) -> bool:
-    """Whether a snapshot matches the checksum *found*."""
-    is_quick = isinstance(found, bytes) and len(found) == _QUICK_BYTES
+def is_undamaged(n: int, data: bytes, checksum: object) -> bool:
+    """Whether a snapshot matches the checksum *checksum*."""
+    is_quick = isinstance(checksum, bytes) and len(checksum) == _CRC_BYTES
     # Earlier versions used the BLAKE2b checksum.
-    return found == (snapshot_checksum if is_quick else bundle_checksum)(n, data)
+    return checksum == (snapshot_checksum if is_quick else bundle_checksum)(n, data)
 
 
 def bundle_checksum(n: int, data: bytes) -> bytes:

@@ -22,7 +22,7 @@ from crdt.codec import decode
 from crdt.errors import CodecError
 from mesh.storage.bundles import BUNDLE_ENTRIES, unpack_entries
 from mesh.storage.packing import pack_gap
-from mesh.storage.schema import is_refusal
+from mesh.storage.schema import is_environment_error
 from mesh.storage.wal import heal, wal_of
 
 _PAGE: Final = 4096
@@ -81,12 +81,12 @@ class Salvage:
 
     def mesh_id(self) -> bytes | None:
         """Return the mesh id from the genesis, which unlike metadata is self-verifying."""
-        named = self.meta.get("mesh_id")
+        stored_id = self.meta.get("mesh_id")
         ids = [e.id for e in self.entries if e.header.kind == KIND_GENESIS]
-        return named if named in ids else next(iter(ids), None)
+        return stored_id if stored_id in ids else next(iter(ids), None)
 
 
-def lay_events(path: Path, found: Salvage, *, wall_ms: int) -> None:
+def copy_events(path: Path, salvaged: Salvage, *, wall_ms: int) -> None:
     """
     Copy the events into the new database at *path*, keeping their cursors.
 
@@ -94,8 +94,8 @@ def lay_events(path: Path, found: Salvage, *, wall_ms: int) -> None:
     events, so numbering continues from the time of the repair, far beyond any real count. A
     subscriber that resumes from an earlier cursor is told about the gap.
     """
-    last = max((row[1] for row in found.events), default=0)
-    rows = [*found.events, pack_gap(max(wall_ms, last + 1))]
+    last = max((row[1] for row in salvaged.events), default=0)
+    rows = [*salvaged.events, pack_gap(max(wall_ms, last + 1))]
     with closing(_open(path)) as connection:
         connection.executemany("INSERT INTO events VALUES (?, ?, ?)", rows)
 
@@ -104,13 +104,13 @@ def salvage(path: Path) -> Salvage:
     """Read the copy at *path*. Raises OSError or sqlite3.Error only if its disk fails."""
     if wal_of(path).exists():
         heal(path)
-    found = Salvage()
+    salvaged = Salvage()
     if not _has_tables(path):
-        _lend_first_page(path)
+        _replace_first_page(path)
     if path.exists() and _has_tables(path):
         with closing(_open(path)) as connection:
-            _read(connection, path, found)
-    return found
+            _read(connection, path, salvaged)
+    return salvaged
 
 
 def _open(path: Path) -> sqlite3.Connection:
@@ -128,12 +128,12 @@ def _has_tables(path: Path) -> bool:
             # SQLite's error message quoted the damaged bytes.
             return False
         except sqlite3.Error as error:
-            _refuse_unread(error)
+            _raise_unless_damage(error)
             return False
     return True
 
 
-def _lend_first_page(path: Path) -> None:
+def _replace_first_page(path: Path) -> None:
     """Replace the first page, which is the same for every database except for the length."""
     from mesh.storage.sqlite import SqliteStore  # noqa: PLC0415 - it imports the schema in turn
 
@@ -149,25 +149,27 @@ def _lend_first_page(path: Path) -> None:
         file.write(page)
 
 
-def _read(connection: sqlite3.Connection, path: Path, found: Salvage) -> None:
-    _read_log(connection, path, found)
+def _read(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> None:
+    _read_log(connection, path, salvaged)
     for key in META_KEYS:
-        for row in _rows(connection, found, "SELECT value FROM meta WHERE key = ?", key):
+        for row in _rows(connection, salvaged, "SELECT value FROM meta WHERE key = ?", key):
             if isinstance(row[0], bytes):
-                found.meta[key] = row[0]
-    _read_chain(found)
-    for row in _rows(connection, found, "SELECT slot, data FROM pending ORDER BY slot"):
-        found.pending.append(row)
-    for row in _rows(connection, found, "SELECT node, data FROM peer"):
-        found.peers.append(row)
-    for row in _rows(connection, found, "SELECT author, lane, data FROM proof"):
-        found.proofs.append(row)
+                salvaged.meta[key] = row[0]
+    _read_chain(salvaged)
+    for row in _rows(connection, salvaged, "SELECT slot, data FROM pending ORDER BY slot"):
+        salvaged.pending.append(row)
+    for row in _rows(connection, salvaged, "SELECT node, data FROM peer"):
+        salvaged.peers.append(row)
+    for row in _rows(connection, salvaged, "SELECT author, lane, data FROM proof"):
+        salvaged.proofs.append(row)
     # Read backwards, so that damage loses the oldest events rather than the newest.
-    for row in _rows(connection, found, "SELECT first, last, data FROM events ORDER BY first DESC"):
-        found.events.append(row)
+    for row in _rows(
+        connection, salvaged, "SELECT first, last, data FROM events ORDER BY first DESC"
+    ):
+        salvaged.events.append(row)
 
 
-def _read_log(connection: sqlite3.Connection, path: Path, found: Salvage) -> None:
+def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> None:
     size = path.stat().st_size + (wal_of(path).stat().st_size if wal_of(path).exists() else 0)
     seen: set[bytes] = set()
     query = "SELECT header, sig, body, seq FROM log WHERE n = ?"
@@ -178,31 +180,31 @@ def _read_log(connection: sqlite3.Connection, path: Path, found: Salvage) -> Non
         try:
             row = connection.execute(query, (n,)).fetchone()
         except sqlite3.Error as error:
-            _refuse_unread(error)
+            _raise_unless_damage(error)
             failed.append(n)
             continue
         if row is None:
             continue
         entries, lost = _entries(n, row)
         last = n + len(entries) + lost - 1
-        found.unreadable += lost
+        salvaged.unreadable += lost
         fresh = [entry for entry in entries if entry.id not in seen]
         seen.update(entry.id for entry in fresh)
-        found.entries += fresh
+        salvaged.entries += fresh
     # A failure after the last row found does not prove that a row ever existed there.
-    found.unreadable += sum(1 for n in failed if n < last) or bool(failed)
+    salvaged.unreadable += sum(1 for n in failed if n < last) or bool(failed)
 
 
-def _read_chain(found: Salvage) -> None:
+def _read_chain(salvaged: Salvage) -> None:
     """Read the ticket's chain, which is stored outside the log and starts with the genesis."""
     try:
-        chain = decode(found.meta.get("join_chain", b""), size_max=_CHAIN_BYTES_MAX)
+        chain = decode(salvaged.meta.get("join_chain", b""), size_max=_CHAIN_BYTES_MAX)
         items = chain if isinstance(chain, tuple) else ()
         entries = [decode_entry(item) for item in items if isinstance(item, bytes)]
     except (CapabilityError, CodecError):
         return
-    held = {entry.id for entry in found.entries}
-    found.entries += [entry for entry in entries if entry.id not in held]
+    known_ids = {entry.id for entry in salvaged.entries}
+    salvaged.entries += [entry for entry in entries if entry.id not in known_ids]
 
 
 def _entries(n: int, row: tuple[Any, ...]) -> tuple[list[Entry], int]:
@@ -231,24 +233,24 @@ def _entry(row: tuple[Any, ...]) -> Entry | None:
 
 
 def _rows(
-    connection: sqlite3.Connection, found: Salvage, query: str, *values: object
+    connection: sqlite3.Connection, salvaged: Salvage, query: str, *values: object
 ) -> Iterator[tuple[Any, ...]]:
     try:
         yield from connection.execute(query, values)
     except sqlite3.Error as error:
-        _refuse_unread(error)
-        found.unreadable += 1
+        _raise_unless_damage(error)
+        salvaged.unreadable += 1
 
 
-def _refuse_unread(error: sqlite3.Error) -> None:
+def _raise_unless_damage(error: sqlite3.Error) -> None:
     """
     Raise *error* unless it reports damage in the file.
 
     SQLite writes the WAL index even to read, so reads also fail on a full disk. Treating that as
     damage would discard intact data.
     """
-    if is_refusal(error):
+    if is_environment_error(error):
         raise error
 
 
-__all__ = ["Salvage", "lay_events", "salvage"]
+__all__ = ["Salvage", "copy_events", "salvage"]

@@ -54,7 +54,7 @@ BUSY_TIMEOUT_S: Final = 5.0
 
 #: Errors caused by the disk, the machine or another process rather than by the file's contents (bad
 #: sectors aside).
-_REFUSALS: Final = frozenset(
+_ENVIRONMENT_ERRORS: Final = frozenset(
     {
         sqlite3.SQLITE_FULL,
         sqlite3.SQLITE_IOERR,
@@ -72,7 +72,9 @@ _BAD_SECTORS: Final = frozenset(
     {sqlite3.SQLITE_IOERR_READ, sqlite3.SQLITE_IOERR_SHORT_READ, _IOERR_CORRUPTFS}
 )
 #: Errors from a file system that accepts WAL mode but cannot provide shared memory.
-_UNSHARED: Final = frozenset({sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMMAP})
+_SHARED_MEMORY_ERRORS: Final = frozenset(
+    {sqlite3.SQLITE_IOERR_SHMOPEN, sqlite3.SQLITE_IOERR_SHMMAP}
+)
 
 _TABLES: Final = (
     """
@@ -136,8 +138,8 @@ def _pack_rows(connection: sqlite3.Connection) -> None:
         "SELECT cursor, hlc, type, node, actor, session, data FROM event ORDER BY cursor"
     )
     while page := old.fetchmany(EVENTS_PER_ROW):
-        found = [Event._make((*row[:6], decode(row[6], size_max=len(row[6])))) for row in page]
-        connection.executemany("INSERT INTO events VALUES (?, ?, ?)", pack_events(found))
+        events = [Event._make((*row[:6], decode(row[6], size_max=len(row[6])))) for row in page]
+        connection.executemany("INSERT INTO events VALUES (?, ?, ?)", pack_events(events))
     connection.execute("DROP TABLE event")
 
 
@@ -153,25 +155,25 @@ def _add_pages(connection: sqlite3.Connection) -> None:
 MIGRATIONS: Final[tuple[Migration, ...]] = (_create_tables, _pack_rows, _allow_bundles, _add_pages)
 
 
-def is_refusal(error: sqlite3.Error | OSError) -> bool:
+def is_environment_error(error: sqlite3.Error | OSError) -> bool:
     """Whether *error* comes from the environment rather than the file's contents."""
     if isinstance(error, OSError):
         return error.errno != errno.EIO
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR)
-    return code & 0xFF in _REFUSALS and code not in _BAD_SECTORS
+    return code & 0xFF in _ENVIRONMENT_ERRORS and code not in _BAD_SECTORS
 
 
 def is_unusable(error: MeshError) -> bool:
     """Whether *error* means that the database cannot be used now, but may be intact."""
     cause = error.__cause__
-    is_refused = isinstance(cause, sqlite3.Error | OSError) and is_refusal(cause)
+    is_refused = isinstance(cause, sqlite3.Error | OSError) and is_environment_error(cause)
     return is_refused or isinstance(error, DatabaseRefused)
 
 
-def storage_error(path: Path, doing: str, error: sqlite3.Error | OSError) -> StorageError:
+def storage_error(path: Path, action: str, error: sqlite3.Error | OSError) -> StorageError:
     """Convert an SQLite or system error into one that names the file, cause and remedy."""
     code = getattr(error, "sqlite_errorcode", 0)
-    if code in _UNSHARED:
+    if code in _SHARED_MEMORY_ERRORS:
         return _no_shared_memory(path)
     match code & 0xFF:
         case sqlite3.SQLITE_FULL:
@@ -184,15 +186,15 @@ def storage_error(path: Path, doing: str, error: sqlite3.Error | OSError) -> Sto
             hint = "another process holds the file; stop it, then try again"
         case _:
             hint = f"check that {path} and its folder exist and are writable"
-    return StorageError(f"{path}: cannot {doing}: {error}", hint=hint)
+    return StorageError(f"{path}: cannot {action}: {error}", hint=hint)
 
 
-def damaged(path: Path, what: str) -> StorageError:
+def damaged(path: Path, problem: str) -> StorageError:
     """Return the error for damage that SQLite did not detect."""
-    return StorageError(f"{path}: {what}", hint=DAMAGED_HINT)
+    return StorageError(f"{path}: {problem}", hint=DAMAGED_HINT)
 
 
-def repair_mark(path: Path) -> Path:
+def repair_marker(path: Path) -> Path:
     """Return the marker file that exists while a repair is replacing the database."""
     return path.with_name(path.name + ".repairing")
 
@@ -208,7 +210,7 @@ def _refuse_damaged_log(path: Path) -> None:
 
 
 def _refuse_half_repaired(path: Path) -> None:
-    if repair_mark(path).exists():
+    if repair_marker(path).exists():
         raise StorageError(
             f"{path}: a repair was interrupted", hint="run `mesh doctor --repair` again"
         )
@@ -249,7 +251,7 @@ def open_writer(path: Path, migrations: Sequence[Migration] = MIGRATIONS) -> sql
     except (OSError, sqlite3.Error) as error:
         raise storage_error(path, "open the database", error) from error
     try:
-        _refuse_strangers(connection, path, len(migrations))
+        _refuse_foreign_database(connection, path, len(migrations))
         if _pragma(connection, "journal_mode = WAL") != "wal":
             raise _no_shared_memory(path)  # noqa: TRY301 - the handler below closes
         # FULL syncs the write-ahead log before COMMIT returns. The other two pragmas apply only to
@@ -295,7 +297,7 @@ def _no_shared_memory(path: Path) -> DatabaseRefused:
     )
 
 
-def _refuse_strangers(connection: sqlite3.Connection, path: Path, newest: int) -> None:
+def _refuse_foreign_database(connection: sqlite3.Connection, path: Path, newest: int) -> None:
     """Check, before any change, that the file is empty or ours and not from a newer version."""
     version = _pragma(connection, "user_version")
     application = _pragma(connection, "application_id")

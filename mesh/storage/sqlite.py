@@ -121,9 +121,9 @@ class SqliteStore:
                 raise
             except sqlite3.Error as error:
                 self.commits.add(perf_counter() - began_s, failed=True)
-                certain = self._roll_back(fenced=committing)
+                is_rolled_back = self._roll_back(fenced=committing)
                 failure = storage_error(self._path, "commit", error)
-                if not certain:
+                if not is_rolled_back:
                     failure.message += " (a crash before the next commit may still bring it back)"
                     failure.args = (failure.message,)
                 raise failure from error
@@ -131,7 +131,7 @@ class SqliteStore:
                 self._roll_back(fenced=False)
                 raise
 
-    def begin_anew(self, write: Callable[[sqlite3.Connection], None]) -> None:
+    def replace_log(self, write: Callable[[sqlite3.Connection], None]) -> None:
         """
         Atomically replace the log with the one that *write* stores.
 
@@ -262,13 +262,13 @@ class SqliteStore:
         query = (
             "SELECT n, more FROM touch WHERE k = (SELECT k FROM worknode WHERE id = ?) ORDER BY n"
         )
-        found: list[int] = []
+        numbers: list[int] = []
         try:
-            for first, more in self._typed((int, bytes), query, node):
-                found += unpack_numbers(first, more)
+            for first, later_numbers in self._typed((int, bytes), query, node):
+                numbers += unpack_numbers(first, later_numbers)
         except ValueError as error:
             raise damaged(self._path, f"an index of {node.hex()[:8]}: {error}") from error
-        return found
+        return numbers
 
     def pending(self) -> list[tuple[int, bytes]]:
         statement = "SELECT slot, data FROM pending ORDER BY slot"
@@ -287,9 +287,9 @@ class SqliteStore:
 
     def snapshot(self) -> tuple[int, bytes] | None:
         """Return the latest snapshot, or None if there is none or it is damaged."""
-        kept = self._saved()
+        saved = self._saved()
         try:
-            return kept and (kept[0], expand(kept[1]))
+            return saved and (saved[0], expand(saved[1]))
         except CodecError:
             return None
 
@@ -313,8 +313,8 @@ class SqliteStore:
         return self._number(LAST_CURSOR)
 
     def events(self, after: int, limit: int) -> list[Event]:
-        found: list[Event] = []
-        while len(found) < limit:
+        events: list[Event] = []
+        while len(events) < limit:
             # Start at the row that contains the next cursor, or the first after it.
             rows = self._typed(
                 (int, int, bytes),
@@ -328,11 +328,11 @@ class SqliteStore:
                 break
             first, last, data = row
             try:
-                found += (e for e in unpack_events(first, data) if e.cursor > after)
+                events += (e for e in unpack_events(first, data) if e.cursor > after)
             except CodecError as error:
                 raise damaged(self._path, f"events cannot be read: {error}") from error
             after = last
-        return found[:limit]
+        return events[:limit]
 
     def check(self) -> list[str]:
         """
@@ -350,9 +350,9 @@ class SqliteStore:
             for _ in self.entries():
                 pass
             # A bundle stores the number of its last entry in the seq column.
-            held = "SELECT coalesce(sum(iif(length(header), 1, seq - n + 1)), 0) FROM log"
+            count_query = "SELECT coalesce(sum(iif(length(header), 1, seq - n + 1)), 0) FROM log"
             is_behind = self.meta(META_BEHIND) is not None
-            if not is_behind and self.last_n() != self._number(held):
+            if not is_behind and self.last_n() != self._number(count_query):
                 problems.append("numbers are missing in the log")
         except StorageError as error:
             if is_unusable(error):

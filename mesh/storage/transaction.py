@@ -79,7 +79,7 @@ class Transaction:
         """Write *records* in order. After an exception, the caller must roll back."""
         for record in records:
             if isinstance(record, PutLent | PutTouches):
-                self._write_lent(record)
+                self._write_backfill(record)
             else:
                 self._write(record)
         self._write_entries()
@@ -105,15 +105,15 @@ class Transaction:
                 return
             rows = execute(_OLDEST, (first, BUNDLE_ENTRIES)).fetchall()
             try:
-                found = [read_entry(row) for row in rows]
-                some = found[: fitting(found)]
-                row = bundle_row(first, some)
+                entries = [read_entry(row) for row in rows]
+                batch = entries[: fitting(entries)]
+                row = bundle_row(first, batch)
             except ValueError:
                 # Damaged; a reader will report it. Later entries stay unbundled too.
                 return
-            execute("DELETE FROM log WHERE n >= ? AND n < ?", (first, first + len(some)))
+            execute("DELETE FROM log WHERE n >= ? AND n < ?", (first, first + len(batch)))
             execute("INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row)
-            self._keys[_LOOSE] = first + len(some)
+            self._keys[_LOOSE] = first + len(batch)
 
     def _first_loose(self) -> int:
         """Return the first unbundled entry. Cost: O(bundles), once."""
@@ -133,8 +133,8 @@ class Transaction:
             case PutPending(slot, data):
                 execute("INSERT OR REPLACE INTO pending VALUES (?, ?)", (slot, data))
             case DeletePending(slots):
-                gone = [(slot,) for slot in slots]
-                self._connection.executemany("DELETE FROM pending WHERE slot = ?", gone)
+                parameters = [(slot,) for slot in slots]
+                self._connection.executemany("DELETE FROM pending WHERE slot = ?", parameters)
             case PutEvents(events):
                 self._put_events(events)
             case PutMeta():
@@ -149,7 +149,7 @@ class Transaction:
             case _:
                 assert_never(record)
 
-    def _write_lent(self, record: PutLent | PutTouches) -> None:
+    def _write_backfill(self, record: PutLent | PutTouches) -> None:
         execute = self._connection.execute
         if isinstance(record, PutLent):
             first, last, data = record.first, record.last, record.data
@@ -157,7 +157,10 @@ class Transaction:
             row = (first, b"", 0, last, bundle_checksum(first, data), b"", b"", data)
             execute("INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row)
             return
-        rows = [(self._keys.get(node) or self._key(node), n, more) for node, n, more in record.rows]
+        rows = [
+            (self._keys.get(node) or self._key(node), n, later_numbers)
+            for node, n, later_numbers in record.rows
+        ]
         insert = "INSERT OR REPLACE INTO touch VALUES (?, ?, ?)"
         self._connection.executemany(insert, rows)
 
@@ -216,25 +219,25 @@ class Transaction:
         kept_from = events_kept_from(first, self._last_cursor)
         if kept_from is not None:
             # Rewrite the row that contains the first kept event, without the earlier ones.
-            where = "FROM events WHERE first < ?"
-            query = f"SELECT first, data {where} AND last >= ?"
+            clause = "FROM events WHERE first < ?"
+            query = f"SELECT first, data {clause} AND last >= ?"
             cut = self._connection.execute(query, (kept_from, kept_from)).fetchall()
-            self._connection.execute(f"DELETE {where}", (kept_from,))
+            self._connection.execute(f"DELETE {clause}", (kept_from,))
             for start, data in cut:
-                kept = [e for e in unpack_events(start, data) if e.cursor >= kept_from]
-                self._connection.executemany(insert, pack_events(kept))
+                remaining = [e for e in unpack_events(start, data) if e.cursor >= kept_from]
+                self._connection.executemany(insert, pack_events(remaining))
 
     def _join_events(self, last: int) -> None:
         """Merge the event rows of small commits up to *last* into one, a tenth of the size."""
-        where = "FROM events WHERE first > ? AND last <= ?"
+        clause = "FROM events WHERE first > ? AND last <= ?"
         at = last - EVENTS_PER_ROW, last
-        rows = self._connection.execute(f"SELECT first, last, data {where} ORDER BY first", at)
-        found: list[Event] = []
+        rows = self._connection.execute(f"SELECT first, last, data {clause} ORDER BY first", at)
+        events: list[Event] = []
         for first, end, data in rows.fetchall():
-            found += unpack_events(first, data)
-            if not found or found[-1].cursor != end:
+            events += unpack_events(first, data)
+            if not events or events[-1].cursor != end:
                 return  # A repair skipped cursors here.
-        if len(found) > 1 and found[-1].cursor - found[0].cursor == len(found) - 1:
-            self._connection.execute(f"DELETE {where}", at)
+        if len(events) > 1 and events[-1].cursor - events[0].cursor == len(events) - 1:
+            self._connection.execute(f"DELETE {clause}", at)
             insert = "INSERT INTO events VALUES (?, ?, ?)"
-            self._connection.executemany(insert, pack_events(found))
+            self._connection.executemany(insert, pack_events(events))

@@ -84,7 +84,7 @@ class _Log:
     page: int
     salts: bytes
     order: str
-    is_headed: bool
+    has_header: bool
     #: The number of frames in the current generation.
     count: int = field(default=0)
 
@@ -94,11 +94,11 @@ class _Log:
             return None
         magic, version, size, *_ = struct.unpack_from(">8I", data)
         order = ">" if magic == _MAGIC_BIG else "<"
-        ends = struct.unpack_from(">2I", data, 24)
+        stored_checksum = struct.unpack_from(">2I", data, 24)
         is_headed = (
             magic in (_MAGIC_LITTLE, _MAGIC_BIG)
             and version == _VERSION
-            and _checksum((0, 0), data[:24], order) == ends
+            and _checksum((0, 0), data[:24], order) == stored_checksum
         )
         size = size if is_headed else page
         if not _PAGE_MIN <= size <= _PAGE_MAX or size & (size - 1):
@@ -107,16 +107,16 @@ class _Log:
         log = cls(data, size, salts, order, is_headed)
         # Do not stop at the first frame with other salts: damage may have overwritten some.
         frames = (len(data) - _HEADER) // (_FRAME + size)
-        log.count = next((n for n in range(frames, 0, -1) if log._is_of_this(n - 1)), 0)
+        log.count = next((n for n in range(frames, 0, -1) if log._is_current_generation(n - 1)), 0)
         return log
 
     def _at(self, index: int) -> int:
         return _HEADER + index * (_FRAME + self.page)
 
-    def _is_of_this(self, index: int) -> bool:
+    def _is_current_generation(self, index: int) -> bool:
         at = self._at(index)
-        is_whole = at + _FRAME + self.page <= len(self.data)
-        return is_whole and self.data[at + 8 : at + 16] == self.salts
+        is_complete = at + _FRAME + self.page <= len(self.data)
+        return is_complete and self.data[at + 8 : at + 16] == self.salts
 
     def _is_commit(self, index: int) -> bool:
         return self.data[self._at(index) + 4 : self._at(index) + 8] != bytes(4)
@@ -130,15 +130,15 @@ class _Log:
         mid = _checksum(before, self.data[at : at + 8], self.order)
         return _checksum(mid, self.data[at + _FRAME : at + _FRAME + self.page], self.order)
 
-    def _before_first(self) -> Sum:
+    def _header_checksum(self) -> Sum:
         first, second = struct.unpack_from(">2I", self.data, 24)
         return first, second
 
     def _intact(self) -> tuple[int, Sum]:
         """Return the number of frames before the first break, and their final checksum."""
-        seen = self._before_first()
+        seen = self._header_checksum()
         count = 0
-        while self.is_headed and count < self.count and self._is_of_this(count):
+        while self.has_header and count < self.count and self._is_current_generation(count):
             computed = self._computed(count, seen)
             if computed != self._stored(count):
                 break
@@ -148,9 +148,9 @@ class _Log:
 
     def lost(self) -> int:
         broken, seen = self._intact()
-        return max(0, self._behind(broken, seen)[1] - 1)
+        return max(0, self._after_break(broken, seen)[1] - 1)
 
-    def _behind(self, broken: int, seen: Sum) -> tuple[int, int]:
+    def _after_break(self, broken: int, seen: Sum) -> tuple[int, int]:
         """Return the end of the frames that continue the broken one, and their commit count."""
         if broken >= self.count:
             return broken, 0
@@ -188,12 +188,12 @@ class _Log:
         """
         count, seen = self._intact()
         # If only the WAL header is damaged, one complete transaction cannot be a torn one.
-        least = 2 if self.is_headed else 1
+        commits_min = 2 if self.has_header else 1
         while count < self.count:
-            end, commits = self._behind(count, seen)
-            if commits < least:
+            end, commits = self._after_break(count, seen)
+            if commits < commits_min:
                 break
-            count, seen, least = end, self._stored(end - 1), 2
+            count, seen, commits_min = end, self._stored(end - 1), 2
         return count
 
     def healed(self) -> bytes:
@@ -204,7 +204,7 @@ class _Log:
         for index in range(self._acknowledged()):
             # A frame without a header has lost its page number, so substitute the next frame.
             source = index
-            while self._is_headless(source):
+            while self._lacks_header(source):
                 source += 1
             at = self._at(source)
             head = self.data[at : at + 4] + (
@@ -215,7 +215,7 @@ class _Log:
             parts += [head, self.salts, struct.pack(">2I", *seen), page]
         return b"".join(parts)
 
-    def _is_headless(self, index: int) -> bool:
+    def _lacks_header(self, index: int) -> bool:
         """Whether both salts of a frame are destroyed, and with them its page number."""
         at = self._at(index) + 8
         return (
@@ -226,8 +226,8 @@ class _Log:
 
 def _repeated_salts(data: bytes, step: int) -> bytes:
     """Return the salts of the first two frames that agree; header damage may have reached one."""
-    found = [data[at + 8 : at + 16] for at in range(_HEADER, len(data) - _FRAME, step)]
-    return next((one for one, two in pairwise(found) if one == two), found[0])
+    salts = [data[at + 8 : at + 16] for at in range(_HEADER, len(data) - _FRAME, step)]
+    return next((first for first, second in pairwise(salts) if first == second), salts[0])
 
 
 def _checksum(before: Sum, data: bytes, order: str) -> Sum:

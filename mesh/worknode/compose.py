@@ -53,7 +53,7 @@ _NOT_FIELDS: Final = {
     "kind": "the kind is fixed at creation, by --kind",
     "archived": "use `mesh archive` and `mesh unarchive`",
 }
-_NOTHING: Final = FieldReader({}, ())
+_EMPTY_READER: Final = FieldReader({}, ())
 
 
 @frozen
@@ -87,14 +87,14 @@ def field_of(
     name: str,
     *,
     unknown: FieldType = "register",
-    held: Collection[str] = (),
+    existing: Collection[str] = (),
     warn: Callable[[str], None] | None = None,
 ) -> Field:
     """
     Return the field *name* of *kind*. An open kind's undeclared fields have the type *unknown*.
 
     An undeclared name that resembles a declared one is probably a typo, unless the Worknode has
-    it already (*held*) or it is written `new:NAME`. Writes pass *warn* and store it anyway.
+    it already (*existing*) or it is written `new:NAME`. Writes pass *warn* and store it anyway.
 
     Raises:
         UsageError: The kind is closed, the name is invalid, or it is a typo and *warn* is None.
@@ -110,7 +110,7 @@ def field_of(
         warn("this field does not make a task exclusive; only `mesh create --exclusive` does")
     if known is not None:
         return known
-    given, name = name, name.removeprefix(NEW)
+    original_name, name = name, name.removeprefix(NEW)
     if (
         not name
         or name.startswith(HIDDEN)
@@ -127,10 +127,10 @@ def field_of(
         raise UsageError(
             f"kind {kind.name!r} has no field {name!r}", hint=alternatives(name, names)
         )
-    near = None if name in held or given != name else nearest(name, names)
-    if near is not None:
+    similar = None if name in existing or original_name != name else nearest(name, names)
+    if similar is not None:
         problem = f"kind {kind.name!r} has no field {name!r}"
-        hint = f"did you mean {near}? For a new field write {NEW}{name}"
+        hint = f"did you mean {similar}? For a new field write {NEW}{name}"
         if warn is None:
             raise UsageError(problem, hint=hint)
         warn(f"{problem}, so it is treated as a custom field; {hint}")
@@ -183,14 +183,14 @@ def create_writes(
         )
     ]
     writes.append(_set(field_of(known, "title"), node, checked_title(title), parsing))
-    for name, given in (fields or {}).items():
+    for name, raw in (fields or {}).items():
         field = field_of(known, name, warn=parsing.warn)
         if field.type == "register":
-            given = checked_title(given) if name == "title" else given  # noqa: PLW2901
-            writes.append(_set(field, node, given, parsing))
+            raw = checked_title(raw) if name == "title" else raw  # noqa: PLW2901
+            writes.append(_set(field, node, raw, parsing))
         else:
             writes += [
-                _put_in(field, node, item, parsing) for item in _items(field, given, parsing)
+                _add_write(field, node, item, parsing) for item in _items(field, raw, parsing)
             ]
     depends = field_of(known, "depends_on", unknown="set")
     writes += [AddToSet(node, depends.ns, depends.name, node_value(other)) for other in after]
@@ -224,7 +224,7 @@ def update_writes(
     set: Mapping[str, Json] | None = None,  # noqa: A002
     add: Iterable[tuple[str, Json]] = (),
     remove: Iterable[tuple[str, Json]] = (),
-    reader: FieldReader = _NOTHING,
+    reader: FieldReader = _EMPTY_READER,
 ) -> tuple[Write, ...]:
     """
     Return the writes that update a Worknode of *kind*.
@@ -243,53 +243,53 @@ def update_writes(
         LocalError: A value is invalid, or the field's type does not support the change.
     """
     known = parsing.registry.get(kind)
-    held = [name for _, name, _ in reader.cell_keys()]
+    existing = [name for _, name, _ in reader.cell_keys()]
     writes: list[Write] = []
-    for name, given in (set or {}).items():
-        field = field_of(known, name, held=held, warn=parsing.warn)
+    for name, raw in (set or {}).items():
+        field = field_of(known, name, existing=existing, warn=parsing.warn)
         if field.type == "set":
-            writes += _set_all(field, node, given, parsing, reader)
+            writes += _set_all(field, node, raw, parsing, reader)
             continue
         if field.type not in {"register", "multi"}:
             raise UsageError(
                 f"field {name!r} is a {field.type}: it cannot be set as a whole",
                 hint=f"use --add {name}=… or --remove {name}=…",
             )
-        value = checked_title(given) if name == "title" else given
+        value = checked_title(raw) if name == "title" else raw
         writes.append(_set(field, node, value, parsing))
-    for name, given in add:
-        field = field_of(known, name, unknown="set", held=held, warn=parsing.warn)
-        writes += [_put_in(field, node, item, parsing) for item in _members(field, given, parsing)]
-    for name, given in remove:
-        field = field_of(known, name, unknown="set", held=held, warn=parsing.warn)
-        parts = _members(field, given, parsing)
+    for name, raw in add:
+        field = field_of(known, name, unknown="set", existing=existing, warn=parsing.warn)
+        writes += [_add_write(field, node, item, parsing) for item in _members(field, raw, parsing)]
+    for name, raw in remove:
+        field = field_of(known, name, unknown="set", existing=existing, warn=parsing.warn)
+        parts = _members(field, raw, parsing)
         # A member may itself contain a comma. Removing what is absent is harmless.
-        items = parts if parts == [given] or field.value == "node" else [given, *parts]
-        writes += [_take_out(field, node, item, parsing) for item in items]
+        items = parts if parts == [raw] or field.value == "node" else [raw, *parts]
+        writes += [_remove_write(field, node, item, parsing) for item in items]
     return tuple(writes)
 
 
-def _set(field: Field, node: WorknodeId, given: Json, parsing: ParseContext) -> Write:
-    unset = given is None or (given == "" and field.value not in {"text", "any"})
-    value = None if unset else parse(field, given, parsing)
+def _set(field: Field, node: WorknodeId, raw: Json, parsing: ParseContext) -> Write:
+    unset = raw is None or (raw == "" and field.value not in {"text", "any"})
+    value = None if unset else parse(field, raw, parsing)
     if field.type == "multi":
         return SetMulti(node, field.ns, field.name, value)
     return SetRegister(node, field.ns, field.name, value)
 
 
 def refuse_other(
-    kind: Kind, name: str, expected: Json, stands: Json, parsing: ParseContext
+    kind: Kind, name: str, expected: Json, current: Json, parsing: ParseContext
 ) -> None:
     """
     Check the condition of `--if`: the field must have the value *expected*.
 
     Raises:
-        Conflict: Its current value, *stands*, differs. An empty text counts as unset.
+        Conflict: Its current value, *current*, differs. An empty text counts as unset.
     """
     field = field_of(kind, name)
-    wanted = None if expected in (None, "") else to_json(parse(field, expected, parsing))
-    if wanted != (None if stands == "" else stands):
-        raise Conflict(f"{field.name} is {in_words(stands)}, not {in_words(wanted)}")
+    expected_value = None if expected in (None, "") else to_json(parse(field, expected, parsing))
+    if expected_value != (None if current == "" else current):
+        raise Conflict(f"{field.name} is {in_words(current)}, not {in_words(expected_value)}")
 
 
 def in_words(value: Json) -> str:
@@ -298,58 +298,62 @@ def in_words(value: Json) -> str:
 
 
 def _set_all(
-    field: Field, node: WorknodeId, given: Json, parsing: ParseContext, reader: FieldReader
+    field: Field, node: WorknodeId, raw: Json, parsing: ParseContext, reader: FieldReader
 ) -> list[Write]:
     """Return the writes that make these the only members of a set."""
-    adds = [_put_in(field, node, item, parsing) for item in _items(field, given or [], parsing)]
-    wanted = {encode(add.value) for add in adds if isinstance(add, AddToSet)}
-    held = {encode(value): value for value in reader.members(field.ns, field.name, SET)}
-    gone = [value for key, value in held.items() if key not in wanted]
+    adds = [_add_write(field, node, item, parsing) for item in _items(field, raw or [], parsing)]
+    new_members = {encode(add.value) for add in adds if isinstance(add, AddToSet)}
+    current_members = {encode(value): value for value in reader.members(field.ns, field.name, SET)}
+    removed = [value for key, value in current_members.items() if key not in new_members]
     return [
-        *(add for add in adds if isinstance(add, AddToSet) and encode(add.value) not in held),
-        *(RemoveFromSet(node, field.ns, field.name, value) for value in gone),
+        *(
+            add
+            for add in adds
+            if isinstance(add, AddToSet) and encode(add.value) not in current_members
+        ),
+        *(RemoveFromSet(node, field.ns, field.name, value) for value in removed),
     ]
 
 
-def _items(field: Field, given: Json, parsing: ParseContext) -> list[Json]:
+def _items(field: Field, raw: Json, parsing: ParseContext) -> list[Json]:
     """Split a field's initial value into items, also for a set of arbitrary values."""
-    if isinstance(given, list | tuple):
-        return list(given)
+    if isinstance(raw, list | tuple):
+        return list(raw)
     is_any = field.type == "set" and field.value == "any"
-    return _split(given) if is_any else _members(field, given, parsing)
+    return _split(raw) if is_any else _members(field, raw, parsing)
 
 
-def _members(field: Field, given: Json, parsing: ParseContext) -> list[Json]:
+def _members(field: Field, raw: Json, parsing: ParseContext) -> list[Json]:
     """Split a text into set members at its commas. A URL is one member."""
-    if field.type != "set" or not isinstance(given, str) or "," not in given or "://" in given:
-        return [given]
+    if field.type != "set" or not isinstance(raw, str) or "," not in raw or "://" in raw:
+        return [raw]
     if field.value == "node":
         try:
-            parsing.find(given)
+            parsing.find(raw)
         except LocalError:
-            return _split(given)
-    return _split(given) if field.value == "text" else [given]
+            return _split(raw)
+    return _split(raw) if field.value == "text" else [raw]
 
 
-def _split(given: Json) -> list[Json]:
-    if not isinstance(given, str):
-        return [given]
-    return [part.strip() for part in given.split(",") if part.strip()]
+def _split(raw: Json) -> list[Json]:
+    if not isinstance(raw, str):
+        return [raw]
+    return [part.strip() for part in raw.split(",") if part.strip()]
 
 
-def _put_in(field: Field, node: WorknodeId, given: Json, parsing: ParseContext) -> Write:
+def _add_write(field: Field, node: WorknodeId, raw: Json, parsing: ParseContext) -> Write:
     match field.type:
         case "set":
-            value = parse(field, given, parsing)
+            value = parse(field, raw, parsing)
             if value == node_value(node):
                 raise UsageError(f"field {field.name!r}: a Worknode cannot be linked to itself")
             return AddToSet(node, field.ns, field.name, value)
         case "log":
-            return Append(node, field.ns, field.name, parse(field, given, parsing))
+            return Append(node, field.ns, field.name, parse(field, raw, parsing))
         case "counter":
-            return Increment(node, field.ns, field.name, integer(field, given))
+            return Increment(node, field.ns, field.name, integer(field, raw))
         case "multi":
-            return SetMulti(node, field.ns, field.name, parse(field, given, parsing))
+            return SetMulti(node, field.ns, field.name, parse(field, raw, parsing))
         case "register":
             raise UsageError(
                 f"field {field.name!r} holds a single value, so nothing can be added",
@@ -358,12 +362,12 @@ def _put_in(field: Field, node: WorknodeId, given: Json, parsing: ParseContext) 
     assert_never(field.type)
 
 
-def _take_out(field: Field, node: WorknodeId, given: Json, parsing: ParseContext) -> Write:
+def _remove_write(field: Field, node: WorknodeId, raw: Json, parsing: ParseContext) -> Write:
     match field.type:
         case "set":
-            return RemoveFromSet(node, field.ns, field.name, parse(field, given, parsing))
+            return RemoveFromSet(node, field.ns, field.name, parse(field, raw, parsing))
         case "counter":
-            return Increment(node, field.ns, field.name, -integer(field, given))
+            return Increment(node, field.ns, field.name, -integer(field, raw))
         case "log":
             raise UsageError(f"field {field.name!r} is a log, so nothing can be removed")
         case "register" | "multi":

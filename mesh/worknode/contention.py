@@ -23,12 +23,12 @@ TALLY_PREFIX: Final = "_met:"
 #: Changes that a tally remembers. Then its counts are halved, so that old history fades.
 CHANGES_MAX: Final = 64
 #: Siblings of the same kind that are also considered. A guess.
-BESIDE_MAX: Final = 64
+SIBLINGS_MAX: Final = 64
 
 
 @frozen
 class Tally:
-    """A number of *changes*, of which *met* were concurrent with another."""
+    """A count of a field's *changes*, and of those that were *concurrent* with another."""
 
     changes: int = 0
     met: int = 0
@@ -45,13 +45,13 @@ class Tally:
     def from_value(cls, value: Value) -> Tally:
         """Decode a tally; anything invalid gives an empty one."""
         match value:
-            case (0, int(changes), int(met)) if 0 <= met <= changes <= CHANGES_MAX:
-                return cls(changes, met)
+            case (0, int(changes), int(concurrent)) if 0 <= concurrent <= changes <= CHANGES_MAX:
+                return cls(changes, concurrent)
         return cls()
 
 
 def tally_of(store: Store, node: WorknodeId, name: str) -> Tally:
-    """Return the tally of one field of one Worknode."""
+    """Return how often one field of one Worknode was changed, and how often concurrently."""
     cell = store.cell(node, (NS_PLAIN, TALLY_PREFIX + name, MULTI))
     values = [value for _, value in cell.dots.values()] if isinstance(cell, DotCell) else []
     if not values:
@@ -59,30 +59,30 @@ def tally_of(store: Store, node: WorknodeId, name: str) -> Tally:
     tallies = list(map(Tally.from_value, values))
     others = len(tallies) - 1
     # Concurrent tallies share most of their history.
-    changes = max(one.changes for one in tallies) + others
-    return _faded(Tally(changes, min(changes, max(one.met for one in tallies) + others)))
+    changes = max(tally.changes for tally in tallies) + others
+    return _decayed(Tally(changes, min(changes, max(tally.met for tally in tallies) + others)))
 
 
-def _faded(tally: Tally) -> Tally:
+def _decayed(tally: Tally) -> Tally:
     while tally.changes > CHANGES_MAX:
         tally = Tally(tally.changes // 2, tally.met // 2)
     return tally
 
 
 def counted(store: Store, node: WorknodeId, name: str, *, has_met: bool = False) -> SetMulti:
-    """Return the write that counts a change; *has_met* if voters found it contended."""
-    tally = _faded(tally_of(store, node, name).plus(Tally(1, int(has_met))))
+    """Return the write that counts a change; *is_contended* if voters found it concurrent."""
+    tally = _decayed(tally_of(store, node, name).plus(Tally(1, int(has_met))))
     return SetMulti(node, NS_PLAIN, TALLY_PREFIX + name, tally.to_value())
 
 
 def tally_beside(store: Store, node: WorknodeId, name: str) -> Tally:
     """Return the combined tally of *node* and its latest siblings of the same kind."""
-    found, creation = tally_of(store, node, name), store.creation(node)
+    total, creation = tally_of(store, node, name), store.creation(node)
     parent = store.parent(node)
     if creation is None or parent is None:
-        return found
-    for other in store.siblings(parent)[-BESIDE_MAX:]:
+        return total
+    for other in store.siblings(parent)[-SIBLINGS_MAX:]:
         known = store.creation(other)
         if other != node and known is not None and known[1].kind == creation[1].kind:
-            found = found.plus(tally_of(store, other, name))
-    return found
+            total = total.plus(tally_of(store, other, name))
+    return total

@@ -23,7 +23,7 @@ _CHARACTERS_MAX: Final = 64
 _EXAMPLES: Final = (
     "write 2026-12-24, 2026-12-24 18:00, tomorrow, fri 17:00, in 3 days, 2h or 2026-12-24T18:00:00Z"
 )
-_END: Final = time(23, 59, 59)
+_END_OF_DAY: Final = time(23, 59, 59)
 _DAYS: Final = {"yesterday": -1, "today": 0, "tonight": 0, "tomorrow": 1, "next week": 7}
 WEEKDAYS: Final = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MONTHS: Final = (
@@ -31,7 +31,7 @@ _MONTHS: Final = (
     *("october", "november", "december"),
 )
 _SPAN: Final = re.compile(r"(?:in\s+)?((?:\d|an?\s).*)")
-_MONTHS_ON: Final = re.compile(r"(\d{1,4}) (month|year)s?")
+_MONTH_SPAN: Final = re.compile(r"(\d{1,4}) (month|year)s?")
 _CLOCK: Final = re.compile(
     r"(?:^|(?<=[\s,t]))(?:at\s+|@\s*)?"
     r"(?:(?P<hour>\d{1,2}):(?P<minute>\d\d)(?::(?P<second>\d\d))?\s*(?P<half>[ap]m)?"
@@ -57,34 +57,34 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool 
     Raises:
         UsageError: It is invalid or ambiguous.
     """
-    words = " ".join(text.lower().split())
-    if not words or len(words) > _CHARACTERS_MAX:
-        raise _refuse(text)
+    phrase = " ".join(text.lower().split())
+    if not phrase or len(phrase) > _CHARACTERS_MAX:
+        raise _invalid_date(text)
     try:
         return parse_nanoseconds(text.strip()) // 1_000_000
     except (ValueError, OverflowError):
         pass
     try:
         now = datetime.fromtimestamp(now_ms / 1_000, zone)
-        found = _span(words, now) or _moment(words, now, time() if is_start else _END)
-        if found is not None:
-            return round(found.timestamp() * 1_000)
+        instant = _span(phrase, now) or _moment(phrase, now, time() if is_start else _END_OF_DAY)
+        if instant is not None:
+            return round(instant.timestamp() * 1_000)
     except (ValueError, OverflowError, OSError) as error:
-        raise _refuse(text) from error
-    raise _refuse(text)
+        raise _invalid_date(text) from error
+    raise _invalid_date(text)
 
 
-def _refuse(text: str) -> UsageError:
+def _invalid_date(text: str) -> UsageError:
     return UsageError(f"{text!r:.80} is not a date or an instant", hint=_EXAMPLES)
 
 
-def _span(words: str, now: datetime) -> datetime | None:
+def _span(phrase: str, now: datetime) -> datetime | None:
     """Parse a duration from now: `in 3 days`, `2h`, `in a month`."""
-    span = _SPAN.fullmatch(words)
+    span = _SPAN.fullmatch(phrase)
     if span is None:
         return None
     text = re.sub(r"\ban?\b", "1", span[1]).removesuffix(" from now")
-    months = _MONTHS_ON.fullmatch(text)
+    months = _MONTH_SPAN.fullmatch(text)
     if months is not None:
         count = int(months[1]) * (12 if months[2] == "year" else 1)
         year, month = divmod(now.year * 12 + now.month - 1 + count, 12)
@@ -97,22 +97,22 @@ def _span(words: str, now: datetime) -> datetime | None:
         return None
 
 
-def _moment(words: str, now: datetime, default: time) -> datetime | None:
+def _moment(phrase: str, now: datetime, default: time) -> datetime | None:
     """Parse a day, a time, or both."""
-    clock = _CLOCK.search(words)
+    clock = _CLOCK.search(phrase)
     at = None if clock is None else _time(clock)
     if clock is not None:
-        words = words[: clock.start()].removesuffix("t") + " " + words[clock.end() :]
-    words = " ".join(words.replace(",", " ").removeprefix("on ").split())
-    if not words and at is not None:
-        found = datetime.combine(now, at, now.tzinfo)
-        return found if found > now else datetime.combine(found + timedelta(1), at, now.tzinfo)
-    weekday = _index(words, WEEKDAYS, 2)
+        phrase = phrase[: clock.start()].removesuffix("t") + " " + phrase[clock.end() :]
+    phrase = " ".join(phrase.replace(",", " ").removeprefix("on ").split())
+    if not phrase and at is not None:
+        moment = datetime.combine(now, at, now.tzinfo)
+        return moment if moment > now else datetime.combine(moment + timedelta(1), at, now.tzinfo)
+    weekday = _index(phrase, WEEKDAYS, 2)
     if weekday is not None:
         ahead = (weekday - now.weekday()) % 7
-        found = datetime.combine(now + timedelta(ahead), at or default, now.tzinfo)
-        return found if found > now else found + timedelta(7)
-    day = _day(words, now.date())
+        moment = datetime.combine(now + timedelta(ahead), at or default, now.tzinfo)
+        return moment if moment > now else moment + timedelta(7)
+    day = _day(phrase, now.date())
     return None if day is None else datetime.combine(day, at or default, now.tzinfo)
 
 
@@ -127,31 +127,33 @@ def _time(clock: re.Match[str]) -> time:
     return time(hour, int(clock["minute"] or 0), int(clock["second"] or 0))
 
 
-def _index(word: str, names: tuple[str, ...], least: int) -> int | None:
-    """Return the index of the name that starts with *word*, of at least *least* letters."""
-    found = [at for at, name in enumerate(names) if len(word) >= least and name.startswith(word)]
-    return found[0] if len(found) == 1 else None
+def _index(word: str, names: tuple[str, ...], length_min: int) -> int | None:
+    """Return the index of the name that starts with *word*, of at least *length_min* letters."""
+    matches = [
+        at for at, name in enumerate(names) if len(word) >= length_min and name.startswith(word)
+    ]
+    return matches[0] if len(matches) == 1 else None
 
 
-def _day(words: str, today: date) -> date | None:
-    if words in _DAYS:
-        return today + timedelta(_DAYS[words])
-    if words.startswith("next "):
-        _refuse_next(words.removeprefix("next "), today)
-    numbers = _NUMBERS.fullmatch(words)
+def _day(phrase: str, today: date) -> date | None:
+    if phrase in _DAYS:
+        return today + timedelta(_DAYS[phrase])
+    if phrase.startswith("next "):
+        _refuse_next(phrase.removeprefix("next "), today)
+    numbers = _NUMBERS.fullmatch(phrase)
     if numbers is not None:
-        return _numbered(numbers)
-    if dotted := _DOTTED.fullmatch(words):
+        return _numeric_date(numbers)
+    if dotted := _DOTTED.fullmatch(phrase):
         return _next(today, int(dotted[2]), int(dotted[1]))
-    return _named(words, today)
+    return _day_with_month_name(phrase, today)
 
 
-def _named(words: str, today: date) -> date | None:
+def _day_with_month_name(phrase: str, today: date) -> date | None:
     """Parse `24 Dec` or `December 24th, 2026`. Without a year, it is the next such day."""
-    if found := _DAY_MONTH.fullmatch(words):
-        day, name, year = found.groups()
-    elif found := _MONTH_DAY.fullmatch(words):
-        name, day, year = found.groups()
+    if match := _DAY_MONTH.fullmatch(phrase):
+        day, name, year = match.groups()
+    elif match := _MONTH_DAY.fullmatch(phrase):
+        name, day, year = match.groups()
     else:
         return None
     month = _index(name, _MONTHS, 3)
@@ -166,9 +168,9 @@ def _next(today: date, month: int, day: int) -> date | None:
     """Return the next such day, today included. February 29 can be years away."""
     for ahead in range(9):
         if day <= monthrange(today.year + ahead, month)[1]:
-            found = date(today.year + ahead, month, day)
-            if found >= today:
-                return found
+            candidate = date(today.year + ahead, month, day)
+            if candidate >= today:
+                return candidate
     return None
 
 
@@ -180,23 +182,25 @@ def _refuse_next(word: str, today: date) -> None:
         raise _ambiguous(f"next {word}", first, first + timedelta(7))
 
 
-def _ambiguous(text: str, one: date, other: date) -> UsageError:
+def _ambiguous(text: str, first: date, second: date) -> UsageError:
     return UsageError(
         f"{text!r:.80} may mean two days",
-        hint=f"write {one} ({one:%-d %B}) or {other} ({other:%-d %B})",
+        hint=f"write {first} ({first:%-d %B}) or {second} ({second:%-d %B})",
     )
 
 
-def _numbered(numbers: re.Match[str]) -> date:
+def _numeric_date(numbers: re.Match[str]) -> date:
     """Parse `2026-12-24`, `24.12.2026` or a date with slashes, in which 24 must be the day."""
     first, sign, second, third = numbers.groups()
     if len(first) == 4:
         return date(int(first), int(second), int(third))
     if len(third) != 4:
         raise ValueError("a year has four digits")
-    one, other, year = int(first), int(second), int(third)
-    if sign == "." or one > 12 or one == other:
-        return date(year, other, one)
-    if other > 12:
-        return date(year, one, other)
-    raise _ambiguous(numbers[0], date(year, other, one), date(year, one, other))
+    first_number, second_number, year = int(first), int(second), int(third)
+    if sign == "." or first_number > 12 or first_number == second_number:
+        return date(year, second_number, first_number)
+    if second_number > 12:
+        return date(year, first_number, second_number)
+    raise _ambiguous(
+        numbers[0], date(year, second_number, first_number), date(year, first_number, second_number)
+    )

@@ -37,7 +37,7 @@ OVERRIDE: Final = "override"
 @frozen
 class Delivery:
     """
-    The latest delivery of a task.
+    The latest result submitted for a task, which may await review or merging.
 
     Attributes:
         document: The register's value: `attempt`, `by`, `commit`, `files` and `needs`.
@@ -62,8 +62,8 @@ class Delivery:
         return Stage.LANDING if self.target and not self.missing else Stage.REVIEW
 
 
-def delivery_of(record: Worknode, course: TaskState) -> Delivery | None:
-    """Return the task's latest delivery, or None if there has been none."""
+def delivery_of(record: Worknode, task_state: TaskState) -> Delivery | None:
+    """Return the latest result submitted for review or merging, or None if there is none."""
     cell = record.cells.get((NS_PLAIN, DELIVERED, REGISTER))
     if not isinstance(cell, RegisterCell):
         return None
@@ -71,7 +71,7 @@ def delivery_of(record: Worknode, course: TaskState) -> Delivery | None:
     # Users may have a field of this name, so require an attempt that was really claimed.
     if not isinstance(document, dict) or not any(
         type(document.get("attempt")) is int and attempt == document["attempt"]
-        for _, attempt in course.claims
+        for _, attempt in task_state.claims
     ):
         return None
     # Version 0.1.0 knows only validators, and writes no `needs`.
@@ -81,7 +81,7 @@ def delivery_of(record: Worknode, course: TaskState) -> Delivery | None:
         name: verdict_on(record, name, document) for name in (ATTESTED, REVIEWED)
     }
     is_waived = verdict_on(record, OVERRIDE, document)
-    is_superseded = max(course.failed_hlc, _requeued_hlc(record, course)) > cell.hlc
+    is_superseded = max(task_state.failed_hlc, _requeued_hlc(record, task_state)) > cell.hlc
     return Delivery(
         document=document,
         hlc=cell.hlc,
@@ -95,21 +95,25 @@ def delivery_of(record: Worknode, course: TaskState) -> Delivery | None:
 
 
 def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:
-    """Return whether the verdict approves that delivery, or None if it is not about it."""
+    """Return whether a verdict approves that submitted result; None if it is about another."""
     verdict = _register(record, NS_APPROVAL, name)
     if not isinstance(verdict, dict) or verdict.get("delivered") != document:
         return None
     return not verdict.get("findings")
 
 
-def reopened_hlc(course: TaskState) -> int:
-    """Return when a result of the task was last taken back; 0 if never."""
-    return course.reopened[0] if course.reopened and isinstance(course.reopened[0], int) else 0
+def reopened_hlc(task_state: TaskState) -> int:
+    """Return the timestamp at which the task was last reopened; 0 if never."""
+    return (
+        task_state.reopened[0]
+        if task_state.reopened and isinstance(task_state.reopened[0], int)
+        else 0
+    )
 
 
-def _requeued_hlc(record: Worknode, course: TaskState) -> int:
+def _requeued_hlc(record: Worknode, task_state: TaskState) -> int:
     requeues = (step.hlc for step in record.steps if is_word(step) and (step.value or "") in FREE)
-    return max((reopened_hlc(course), *requeues))
+    return max((reopened_hlc(task_state), *requeues))
 
 
 def _register(record: Worknode, ns: int, name: str) -> Json:

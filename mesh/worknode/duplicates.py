@@ -27,20 +27,22 @@ class Duplication(StrEnum):
     TAKEN_OVER = "taken over"
 
 
-def duplication(record: Worknode, course: TaskState) -> Duplication | None:
+def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
     """Return why the task is thought to have run more than once; None for plain retries."""
-    fates = course.fates
-    if ALTERNATE in fates.values():
+    outcomes = task_state.fates
+    if ALTERNATE in outcomes.values():
         return Duplication.FINISHED_TWICE
-    for claim in course.claims.values():
-        is_winner = course.result is not None and claim.attempt == course.result.attempt
-        has_lost = fates[claim.at] == LOST or (fates[claim.at] == COMPLETED and not is_winner)
-        if has_lost and claim.at not in course.late and _lasted_ms(record, claim) > _RACE_MS:
+    for claim in task_state.claims.values():
+        is_winner = task_state.result is not None and claim.attempt == task_state.result.attempt
+        has_lost = outcomes[claim.at] == LOST or (outcomes[claim.at] == COMPLETED and not is_winner)
+        if has_lost and claim.at not in task_state.late and _lasted_ms(record, claim) > _RACE_MS:
             return Duplication.CLAIMED_TWICE
-    return Duplication.TAKEN_OVER if TAKEN_OVER in fates.values() else None
+    return Duplication.TAKEN_OVER if TAKEN_OVER in outcomes.values() else None
 
 
 def _lasted_ms(record: Worknode, claim: Step) -> int:
     """Return how long a lost claim lasted. Its node releases it on learning of the loss."""
-    ends = (step.hlc for step in record.steps if step.code == OP_RELEASE and claim.at in step.cites)
-    return milliseconds(min(ends, default=claim.hlc)) - milliseconds(claim.hlc)
+    releases = (
+        step.hlc for step in record.steps if step.code == OP_RELEASE and claim.at in step.cites
+    )
+    return milliseconds(min(releases, default=claim.hlc)) - milliseconds(claim.hlc)

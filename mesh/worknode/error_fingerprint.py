@@ -27,7 +27,7 @@ ALIKE: Final = 0.5
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _WORD: Final = re.compile(r"\w+")
 #: `main.c:12:5`, `Main.java(12)`, `main.c:(.text+0xa)`: a location in a file.
-_PLACE: Final = re.compile(r"[:(][\d.]")
+_LOCATION: Final = re.compile(r"[:(][\d.]")
 _IN_PATHS: Final = frozenset("./\\")
 #: Files in these folders last no longer than one command.
 _TEMPORARY: Final = ("/tmp/", "/var/folders/")  # noqa: S108 - read in messages, nothing is there
@@ -47,10 +47,10 @@ _INDIRECT: Final = re.compile(
     re.IGNORECASE,
 )
 #: The error lines of pytest, and the details that javac prints below a vague message.
-_SHOWN: Final = re.compile(r"E {3,}(.+)")
-_ABOUT: Final = re.compile(r"symbol:\s")
+_PYTEST_ERROR: Final = re.compile(r"E {3,}(.+)")
+_JAVAC_DETAIL: Final = re.compile(r"symbol:\s")
 #: Lines that are searched for the subject of a message.
-_ABOUT_LINES: Final = 4
+_DETAIL_LINES: Final = 4
 # fmt: off
 _COMMON: Final = frozenset({
     "a", "an", "and", "assert", "assertionerror", "at", "be", "by", "could", "error", "failed",
@@ -64,43 +64,43 @@ _OPENING: Final = "([{:,'\"`‘“"
 
 def headline(text: str) -> str:
     """Return the line that says what went wrong, with the next one if it names no subject."""
-    every = [line.strip() for line in _COLOUR.sub("", text[-TEXT_CHARACTERS_MAX:]).splitlines()]
-    lines = [line for line in every if line and (":" in line or not _COUNT.search(line))]
+    all_lines = [line.strip() for line in _COLOUR.sub("", text[-TEXT_CHARACTERS_MAX:]).splitlines()]
+    lines = [line for line in all_lines if line and (":" in line or not _COUNT.search(line))]
     if not lines:
-        return next(filter(None, every), "")
-    shown = next(filter(None, map(_SHOWN.match, lines)), None)
-    return shown[1] if shown else _with_what_it_is_about(lines, _most_informative(lines))
+        return next(filter(None, all_lines), "")
+    pytest_line = next(filter(None, map(_PYTEST_ERROR.match, lines)), None)
+    return pytest_line[1] if pytest_line else _with_detail(lines, _most_informative(lines))
 
 
 def _most_informative(lines: list[str]) -> str:
     """Return the most informative of *lines*."""
-    first_hand = [line for line in lines if not _INDIRECT.search(line)]
+    direct = [line for line in lines if not _INDIRECT.search(line)]
     # Python prints the error last; compilers print the first error first.
-    place = -1 if any(line.startswith("Traceback (") for line in lines) else 0
-    for telling, some in ((_STRONG, first_hand), (_WEAK, first_hand), (_STRONG, lines)):
-        if found := [line for line in some if telling.search(line)]:
-            return found[place]
+    index = -1 if any(line.startswith("Traceback (") for line in lines) else 0
+    for pattern, candidates in ((_STRONG, direct), (_WEAK, direct), (_STRONG, lines)):
+        if matches := [line for line in candidates if pattern.search(line)]:
+            return matches[index]
     return lines[0]
 
 
-def _with_what_it_is_about(lines: list[str], line: str) -> str:
+def _with_detail(lines: list[str], line: str) -> str:
     number = lines.index(line) + 1
-    below = lines[number : number + _ABOUT_LINES]
-    about = below[:1] if line.endswith(":") else filter(_ABOUT.match, below)
-    return " ".join([line, *about])
+    following = lines[number : number + _DETAIL_LINES]
+    detail = following[:1] if line.endswith(":") else filter(_JAVAC_DETAIL.match, following)
+    return " ".join([line, *detail])
 
 
 def words_of(text: str) -> dict[str, float]:
     """Return the fingerprint of the error in *text*: its words, each with a weight."""
-    found: dict[str, float] = {}
+    weights: dict[str, float] = {}
     for token in _message(headline(text).split()):
-        named = token.lstrip(_OPENING)
-        is_quoted = not _QUOTES.isdisjoint(token[: len(token) - len(named)])
-        is_path = "/" in named or "\\" in named
-        for word in _WORD.findall(_without_place(named)):
-            if not word[0].isdigit() and not _HASH.fullmatch(word) and len(found) < WORDS_MAX:
-                found[word.lower()] = 1.0 if is_path else _weight(word, is_quoted=is_quoted)
-    return found
+        stripped = token.lstrip(_OPENING)
+        is_quoted = not _QUOTES.isdisjoint(token[: len(token) - len(stripped)])
+        is_path = "/" in stripped or "\\" in stripped
+        for word in _WORD.findall(_without_location(stripped)):
+            if not word[0].isdigit() and not _HASH.fullmatch(word) and len(weights) < WORDS_MAX:
+                weights[word.lower()] = 1.0 if is_path else _weight(word, is_quoted=is_quoted)
+    return weights
 
 
 def _message(tokens: list[str]) -> list[str]:
@@ -109,11 +109,11 @@ def _message(tokens: list[str]) -> list[str]:
     return tokens[len(list(files)) :]
 
 
-def _without_place(token: str) -> str:
+def _without_location(token: str) -> str:
     """Reduce a path to its file name, and a location in a file to nothing."""
     path = token.replace("\\", "/")
-    place = _PLACE.search(path)
-    if (place and not _IN_PATHS.isdisjoint(path[: place.start()])) or "://" in path:
+    location = _LOCATION.search(path)
+    if (location and not _IN_PATHS.isdisjoint(path[: location.start()])) or "://" in path:
         return ""
     if path.startswith(_TEMPORARY):
         return ""
@@ -130,13 +130,13 @@ def _weight(word: str, *, is_quoted: bool) -> float:
     return 2.0 if (is_code and len(word) > 2) or is_quoted else 1.0
 
 
-def likeness(one: Mapping[str, float], other: Mapping[str, float]) -> float:
+def likeness(first: Mapping[str, float], second: Mapping[str, float]) -> float:
     """Return the similarity of two fingerprints, from 0 to 1."""
-    both = sum(weight for word, weight in one.items() if word in other)
-    whole = sqrt(sum(one.values()) * sum(other.values()))
-    found = min(both / whole, 1.0) if whole else 0.0
+    shared = sum(weight for word, weight in first.items() if word in second)
+    norm = sqrt(sum(first.values()) * sum(second.values()))
+    similarity = min(shared / norm, 1.0) if norm else 0.0
     # Two messages that only say that something went wrong could be about anything.
-    return found if is_telling(one) and is_telling(other) else min(found, ALIKE)
+    return similarity if is_telling(first) and is_telling(second) else min(similarity, ALIKE)
 
 
 def is_telling(words: Mapping[str, float]) -> bool:

@@ -22,10 +22,10 @@ def folder_named(store: Store, name: str) -> WorknodeId:
 
 def folder_writes(store: Store, name: str) -> list[Write]:
     """Return the writes that create the folder; none if it exists."""
-    place = folder_named(store, name)
-    if store.exists(place):
+    folder = folder_named(store, name)
+    if store.exists(folder):
         return []
     return [
         Create(store.root, "folder", shared_key=name.encode()),
-        SetRegister(place, NS_PLAIN, "title", name),
+        SetRegister(folder, NS_PLAIN, "title", name),
     ]

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 #: Synonyms for statuses, from other trackers and everyday speech.
-_SAME: Final = (
+_SYNONYMS: Final = (
     frozenset({"pending", "open", "to_do", "todo", "new", "not_started", "unstarted"}),
     frozenset({"in_progress", "inprogress", "doing", "started", "wip", "working", "active"}),
     frozenset(
@@ -36,7 +36,7 @@ _PRIORITIES: Final = (
 )
 _LEVEL: Final = re.compile(r"(?:p(?:riority)?[ _-]?)?([0-9]{1,3})(?:\.0*)?")
 #: Other trackers' field names, mapped to ours.
-FIELD_WORDS: Final = {
+FIELD_ALIASES: Final = {
     "assigned": "assignees",
     "assigned_to": "assignees",
     "assignee": "assignees",
@@ -57,7 +57,7 @@ FIELD_WORDS: Final = {
 }
 #: The similarity from which a name is taken for a typo of another. A guess: `prioriy` and
 #: `priority` have 0.93, `size` and `title` 0.44.
-_ALIKE: Final = 0.75
+_TYPO_SIMILARITY: Final = 0.75
 
 
 def as_choice(text: str) -> str:
@@ -70,9 +70,9 @@ def choice_of(text: str, choices: Iterable[str]) -> str | None:
     word, known = as_choice(text), {as_choice(choice): choice for choice in choices}
     if word in known:
         return known[word]
-    same = next((words for words in _SAME if word in words), frozenset())
-    found = [known[other] for other in known if other in same]
-    return found[0] if len(found) == 1 else None
+    synonyms = next((words for words in _SYNONYMS if word in words), frozenset())
+    matches = [known[other] for other in known if other in synonyms]
+    return matches[0] if len(matches) == 1 else None
 
 
 def priority_of(text: str) -> int | None:
@@ -87,12 +87,12 @@ def priority_of(text: str) -> int | None:
 def nearest(name: str, known: Sequence[str]) -> str | None:
     """Return the known name that *name* most likely means; None if none is similar."""
     word = as_choice(name)
-    by_word = {as_choice(each): each for each in known}
-    meant = FIELD_WORDS.get(word, word)
-    if meant in by_word:
-        return by_word[meant]
-    found = difflib.get_close_matches(word, by_word, n=1, cutoff=_ALIKE)
-    return by_word[found[0]] if found else None
+    by_word = {as_choice(candidate): candidate for candidate in known}
+    canonical = FIELD_ALIASES.get(word, word)
+    if canonical in by_word:
+        return by_word[canonical]
+    matches = difflib.get_close_matches(word, by_word, n=1, cutoff=_TYPO_SIMILARITY)
+    return by_word[matches[0]] if matches else None
 
 
 def composed(text: str) -> str:
@@ -116,11 +116,15 @@ def unaccented(text: str) -> str:
     return composed(_ACCENTS.sub("", unicodedata.normalize("NFD", searchable(text))))
 
 
-def alternatives(given: str, known: Sequence[str]) -> str:
+def alternatives(name: str, known: Sequence[str]) -> str:
     """Return a hint for an unknown name: the nearest known one, and the whole list."""
-    near = nearest(given, known)
-    if near is None:
+    suggestion = nearest(name, known)
+    if suggestion is None:
         # `finnished` resembles a synonym of one of them.
-        like = nearest(given, sorted(frozenset().union(*_SAME)))
-        near = like and choice_of(like, known)
-    return ("" if near is None else f"did you mean {near}? ") + "there are " + ", ".join(known)
+        synonym = nearest(name, sorted(frozenset().union(*_SYNONYMS)))
+        suggestion = synonym and choice_of(synonym, known)
+    return (
+        ("" if suggestion is None else f"did you mean {suggestion}? ")
+        + "there are "
+        + ", ".join(known)
+    )

@@ -153,15 +153,15 @@ _DEAL: Final = (
     Field("probability", "register", "int", least=0, most=100, help="percent"),
     Field("customer", "register", "node"),
 )
-_PLACE: Final = (_status("active", "paused", "closed"),)
+_CONTAINER: Final = (_status("active", "paused", "closed"),)
 _VIEW: Final = (
-    *_PLACE,
+    *_CONTAINER,
     *_registers("text", "where", "sort", "fields"),
     Field("below", "register", "node"),
 )
 _PROJECT: Final = (_status("planned", "active", "paused", "completed", "cancelled"),)
 _SWARM: Final = (
-    *_PLACE,
+    *_CONTAINER,
     *_registers("text", "region"),
     Field("capacity", "register", "int", least=0, help="like agents_max; the lower one applies"),
     Field("expires_after", "register", "duration", help="the default for its tasks"),
@@ -179,40 +179,40 @@ _SWARM: Final = (
 
 
 def _with_common(fields: tuple[Field, ...]) -> tuple[Field, ...]:
-    named = {field.name for field in fields}
-    return (*(field for field in COMMON if field.name not in named), *fields)
+    own_names = {field.name for field in fields}
+    return (*(field for field in COMMON if field.name not in own_names), *fields)
 
 
-def _shipped(name: str, help_: str, fields: tuple[Field, ...]) -> Kind:
+def _built_in(name: str, help_: str, fields: tuple[Field, ...]) -> Kind:
     return Kind(name, 1, _with_common(fields), help=help_)
 
 
 SHIPPED: Final[Mapping[str, Kind]] = {
     kind.name: kind
     for kind in (
-        _shipped("container", "a group of items", _PLACE),
-        _shipped("folder", "a group of related items", _PLACE),
-        _shipped("company", "a whole organisation", _PLACE),
-        _shipped("department", "a part of an organisation", _PLACE),
-        _shipped("swarm", "agents that work together", _SWARM),
-        _shipped("project", "a body of work with a goal", _PROJECT),
-        _shipped("task", "a piece of work that can be claimed", _TASK),
-        _shipped("subtask", "a part of a task", _TASK),
-        _shipped("document", "text for people", _DOCUMENT),
-        _shipped("result", "the result of a task", _DOCUMENT),
-        _shipped("artefact", "a file or other output of a task", _DOCUMENT),
-        _shipped("report", "a report of findings", _DOCUMENT),
-        _shipped("decision", "a question, a choice and why", _DECISION),
-        _shipped("issue", "an error and its solution", _ISSUE),
-        _shipped("agent", "a worker, human or not", _AGENT),
-        _shipped("process", "a program that a node supervises", _PROCESS),
-        _shipped("alert", "a problem that needs attention", _ALERT),
-        _shipped("plan", "phases, scopes and limits", _PLAN),
-        _shipped("trigger", "a rule that starts work automatically", _TRIGGER),
-        _shipped("message", "a note to somebody", _MESSAGE),
-        _shipped("view", "a saved query", _VIEW),
-        _shipped("customer", "a customer or lead", _CUSTOMER),
-        _shipped("deal", "a sales opportunity", _DEAL),
+        _built_in("container", "a group of items", _CONTAINER),
+        _built_in("folder", "a group of related items", _CONTAINER),
+        _built_in("company", "a whole organisation", _CONTAINER),
+        _built_in("department", "a part of an organisation", _CONTAINER),
+        _built_in("swarm", "agents that work together", _SWARM),
+        _built_in("project", "a body of work with a goal", _PROJECT),
+        _built_in("task", "a piece of work that can be claimed", _TASK),
+        _built_in("subtask", "a part of a task", _TASK),
+        _built_in("document", "text for people", _DOCUMENT),
+        _built_in("result", "the result of a task", _DOCUMENT),
+        _built_in("artefact", "a file or other output of a task", _DOCUMENT),
+        _built_in("report", "a report of findings", _DOCUMENT),
+        _built_in("decision", "a question, a choice and why", _DECISION),
+        _built_in("issue", "an error and its solution", _ISSUE),
+        _built_in("agent", "a worker, human or not", _AGENT),
+        _built_in("process", "a program that a node supervises", _PROCESS),
+        _built_in("alert", "a problem that needs attention", _ALERT),
+        _built_in("plan", "phases, scopes and limits", _PLAN),
+        _built_in("trigger", "a rule that starts work automatically", _TRIGGER),
+        _built_in("message", "a note to somebody", _MESSAGE),
+        _built_in("view", "a saved query", _VIEW),
+        _built_in("customer", "a customer or lead", _CUSTOMER),
+        _built_in("deal", "a sales opportunity", _DEAL),
     )
 }
 
@@ -230,14 +230,14 @@ class KindRegistry:
         kinds, damaged = dict(SHIPPED), {}
         for name in sorted(config):
             try:
-                found = Kind.from_value(name, config[name])
+                defined = Kind.from_value(name, config[name])
             except SchemaError as error:
                 damaged[name] = str(error)
                 continue
             known = kinds.get(name)
-            if known is None or found.version > known.version:
-                fields = _with_common(found.fields)
-                kinds[name] = Kind(name, found.version, fields, found.open, found.help)
+            if known is None or defined.version > known.version:
+                fields = _with_common(defined.fields)
+                kinds[name] = Kind(name, defined.version, fields, defined.open, defined.help)
         return cls(kinds, damaged)
 
     @classmethod
@@ -250,7 +250,7 @@ class KindRegistry:
                 assert isinstance(cell, RegisterCell)
                 if cell.value is not None:
                     config[name.removeprefix(KIND_PREFIX)] = cell.value
-        return cls.from_config(config) if config else _SHIPPED_ONLY
+        return cls.from_config(config) if config else _BUILT_IN_ONLY
 
     def get(self, name: str) -> Kind:
         """Return a kind by name. An undefined one is open, and has the common fields."""
@@ -260,8 +260,8 @@ class KindRegistry:
         """Return the known kind that matches *name* ignoring case, else *name*."""
         if name in self.kinds:
             return name
-        word = as_choice(name)
-        return next((known for known in sorted(self.kinds) if as_choice(known) == word), name)
+        normalized = as_choice(name)
+        return next((known for known in sorted(self.kinds) if as_choice(known) == normalized), name)
 
     def known(self, name: str) -> Kind:
         """
@@ -285,4 +285,4 @@ class KindRegistry:
         return tuple(dict.fromkeys(choice for field in fields for choice in field.choices))
 
 
-_SHIPPED_ONLY: Final = KindRegistry()
+_BUILT_IN_ONLY: Final = KindRegistry()

@@ -47,7 +47,7 @@ _FIELDS_MAX: Final = 4_096
 
 @frozen
 class Level:
-    """A field's level as set on *place*. The last of *groups* decides now."""
+    """A field's consistency level as set on *place*. The last of the voter *groups* decides."""
 
     name: LevelName
     place: WorknodeId
@@ -71,45 +71,45 @@ class Level:
         return (TAG_LIST, self.name, *self.groups[-GROUPS_MAX:])
 
 
-def level_from(value: Value, place: WorknodeId) -> Level | None:
+def level_from(value: Value, defined_on: WorknodeId) -> Level | None:
     """Decode a level; None if it is invalid. Never raises."""
     if not isinstance(value, tuple) or len(value) < 2 or value[0] != TAG_LIST:
         return None
     name, *groups = value[1:]
     if name not in LEVELS:
         return None
-    found = tuple(group for group in groups[-GROUPS_MAX:] if isinstance(group, bytes))
-    return Level(name, place, found)
+    valid_groups = tuple(group for group in groups[-GROUPS_MAX:] if isinstance(group, bytes))
+    return Level(name, defined_on, valid_groups)
 
 
-def levels_at(store: Store, place: WorknodeId) -> Iterator[tuple[str, Level]]:
-    """Yield the levels set on *place*, by `KIND.FIELD` or `FIELD`."""
-    record = store.worknodes.get(place)
+def levels_at(store: Store, node: WorknodeId) -> Iterator[tuple[str, Level]]:
+    """Yield the consistency levels set on *node*, by `KIND.FIELD` or `FIELD`."""
+    record = store.worknodes.get(node)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
         if ns == NS_CONFIG and type_code == REGISTER and name.startswith(LEVEL_PREFIX):
             assert isinstance(cell, RegisterCell)
-            level = level_from(cell.value, place)
+            level = level_from(cell.value, node)
             if level is not None:
                 yield name.removeprefix(LEVEL_PREFIX), level
 
 
 def levels_for(store: Store, node: WorknodeId, kind: str) -> dict[str, Level]:
-    """Return the levels that apply to the fields of *node*, by name. Cost: O(depth)."""
-    found: dict[str, Level] = {}
-    place: WorknodeId | None = node
-    while place is not None:
-        said, own = dict(levels_at(store, place)), f"{kind}."
-        for name in sorted(said, key=lambda name: not name.startswith(own)):
+    """Return the consistency levels of the fields of *node*, by name. Cost: O(depth)."""
+    levels: dict[str, Level] = {}
+    ancestor: WorknodeId | None = node
+    while ancestor is not None:
+        configured, own = dict(levels_at(store, ancestor)), f"{kind}."
+        for name in sorted(configured, key=lambda name: not name.startswith(own)):
             field = name.removeprefix(own)
             if "." not in field:
-                found.setdefault(field, said[name])
-        place = store.parent(place)
-    return found
+                levels.setdefault(field, configured[name])
+        ancestor = store.parent(ancestor)
+    return levels
 
 
 def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = None) -> Level | None:
     """
-    Return the level of the field *name* of *node*; None if none is set. Cost: O(depth).
+    Return the consistency level of the field *name* of *node*, or None. Cost: O(depth).
 
     Args:
         store: The store to read.
@@ -120,55 +120,57 @@ def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = No
     if kind is None:
         creation = store.creation(node)
         kind = "" if creation is None else creation[1].kind
-    keys = [(NS_CONFIG, f"{LEVEL_PREFIX}{each}", REGISTER) for each in (f"{kind}.{name}", name)]
-    place: WorknodeId | None = node
-    while place is not None:
-        record = store.worknodes.get(place)
+    keys = [
+        (NS_CONFIG, f"{LEVEL_PREFIX}{key_name}", REGISTER) for key_name in (f"{kind}.{name}", name)
+    ]
+    ancestor: WorknodeId | None = node
+    while ancestor is not None:
+        record = store.worknodes.get(ancestor)
         for key in keys if record is not None else ():
             cell = record.cells.get(key) if record is not None else None
-            level = level_from(cell.value, place) if isinstance(cell, RegisterCell) else None
+            level = level_from(cell.value, ancestor) if isinstance(cell, RegisterCell) else None
             if level is not None:
                 return level
-        place = store.parent(place)
+        ancestor = store.parent(ancestor)
     return None
 
 
 def standing(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> Decision | None:
     """Return the latest decision about a field that a majority of its voters has signed."""
-    found = _standing(store, node, level, ns, name)
-    return None if found is None else found[1]
+    latest = _latest_decision(store, node, level, ns, name)
+    return None if latest is None else latest[1]
 
 
 def seen(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
     """Return the index of the current voters' latest decision known here; 0 if none."""
-    found = _standing(store, node, level, ns, name)
-    return found[1].index if found is not None and found[0] == len(level.groups) - 1 else 0
+    latest = _latest_decision(store, node, level, ns, name)
+    return latest[1].index if latest is not None and latest[0] == len(level.groups) - 1 else 0
 
 
-def _standing(
+def _latest_decision(
     store: Store, node: WorknodeId, level: Level, ns: int, name: str
 ) -> tuple[int, Decision] | None:
     best: tuple[int, Decision] | None = None
     for data in signed(store, node, (ns, name)):
         for number, group in enumerate(level.groups):
-            found = checked(group, node, data)
-            if found is not None and (
-                best is None or (number, found.index) > (best[0], best[1].index)
+            verified = checked(group, node, data)
+            if verified is not None and (
+                best is None or (number, verified.index) > (best[0], best[1].index)
             ):
-                best = number, found
+                best = number, verified
     return best
 
 
 def signed(store: Store, node: WorknodeId, field: tuple[int, str] | None = None) -> list[bytes]:
-    """Return the stored decisions about all fields or one, valid or not."""
+    """Return the voters' stored decisions about all fields or one, valid or not."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(DECISIONS)
     values = list(cell.dots.values()) if isinstance(cell, DotCell) else []
     if len(values) > SIGNED_MAX:
         # Any writer can add unsigned values. The next decision removes them.
         values = nlargest(SIGNED_MAX, values, key=itemgetter(0))
-    found = [value for _, value in values if isinstance(value, bytes)]
-    return found if field is None else [data for data in found if _field_of(data) == field]
+    decisions = [value for _, value in values if isinstance(value, bytes)]
+    return decisions if field is None else [data for data in decisions if _field_of(data) == field]
 
 
 def published(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
@@ -185,17 +187,17 @@ def published(store: Store, node: WorknodeId, level: Level, data: bytes) -> list
     ]
 
 
-def decided(store: Store, node: WorknodeId) -> Mapping[tuple[int, str], Value]:
+def decided_values(store: Store, node: WorknodeId) -> Mapping[tuple[int, str], Value]:
     """Return the decided values of the fields of *node* that voters still control."""
-    found: dict[tuple[int, str], Value] = {}
+    values: dict[tuple[int, str], Value] = {}
     for field in {_field_of(data) for data in signed(store, node)} - {None}:
         assert field is not None, "those are left out"
         level = level_of(store, node, field[1])
         if level is not None and level.name == "consensus":
             decision = standing(store, node, level, *field)
             if decision is not None:
-                found[field] = decision.value
-    return found
+                values[field] = decision.value
+    return values
 
 
 @lru_cache(maxsize=_FIELDS_MAX)

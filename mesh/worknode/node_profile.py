@@ -24,7 +24,7 @@ NAME: Final = "_name"
 #: When a node has permanently left the mesh.
 LEFT: Final = "_left"
 #: Cached profile ids, since listings name the same authors repeatedly. A guess.
-_CARDS_MAX: Final = 1_024
+_PROFILES_MAX: Final = 1_024
 
 
 def folder_of(root: WorknodeId) -> WorknodeId:
@@ -32,7 +32,7 @@ def folder_of(root: WorknodeId) -> WorknodeId:
     return worknode_id(root, CLASS_SHARED, FOLDER.encode())
 
 
-@lru_cache(maxsize=_CARDS_MAX)
+@lru_cache(maxsize=_PROFILES_MAX)
 def card_of(root: WorknodeId, author: NodeKey) -> WorknodeId:
     """Return the id of a node's profile, whether or not it exists."""
     return worknode_id(folder_of(root), CLASS_OWN, own_key(author, NO_SESSION))

@@ -1,5 +1,5 @@
 """
-Why a task cannot be started: the typed reasons, and the rules that both backends share.
+Why a task cannot be started: typed reasons, and the rules that replica and solo mode share.
 
 The backlog adds what follows from other Worknodes, and `mesh.features.tasks.eligibility` what
 depends on the caller.
@@ -139,17 +139,17 @@ def _span(ms: int) -> str:
     return f"{ms / 1000:.0f} s"
 
 
-def column_of(waits: Waits | None) -> Column:
+def column_of(obstacle: Waits | None) -> Column:
     """
     Classify an open task by its obstacle.
 
     `later` is deferred, `waiting` depends on other work or on a review, and `stuck` needs a person.
     """
-    if waits is None or waits.reason is WaitReason.CLAIMED:
+    if obstacle is None or obstacle.reason is WaitReason.CLAIMED:
         return "claimed"
-    if waits.reason is WaitReason.DEFERRED:
+    if obstacle.reason is WaitReason.DEFERRED:
         return "later"
-    is_waiting = waits.on or waits.reason in {WaitReason.DELIVERED, WaitReason.PAUSED}
+    is_waiting = obstacle.on or obstacle.reason in {WaitReason.DELIVERED, WaitReason.PAUSED}
     return "waiting" if is_waiting else "stuck"
 
 
@@ -174,18 +174,22 @@ def inherited_needs(
     waiters: set[WorknodeId] = set()
     todo: list[WorknodeId | None] = [task] if outside else []
     while todo and len(waiters) < SEARCH_MAX:
-        here = todo.pop()
-        if here is not None and here != ancestor and here not in waiters:
-            waiters.add(here)
-            dependants = [one for one in graph.needed_by(here) if one != ancestor]
-            todo += [graph.parent(here), *dependants]
-            todo += [below for one in dependants for below in graph.subtree(one)]
+        current = todo.pop()
+        if current is not None and current != ancestor and current not in waiters:
+            waiters.add(current)
+            dependants = [
+                dependant for dependant in graph.needed_by(current) if dependant != ancestor
+            ]
+            todo += [graph.parent(current), *dependants]
+            todo += [
+                descendant for dependant in dependants for descendant in graph.subtree(dependant)
+            ]
     blocking = tuple(need for need in outside if need not in waiters)
     return Waits(WaitReason.ANCESTOR, "has a parent that waits for", blocking) if blocking else None
 
 
 def _is_below(graph: TaskGraph, node: WorknodeId, ancestor: WorknodeId) -> bool:
-    here = graph.parent(node)
-    while here is not None and here != ancestor:
-        here = graph.parent(here)
-    return here is not None
+    current = graph.parent(node)
+    while current is not None and current != ancestor:
+        current = graph.parent(current)
+    return current is not None

@@ -17,9 +17,9 @@ from crdt.classes import define, field
 __all__ = ["Birth", "Births", "Stops"]
 
 #: Steps of an origin path that are walked without caching; honest trees are shallower. Then the
-#: cached path ends per cache, about 40 MB. A chain needs at most two for every `_NEAR` origins, so
-#: one of 4 million is not too deep. Guesses.
-_NEAR: Final = 32
+#: cached path ends per cache, about 40 MB. A chain needs at most two for every `_UNCACHED_STEPS`
+#: origins, so one of 4 million is not too deep. Guesses.
+_UNCACHED_STEPS: Final = 32
 _ENDS_MAX: Final = 262_144
 #: The greatest depth of a valid grant's scope: so many steps from the root per link.
 _SCOPE_DEPTH_MAX: Final = CHAIN_DEPTH_MAX * STEPS_MAX
@@ -51,17 +51,17 @@ class Stops:
     nodes: set[WorknodeId]
     ends: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
-    def add(self, nodes: Iterable[WorknodeId], births: Births) -> None:
+    def add(self, nodes: Iterable[WorknodeId], origins: Births) -> None:
         """Add stops. Cost: O(these); the cache is dropped if the origin of one is known."""
         fresh = [node for node in nodes if node not in self.nodes]
         self.nodes.update(fresh)
         # No walk has passed a Worknode of unknown origin, since it would have ended there.
-        if any(map(births.knows, fresh)):
+        if any(map(origins.knows, fresh)):
             self.ends.clear()
 
-    def missing_ancestor(self, node: WorknodeId, births: Births) -> tuple[bool, WorknodeId | None]:
+    def missing_ancestor(self, node: WorknodeId, origins: Births) -> tuple[bool, WorknodeId | None]:
         """Run `Births.missing_ancestor` with the current stops."""
-        return births.missing_ancestor(node, self.nodes, self.ends)
+        return origins.missing_ancestor(node, self.nodes, self.ends)
 
 
 @define
@@ -82,7 +82,7 @@ class Births:
     )
     _ends_count: int = 0
     #: Shortcuts from far below any possible scope: an ancestor that is still below all scopes.
-    _far: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
+    _shortcuts: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
     def get(self, node: WorknodeId) -> Birth | None:
         return self.of.get(node) or self.ahead.get(node)
@@ -109,22 +109,22 @@ class Births:
                 unknown), or (False, None) if it ended at the root. Cost: O(depth) once for a deep
                 chain, then O(depth of the scopes) for each other *stop*.
         """
-        for _ in range(_NEAR):
+        for _ in range(_UNCACHED_STEPS):
             if node in stop:
                 return True, None
             if node == self.root:
                 return False, None
-            birth = self.get(node)
-            if birth is None:
+            origin = self.get(node)
+            if origin is None:
                 return False, node
-            node = birth.parent
+            node = origin.parent
         if ends is not None:
-            return self._walk_far(node, stop, ends)
+            return self._walk_cached(node, stop, ends)
         ends = self._ends_at(stop)
         before = len(ends)
-        found = self._walk_far(node, stop, ends)
+        result = self._walk_cached(node, stop, ends)
         self._ends_count += len(ends) - before
-        return found
+        return result
 
     def _ends_at(self, stop: AbstractSet[WorknodeId]) -> dict[WorknodeId, WorknodeId]:
         # Any member can sign any number of grants, each with its own scopes.
@@ -138,45 +138,47 @@ class Births:
             self._ends_count += len(stop) + _ENDS_OF_SET
         return ends
 
-    def _walk_far(
+    def _walk_cached(
         self, node: WorknodeId, stop: AbstractSet[WorknodeId], ends: dict[WorknodeId, WorknodeId]
     ) -> tuple[bool, WorknodeId | None]:
         # Any member can create chains of any depth, so cache where walks end. That stays correct
         # until origins are forgotten: they never change, and a walk resumes where it ended.
         path = []
         while node not in stop and node != self.root:
-            above = ends.get(node) or self._far.get(node)
+            above = ends.get(node) or self._shortcuts.get(node)
             if above is None:
-                birth = self.get(node)
-                if birth is None:
+                origin = self.get(node)
+                if origin is None:
                     break
-                above = birth.parent
+                above = origin.parent
             path.append(node)
             node = above
-        self._note(path, node, ends)
+        self._cache_walk(path, node, ends)
         if len(path) > _SCOPE_DEPTH_MAX:
             # A member can sign grants with ever new scopes, and use each at the end of a long
             # chain.
-            self._note(path[:-_SCOPE_DEPTH_MAX], path[-_SCOPE_DEPTH_MAX], self._far)
+            self._cache_walk(path[:-_SCOPE_DEPTH_MAX], path[-_SCOPE_DEPTH_MAX], self._shortcuts)
         if node in stop:
             return True, None
         return False, None if node == self.root else node
 
     @staticmethod
-    def _note(path: list[WorknodeId], end: WorknodeId, ends: dict[WorknodeId, WorknodeId]) -> None:
+    def _cache_walk(
+        path: list[WorknodeId], end: WorknodeId, ends: dict[WorknodeId, WorknodeId]
+    ) -> None:
         # Cache at doubling distances. If every step were cached, a chain longer than the cache
         # would be evicted and walked again for each query. A walk that starts between two cached
         # steps goes to the upper one, and halves the gap.
-        if len(path) < _NEAR:
+        if len(path) < _UNCACHED_STEPS:
             return
         if len(ends) > _ENDS_MAX:
             ends.clear()
         at = 0
         while at < len(path):
             ends[path[at]] = end
-            at = 2 * at + _NEAR
+            at = 2 * at + _UNCACHED_STEPS
 
     def owned_by(self, node: WorknodeId, author: NodeKey) -> bool:
         """Return whether the origin key of *node* names *author*."""
-        birth = self.get(node)
-        return birth is not None and names_author(birth.key_class, birth.key, author)
+        origin = self.get(node)
+        return origin is not None and names_author(origin.key_class, origin.key, author)

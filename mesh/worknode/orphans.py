@@ -17,12 +17,12 @@ from mesh.worknode.store import Store
 
 
 @define
-class Astray:
-    """The orphans of one store; *author* is this node's key."""
+class OrphanIndex:
+    """Items added under an already archived parent. *author* is this node's key."""
 
     store: Store
     author: NodeKey
-    _found: set[WorknodeId] = field(factory=set)
+    _orphans: set[WorknodeId] = field(factory=set)
     _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -38,24 +38,24 @@ class Astray:
         # Archiving hides the whole subtree.
         archived = {node for node in changed if tree.parent(node) == TRASH}
         for node in archived:
-            changed.update(self._below(node))
-        self._found = {node for node in self._found | changed if self._is_astray(node)}
-        return sorted(node for node in self._found if tree.parent(node) not in self._found)
+            changed.update(self._descendants(node))
+        self._orphans = {node for node in self._orphans | changed if self._is_orphan(node)}
+        return sorted(node for node in self._orphans if tree.parent(node) not in self._orphans)
 
-    def _below(self, top: WorknodeId) -> Iterator[WorknodeId]:
-        todo = [top]
+    def _descendants(self, root: WorknodeId) -> Iterator[WorknodeId]:
+        todo = [root]
         while todo:
             children = self.store.tree.family(todo.pop())
             yield from children
             todo += children
 
-    def _is_astray(self, node: WorknodeId) -> bool:
+    def _is_orphan(self, node: WorknodeId) -> bool:
         store = self.store
-        way = [node, *above(store, node)]
-        if len(way) < 3 or way[-1] != TRASH or not store.exists(node):
+        lineage = [node, *above(store, node)]
+        if len(lineage) < 3 or lineage[-1] != TRASH or not store.exists(node):
             return False
-        top = way[-2]
-        archived = store.tree.effective_move_key(top)
+        archived_root = lineage[-2]
+        archived = store.tree.effective_move_key(archived_root)
         if archived is None:
             return False
         moved, created = store.tree.effective_move_key(node), store.creation(node)
@@ -65,6 +65,6 @@ class Astray:
         if creation.hlc > archived[0]:
             return True
         # By its timestamp it was there before, but this node had not seen it when it archived.
-        record = store.worknodes.get(top)
+        record = store.worknodes.get(archived_root)
         hlc, entry = record.updated if record is not None else (0, 0)
         return archived[1] == self.author and hlc == archived[0] and dot_entry(at) > entry

@@ -49,7 +49,7 @@ class ParseContext:
     warn: Callable[[str], None] = lambda _: None
 
 
-def parse(field: Field, given: Json, parsing: ParseContext) -> Value:
+def parse(field: Field, raw: Json, parsing: ParseContext) -> Value:
     """
     Parse one value of *field* from text or JSON.
 
@@ -57,27 +57,27 @@ def parse(field: Field, given: Json, parsing: ParseContext) -> Value:
         LocalError: It is invalid, or names a Worknode that does not exist.
     """
     try:
-        return _PARSERS[field.value](field, given, parsing)
+        return _PARSERS[field.value](field, raw, parsing)
     except UsageError as error:
         hint = error.hint if not field.help else f"{error.hint}; {field.help}".lstrip("; ")
         raise UsageError(f"field {field.name!r}: {error.message}", hint=hint) from error
 
 
-def text_of(given: Json) -> str:
-    if not isinstance(given, str):
-        raise UsageError(f"{given!r:.80} is not a text")
-    return given
+def text_of(raw: Json) -> str:
+    if not isinstance(raw, str):
+        raise UsageError(f"{raw!r:.80} is not a text")
+    return raw
 
 
-def integer(field: Field, given: Json) -> int:
-    number = int(given) if isinstance(given, float) and given.is_integer() else given
-    if isinstance(given, str):
+def integer(field: Field, raw: Json) -> int:
+    number = int(raw) if isinstance(raw, float) and raw.is_integer() else raw
+    if isinstance(raw, str):
         try:
-            number = int(given.strip(), 10)
+            number = int(raw.strip(), 10)
         except ValueError:
-            number = priority_of(given) if field.name == "priority" else None
+            number = priority_of(raw) if field.name == "priority" else None
     if type(number) is not int:
-        raise UsageError(f"{given!r:.80} is not a whole number", hint=_range(field))
+        raise UsageError(f"{raw!r:.80} is not a whole number", hint=_range(field))
     if not (field.least is None or number >= field.least) or not (
         field.most is None or number <= field.most
     ):
@@ -93,53 +93,53 @@ def _range(field: Field) -> str:
     return "give a whole number" if field.most is None else f"give {field.most} or less"
 
 
-def _boolean(given: Json) -> bool:
-    if isinstance(given, bool):
-        return given
-    word = given.strip().lower() if isinstance(given, str) else ""
-    if word in _TRUE or word in _FALSE:
-        return word in _TRUE
-    raise UsageError(f"{given!r:.80} is neither true nor false")
+def _boolean(raw: Json) -> bool:
+    if isinstance(raw, bool):
+        return raw
+    normalized = raw.strip().lower() if isinstance(raw, str) else ""
+    if normalized in _TRUE or normalized in _FALSE:
+        return normalized in _TRUE
+    raise UsageError(f"{raw!r:.80} is neither true nor false")
 
 
-def _choice(field: Field, given: Json) -> str:
-    found = choice_of(text_of(given), field.choices)
-    if found is None:
+def _choice(field: Field, raw: Json) -> str:
+    choice = choice_of(text_of(raw), field.choices)
+    if choice is None:
         raise UsageError(
-            f"{given!r:.80} is no choice", hint=alternatives(text_of(given), field.choices)
+            f"{raw!r:.80} is no choice", hint=alternatives(text_of(raw), field.choices)
         )
-    return found
+    return choice
 
 
-def _comment(given: Json) -> Value:
-    if isinstance(given, str):
-        return (TAG_PAIRS, ("text", given))
-    found = from_json(given)
-    if not isinstance(found, tuple) or found[0] != TAG_PAIRS:
-        raise UsageError(f"{given!r:.80} is not a comment", hint="give a text")
-    return found
+def _comment(raw: Json) -> Value:
+    if isinstance(raw, str):
+        return (TAG_PAIRS, ("text", raw))
+    value = from_json(raw)
+    if not isinstance(value, tuple) or value[0] != TAG_PAIRS:
+        raise UsageError(f"{raw!r:.80} is not a comment", hint="give a text")
+    return value
 
 
-def _instant(field: Field, given: Json, parsing: ParseContext) -> Value:
+def _instant(field: Field, raw: Json, parsing: ParseContext) -> Value:
     is_start = field.name == "not_before"
     return instant_value(
-        parse_instant(text_of(given), parsing.now_ms, parsing.zone, is_start=is_start)
+        parse_instant(text_of(raw), parsing.now_ms, parsing.zone, is_start=is_start)
     )
 
 
-def _duration(given: Json) -> Value:
-    return given if type(given) is int and given >= 0 else parse_duration(text_of(given))
+def _duration(raw: Json) -> Value:
+    return raw if type(raw) is int and raw >= 0 else parse_duration(text_of(raw))
 
 
 _PARSERS: Final[Mapping[ValueType, Callable[[Field, Json, ParseContext], Value]]] = {
-    "text": lambda _, given, __: text_of(given),
-    "int": lambda field, given, _: integer(field, given),
-    "bool": lambda _, given, __: _boolean(given),
-    "choice": lambda field, given, _: _choice(field, given),
+    "text": lambda _, raw, __: text_of(raw),
+    "int": lambda field, raw, _: integer(field, raw),
+    "bool": lambda _, raw, __: _boolean(raw),
+    "choice": lambda field, raw, _: _choice(field, raw),
     "instant": _instant,
-    "duration": lambda _, given, __: _duration(given),
-    "decimal": lambda _, given, __: parse_decimal(str(given)),
-    "node": lambda _, given, parsing: node_value(parsing.find(text_of(given))),
-    "comment": lambda _, given, __: _comment(given),
-    "any": lambda _, given, __: from_json(given),
+    "duration": lambda _, raw, __: _duration(raw),
+    "decimal": lambda _, raw, __: parse_decimal(str(raw)),
+    "node": lambda _, raw, parsing: node_value(parsing.find(text_of(raw))),
+    "comment": lambda _, raw, __: _comment(raw),
+    "any": lambda _, raw, __: from_json(raw),
 }

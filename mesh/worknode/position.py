@@ -36,17 +36,17 @@ def between(left: bytes | None, right: bytes | None, *, jitter: bytes = b"") -> 
             *left*, and ids break the tie.
     """
     if left is None and right is None:
-        found: bytes | None = _FIRST
+        position: bytes | None = _FIRST
     elif right is None:
         assert left is not None
-        found = _after(left)
+        position = _after(left)
     elif left is None:
-        found = _before(right)
+        position = _before(right)
     else:
-        found = _middle(left, right)
-    if found is None or len(found) > POSITION_BYTES_MAX:
+        position = _middle(left, right)
+    if position is None or len(position) > POSITION_BYTES_MAX:
         return left or b""
-    return (found + jitter)[:POSITION_BYTES_MAX].rstrip(b"\0") if jitter else found
+    return (position + jitter)[:POSITION_BYTES_MAX].rstrip(b"\0") if jitter else position
 
 
 def _leading(position: bytes, byte: int) -> int:
@@ -82,7 +82,7 @@ def _before(right: bytes) -> bytes | None:
 def _middle(left: bytes, right: bytes) -> bytes | None:
     if left >= right:
         return None
-    found = bytearray()
+    position = bytearray()
     bounded = True
     for at in range(POSITION_BYTES_MAX):
         low = left[at] if at < len(left) else 0
@@ -91,8 +91,8 @@ def _middle(left: bytes, right: bytes) -> bytes | None:
             # `right` is `left` followed by zeros, so nothing lies between them.
             return None
         if high - low > 1:
-            found.append((low + high) // 2)
-            return bytes(found)
-        found.append(low)
+            position.append((low + high) // 2)
+            return bytes(position)
+        position.append(low)
         bounded = bounded and high == low
     return None

@@ -21,7 +21,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.errors import UsageError
 from mesh.worknode.compose import NEW
 from mesh.worknode.fuzzy_match import (
-    FIELD_WORDS,
+    FIELD_ALIASES,
     as_choice,
     choice_of,
     nearest,
@@ -48,7 +48,7 @@ _COMPARE: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
 _EQUAL: Final = {"=", "==", "!="}
 _JOINS: Final = {"and": "and", "&&": "and", "or": "or", "||": "or"}
 _NOW: Final = re.compile(r"now\s*(?:([+-])\s*(.+))?", re.IGNORECASE)
-_NOTHING: Final = {"none", "null", "unset", "nothing"}
+_NULL_WORDS: Final = {"none", "null", "unset", "nothing"}
 
 View = Mapping[str, Any]
 Test = Callable[[View], bool]
@@ -66,7 +66,7 @@ _VIEW_KEYS: Final[tuple[tuple[str, Callable[[View], Json], ValueType], ...]] = (
     ("updated", lambda view: view["updated"]["at"], "instant"),
     ("updated_by", lambda view: view["updated"]["by"], "text"),
 )
-_OWN: Final = {name: (get, Field(name, value=value)) for name, get, value in _VIEW_KEYS}
+_VIEW_FIELDS: Final = {name: (get, Field(name, value=value)) for name, get, value in _VIEW_KEYS}
 
 
 @frozen
@@ -85,21 +85,25 @@ def named(name: str, parsing: ParseContext) -> Named:
     Raises:
         UsageError: No kind has it, and it looks like a typo. `new:NAME` accepts it anyway.
     """
-    if name in _OWN:
-        return Named(name, *_OWN[name])
+    if name in _VIEW_FIELDS:
+        return Named(name, *_VIEW_FIELDS[name])
     if name == "status":
         return Named(name, lambda view: view["status"], None)
-    known = {each.name: each for kind in parsing.registry.kinds.values() for each in kind.fields}
+    known = {
+        declared.name: declared
+        for kind in parsing.registry.kinds.values()
+        for declared in kind.fields
+    }
     if name == "stage" and name not in known:
         # A user's own field of this name comes first.
         return Named(name, lambda view: view["fields"].get(name) or view.get(name), Field(name))
-    name = name if name in known else FIELD_WORDS.get(as_choice(name), name)
+    name = name if name in known else FIELD_ALIASES.get(as_choice(name), name)
     if name not in known and not name.startswith(NEW):
-        every = sorted({*known, *_OWN})
-        if (near := nearest(name, every)) is not None:
+        all_names = sorted({*known, *_VIEW_FIELDS})
+        if (suggestion := nearest(name, all_names)) is not None:
             raise UsageError(
                 f"no field {name!r:.60}",
-                hint=f"did you mean {near}? For one that no kind names write {NEW}{name}",
+                hint=f"did you mean {suggestion}? For one that no kind names write {NEW}{name}",
             )
     plain = name.removeprefix(NEW)
     return Named(plain, lambda view: view["fields"].get(plain), known.get(plain))
@@ -130,53 +134,55 @@ class Predicate:
                 hint=f"it may have {CONDITION_CHARACTERS_MAX}",
             )
         self._tokens = list(_tokens(self.text))
-        self._test = self._either(0)
+        self._test = self._disjunction(0)
         if self._tokens:
-            raise self._refuse(f"{self._tokens[-1][1]!r} is too much")
+            raise self._syntax_error(f"{self._tokens[-1][1]!r} is too much")
 
     def __call__(self, view: View) -> bool:
         return self._test(view)
 
-    def _refuse(self, why: str) -> UsageError:
+    def _syntax_error(self, reason: str) -> UsageError:
         example = "write for example: status != done and due < now + 2d"
-        return UsageError(f"the condition {self.text!r:.80} cannot be read: {why}", hint=example)
+        return UsageError(f"the condition {self.text!r:.80} cannot be read: {reason}", hint=example)
 
     # -- reading; the next token is the last of the list ------------------------------------------
 
     def _next(self) -> tuple[str, str]:
         return self._tokens[-1] if self._tokens else ("end", "")
 
-    def _joins(self, word: str) -> bool:
+    def _accept_connective(self, word: str) -> bool:
         kind, text = self._next()
         if kind != "quoted" and _JOINS.get(text.lower()) == word:
             self._tokens.pop()
             return True
         return False
 
-    def _either(self, depth: int) -> Test:
+    def _disjunction(self, depth: int) -> Test:
         if depth > CONDITION_DEPTH_MAX:
-            raise self._refuse(f"more than {CONDITION_DEPTH_MAX} brackets inside of one another")
-        tests = [self._all(depth)]
-        while self._joins("or"):
-            tests.append(self._all(depth))
+            raise self._syntax_error(
+                f"more than {CONDITION_DEPTH_MAX} brackets inside of one another"
+            )
+        tests = [self._conjunction(depth)]
+        while self._accept_connective("or"):
+            tests.append(self._conjunction(depth))
         return tests[0] if len(tests) == 1 else lambda view: any(test(view) for test in tests)
 
-    def _all(self, depth: int) -> Test:
-        tests = [self._one(depth)]
-        while self._joins("and"):
-            tests.append(self._one(depth))
+    def _conjunction(self, depth: int) -> Test:
+        tests = [self._operand(depth)]
+        while self._accept_connective("and"):
+            tests.append(self._operand(depth))
         return tests[0] if len(tests) == 1 else lambda view: all(test(view) for test in tests)
 
-    def _one(self, depth: int) -> Test:
+    def _operand(self, depth: int) -> Test:
         is_not = False
         while self._next() == ("sign", "!") or self._next()[1].lower() == "not":
             self._tokens.pop()
             is_not = not is_not
         if self._next() == ("sign", "("):
             self._tokens.pop()
-            test = self._either(depth + 1)
+            test = self._disjunction(depth + 1)
             if self._next() != ("sign", ")"):
-                raise self._refuse("a bracket is open")
+                raise self._syntax_error("a bracket is open")
             self._tokens.pop()
         else:
             test = self._comparison()
@@ -185,32 +191,34 @@ class Predicate:
     def _comparison(self) -> Test:
         kind, name = self._next()
         if kind != "word":
-            raise self._refuse(f"a field is expected, not {name!r}" if name else "it ends too soon")
+            raise self._syntax_error(
+                f"a field is expected, not {name!r}" if name else "it ends too soon"
+            )
         self._tokens.pop()
-        meant = named(name, self.parsing)
-        self.names.add(meant.name)
-        if meant.schema is None and meant.name == name != "status":
+        field_ref = named(name, self.parsing)
+        self.names.add(field_ref.name)
+        if field_ref.schema is None and field_ref.name == name != "status":
             self.unknown.append(name)
         kind, sign = self._next()
         if kind == "word" and sign.lower() == "in":
             self._tokens.pop()
-            return self._among(meant)
+            return self._membership(field_ref)
         if kind != "sign" or sign in {"&&", "||", ")", "(", ",", "!"}:
             if kind == "word" and sign.lower() not in _JOINS:
-                raise self._refuse(f"what of {name} and {sign}?")
-            return lambda view: meant.get(view) not in (None, "", [], 0, False)
+                raise self._syntax_error(f"what of {name} and {sign}?")
+            return lambda view: field_ref.get(view) not in (None, "", [], 0, False)
         self._tokens.pop()
-        return self._compared(meant, sign, self._value())
+        return self._compared(field_ref, sign, self._value())
 
-    def _among(self, meant: Named) -> Test:
+    def _membership(self, field_ref: Named) -> Test:
         tests = []
         if self._next() != ("sign", "("):
-            raise self._refuse("`in` needs brackets")
+            raise self._syntax_error("`in` needs brackets")
         while self._next()[1] in {"(", ","}:
             self._tokens.pop()
-            tests.append(self._compared(meant, "=", self._value()))
+            tests.append(self._compared(field_ref, "=", self._value()))
         if self._next() != ("sign", ")"):
-            raise self._refuse("a bracket is open")
+            raise self._syntax_error("a bracket is open")
         self._tokens.pop()
         return lambda view: any(test(view) for test in tests)
 
@@ -224,21 +232,21 @@ class Predicate:
         while self._next()[0] == "word" and self._next()[1].lower() not in _JOINS:
             words.append(self._tokens.pop()[1])
         if not words:
-            raise self._refuse("a value is missing")
+            raise self._syntax_error("a value is missing")
         return " ".join(words)
 
     # -- comparing --------------------------------------------------------------------------------
 
-    def _compared(self, meant: Named, sign: str, text: str) -> Test:
-        get = meant.get
+    def _compared(self, field_ref: Named, sign: str, text: str) -> Test:
+        get = field_ref.get
         if sign in {"~", "!~"}:
-            words = searchable(text)
-            return lambda view: _contains(get(view), words) == (sign == "~")
-        if sign in _EQUAL and text.lower() in _NOTHING:
+            needle = searchable(text)
+            return lambda view: _contains(get(view), needle) == (sign == "~")
+        if sign in _EQUAL and text.lower() in _NULL_WORDS:
             return lambda view: (get(view) in (None, "", [])) == (sign != "!=")
-        if meant.name == "status" and sign in _EQUAL:
+        if field_ref.name == "status" and sign in _EQUAL:
             return lambda view: self._has_status(view, text) == (sign != "!=")
-        wanted = self._read(meant, text)
+        wanted = self._read(field_ref, text)
         if sign in _EQUAL:
             return lambda view: _is_like(get(view), wanted) == (sign != "!=")
         compare = _COMPARE[sign]
@@ -249,9 +257,9 @@ class Predicate:
         choices = self.parsing.registry.statuses(view["kind"])
         return as_choice(str(view["status"] or "")) == as_choice(choice_of(text, choices) or text)
 
-    def _read(self, meant: Named, text: str) -> Json:
+    def _read(self, field_ref: Named, text: str) -> Json:
         """Parse a value into the form that views use."""
-        schema = meant.schema
+        schema = field_ref.schema
         if schema is None or schema.value in {"comment", "any"}:
             return text
         moment = _NOW.fullmatch(text) if schema.value == "instant" else None
@@ -263,7 +271,7 @@ class Predicate:
 
 def _tokens(text: str) -> list[tuple[str, str]]:
     """Return the (kind, text) of each token, in reverse order."""
-    found, at = [], 0
+    tokens, at = [], 0
     text = text.rstrip()
     while at < len(text):
         match = _TOKEN.match(text, at)
@@ -272,9 +280,9 @@ def _tokens(text: str) -> list[tuple[str, str]]:
                 f"the condition {text!r:.80} cannot be read from {text[at:]!r:.20} on",
                 hint="put values with signs in quotes",
             )
-        found.append((match.lastgroup or "", match[match.lastgroup or 0]))
+        tokens.append((match.lastgroup or "", match[match.lastgroup or 0]))
         at = match.end()
-    return found[::-1]
+    return tokens[::-1]
 
 
 def _number(value: Json) -> float | None:
@@ -288,18 +296,18 @@ def _number(value: Json) -> float | None:
 
 def _is_like(value: Json, wanted: Json) -> bool:
     if isinstance(value, list):
-        return any(_is_like(each, wanted) for each in value)
+        return any(_is_like(item, wanted) for item in value)
     if isinstance(value, str) and isinstance(wanted, str):
         return searchable(value) == searchable(wanted)
     return value == wanted or (value is not None and _number(value) == _number(wanted) is not None)
 
 
-def _contains(value: Json, words: str) -> bool:
+def _contains(value: Json, needle: str) -> bool:
     if isinstance(value, list):
-        return any(_contains(each, words) for each in value)
+        return any(_contains(item, needle) for item in value)
     if isinstance(value, dict):
-        return _contains(value.get("text"), words)
-    return value is not None and words in searchable(str(value))
+        return _contains(value.get("text"), needle)
+    return value is not None and needle in searchable(str(value))
 
 
 def _is_ordered(compare: Callable[[Any, Any], bool], value: Json, wanted: Json) -> bool:

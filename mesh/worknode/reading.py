@@ -28,13 +28,13 @@ from crdt.cells import (
 from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.writes import Append, Increment, SetRegister
-from mesh.worknode.levels import DECISIONS, decided
+from mesh.worknode.levels import DECISIONS, decided_values
 from mesh.worknode.store import PROGRESS, STATUS, Store
 from mesh.worknode.task import status_of
 from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_versions
 
 
-class WaitingRow(Protocol):
+class PendingWrite(Protocol):
     """One LOCAL write that is not signed yet."""
 
     @property
@@ -45,10 +45,10 @@ class WaitingRow(Protocol):
     def cell(self) -> tuple[WorknodeId, CellKey]: ...
 
 
-class Waiting(Protocol):
+class PendingWrites(Protocol):
     """The pending LOCAL writes, by Worknode."""
 
-    def of_node(self, node: WorknodeId) -> Sequence[WaitingRow]: ...
+    def of_node(self, node: WorknodeId) -> Sequence[PendingWrite]: ...
     def touches(self, node: WorknodeId) -> bool: ...
     def nodes(self) -> Collection[WorknodeId]: ...
 
@@ -90,7 +90,7 @@ class Readable(Protocol):
     @property
     def table(self) -> Entries: ...
     @property
-    def pending(self) -> Waiting: ...
+    def pending(self) -> PendingWrites: ...
     def label(self, author: NodeKey) -> str: ...
     def operations_on(self, node: WorknodeId) -> Sequence[Op]: ...
     def body_of(self, entry_id: bytes) -> bytes: ...
@@ -101,7 +101,7 @@ class FieldReader:
     """A reader of one Worknode at one instant: its cells, overlaid with pending LOCAL writes."""
 
     cells: Mapping[CellKey, Cell]
-    rows: Sequence[WaitingRow]
+    rows: Sequence[PendingWrite]
     #: For a task that has been claimed, the replayed status, which overrides the register.
     status: str | None = None
     #: The values that voters have decided, by namespace and name. They override the registers.
@@ -111,8 +111,8 @@ class FieldReader:
 
     def cell_keys(self) -> list[CellKey]:
         """Return the keys of all non-empty cells, sorted, including those of pending writes."""
-        found = [key for key, cell in self.cells.items() if not cell.empty()]
-        return sorted({*found, *(row.cell[1] for row in self.rows)} if self.rows else found)
+        keys = [key for key, cell in self.cells.items() if not cell.empty()]
+        return sorted({*keys, *(row.cell[1] for row in self.rows)} if self.rows else keys)
 
     def register(self, ns: int, name: str) -> Value:
         """Return a register's value; None if it is unset."""
@@ -167,7 +167,7 @@ class FieldReader:
         )
 
 
-_NOTHING: Final[Mapping[CellKey, Cell]] = {}
+_NO_CELLS: Final[Mapping[CellKey, Cell]] = {}
 
 
 @frozen
@@ -188,7 +188,7 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
     record = replica.store.worknodes.get(node)
     rows = replica.pending.of_node(node)
     if record is None:
-        return FieldReader(_NOTHING, rows)
+        return FieldReader(_NO_CELLS, rows)
     course = record.course(replica.store.order)
     status = status_of(record, course) if course.top else None
     if course.holder is not None and replica.store.reported:
@@ -196,7 +196,7 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
         if node in (reported := replica.store.reported.get(author, {})):
             hlc, percent = reported[node]
             rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]
-    signed = decided(replica.store, node) if DECISIONS in record.cells else None
+    signed = decided_values(replica.store, node) if DECISIONS in record.cells else None
     return FieldReader(record.cells, rows, status, signed, (replica, node))
 
 
@@ -213,8 +213,8 @@ def members(replica: Readable, node: WorknodeId, ns: int, name: str, type_code: 
 def distinct(cell: DotCell) -> list[Value]:
     """Return the distinct live values of a cell, sorted by encoding."""
     # Compare encodings, because in Python True == 1.
-    found = {encode(value): value for _, value in cell.dots.values()}
-    return [found[key] for key in sorted(found)]
+    by_encoding = {encode(value): value for _, value in cell.dots.values()}
+    return [by_encoding[key] for key in sorted(by_encoding)]
 
 
 def log(
@@ -225,15 +225,16 @@ def log(
     cell = store.cell(node, (ns, name, LOG))
     dots = cell.dots if isinstance(cell, DotCell) else {}
 
-    def place(item: tuple[Dot, tuple[int, Value]]) -> tuple[int, tuple[bytes, int, bytes], int]:
+    def sort_key(item: tuple[Dot, tuple[int, Value]]) -> tuple[int, tuple[bytes, int, bytes], int]:
         return item[1][0], store.order(dot_entry(item[0])), dot_index(item[0])
 
-    found = [
-        (hlc, authors[dot_entry(at)], value) for at, (hlc, value) in sorted(dots.items(), key=place)
+    items = [
+        (hlc, authors[dot_entry(at)], value)
+        for at, (hlc, value) in sorted(dots.items(), key=sort_key)
     ]
     for row in replica.pending.of_node(node):
         write = row.write
         if isinstance(write, Append) and (write.ns, write.name) == (ns, name):
-            found.append((row.hlc, replica.author, write.value))
-    found.sort(key=lambda item: item[0])
-    return found
+            items.append((row.hlc, replica.author, write.value))
+    items.sort(key=lambda item: item[0])
+    return items

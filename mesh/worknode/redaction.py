@@ -37,7 +37,7 @@ def redactions(replica: Readable) -> dict[bytes, str]:
     cell = store.cell(store.root, REDACTIONS)
     if not isinstance(cell, DotCell):
         return {}
-    pointers = [one for _, one in cell.dots.values() if isinstance(one, bytes)]
+    pointers = [value for _, value in cell.dots.values() if isinstance(value, bytes)]
     for pointer in pointers:
         if pointer not in store.secrets and len(pointer) == POINTER.size:
             entry_id, offset, length = POINTER.unpack(pointer)
@@ -67,11 +67,11 @@ def replace_secrets(value: Any, secrets: Sequence[str]) -> Any:
                 value = value.replace(secret, REDACTED)
         case dict():
             return {
-                key: one if key in _STRUCTURAL else replace_secrets(one, secrets)
-                for key, one in value.items()
+                key: item if key in _STRUCTURAL else replace_secrets(item, secrets)
+                for key, item in value.items()
             }
         case list():
-            return [replace_secrets(one, secrets) for one in value]
+            return [replace_secrets(item, secrets) for item in value]
         case tuple():
-            return tuple(replace_secrets(one, secrets) for one in value)
+            return tuple(replace_secrets(item, secrets) for item in value)
     return value

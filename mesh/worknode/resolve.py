@@ -28,7 +28,7 @@ from mesh.worknode.reading import Readable
 from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME
 
-Same: TypeAlias = Callable[[str], str]
+Normalizer: TypeAlias = Callable[[str], str]
 
 #: A shorter text is never taken for an id prefix.
 PREFIX_CHARACTERS_MIN: Final = 4
@@ -58,14 +58,14 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
         return store.root
     if not text:
         raise UsageError("an empty text names no Worknode", hint=_HINT)
-    found = [] if "/" in text else by_prefix(store, text)
-    if not found:
+    matches = [] if "/" in text else by_prefix(store, text)
+    if not matches:
         parts = [part for part in text.split("/") if part]
         # Try the exact spelling first, since two names may differ only in case.
-        found = _by_path(replica, parts, composed) or _by_path(replica, parts, searchable)
-    if not found:
+        matches = _by_path(replica, parts, composed) or _by_path(replica, parts, searchable)
+    if not matches:
         raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
-    return _only(replica, text, found)
+    return _single_match(replica, text, matches)
 
 
 def by_prefix(store: Store, text: str) -> list[WorknodeId]:
@@ -75,46 +75,53 @@ def by_prefix(store: Store, text: str) -> list[WorknodeId]:
     return [node for node in prefixed(store, text) if store.exists(node)]
 
 
-def _by_path(replica: Readable, parts: list[str], same: Same) -> list[WorknodeId]:
-    """Return the Worknodes with this path, comparing names after applying *same*."""
+def _by_path(replica: Readable, parts: list[str], normalize: Normalizer) -> list[WorknodeId]:
+    """Return the Worknodes with this path, comparing names after applying *normalize*."""
     store = replica.store
     if not parts:
         return []
     if parts[0] == TRASH_NAME:
-        return _descend(replica, TRASH, parts[1:], same)
-    found: list[WorknodeId] = []
-    if _is_called(replica, store.root, parts[0], same):
-        found = _descend(replica, store.root, parts[1:], same) if parts[1:] else [store.root]
+        return _descend(replica, TRASH, parts[1:], normalize)
+    matches: list[WorknodeId] = []
+    if _has_name(replica, store.root, parts[0], normalize):
+        matches = _descend(replica, store.root, parts[1:], normalize) if parts[1:] else [store.root]
     # The mesh and a child of its root may have the same name.
-    return found or _descend(replica, store.root, parts, same)
+    return matches or _descend(replica, store.root, parts, normalize)
 
 
-def _descend(replica: Readable, top: WorknodeId, parts: list[str], same: Same) -> list[WorknodeId]:
+def _descend(
+    replica: Readable, start: WorknodeId, parts: list[str], normalize: Normalizer
+) -> list[WorknodeId]:
     """Return all Worknodes at the end of a path, since names need not be unique."""
-    level = [top] if parts else []
+    level = [start] if parts else []
     for part in parts:
         level = [
             child
             for node in level
             for child in replica.store.siblings(node)
-            if _is_called(replica, child, part, same)
+            if _has_name(replica, child, part, normalize)
         ]
     return [node for node in level if replica.store.exists(node)]
 
 
-def _is_called(replica: Readable, node: WorknodeId, name: str, same: Same) -> bool:
+def _has_name(replica: Readable, node: WorknodeId, name: str, normalize: Normalizer) -> bool:
     """Return whether *name* is the Worknode's title, sanitized title or short id."""
     title = composed(title_of(replica, node))
-    return same(name) in {same(title), same(safe_name(title) or name_of(replica, node))}
+    return normalize(name) in {
+        normalize(title),
+        normalize(safe_name(title) or name_of(replica, node)),
+    }
 
 
-def _only(replica: Readable, text: str, found: list[WorknodeId]) -> WorknodeId:
-    if len(found) == 1:
-        return found[0]
-    named = [f"{short_id(replica, n)} {path_of(replica, n)}" for n in found[:CANDIDATES_MAX]]
-    more = f" and {len(found) - len(named)} more" if len(found) > len(named) else ""
+def _single_match(replica: Readable, text: str, matches: list[WorknodeId]) -> WorknodeId:
+    if len(matches) == 1:
+        return matches[0]
+    candidates = [f"{short_id(replica, n)} {path_of(replica, n)}" for n in matches[:CANDIDATES_MAX]]
+    remainder = (
+        f" and {len(matches) - len(candidates)} more" if len(matches) > len(candidates) else ""
+    )
     raise UsageError(
-        f"{text!r:.200} means {len(found)} Worknodes: {'; '.join(named)}{more}",
+        f"{text!r:.200} means {len(matches)} Worknodes: {'; '.join(candidates)}{remainder}",
         hint="give more characters of the id",
     )
 

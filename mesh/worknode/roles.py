@@ -45,15 +45,17 @@ class Role:
         """Decode a role; None if this version cannot read it."""
         if not isinstance(value, tuple) or value[:1] != (TAG_PAIRS,):
             return None
-        found = {pair[0]: pair[1] for pair in value[1:] if isinstance(pair, tuple)}
-        allows, about, model = (found.get(key, "") for key in ("allows", "help", "model"))
-        if not (isinstance(allows, str) and isinstance(about, str) and isinstance(model, str)):
+        pairs = {pair[0]: pair[1] for pair in value[1:] if isinstance(pair, tuple)}
+        allows, description, model = (pairs.get(key, "") for key in ("allows", "help", "model"))
+        if not (
+            isinstance(allows, str) and isinstance(description, str) and isinstance(model, str)
+        ):
             return None
         try:
             perms = p.parse(allows)
         except ValueError:
             return None
-        return cls(name, perms, about, False, model) if perms & p.READ else None
+        return cls(name, perms, description, False, model) if perms & p.READ else None
 
 
 _WORKER: Final = p.READ | p.COMMENT | p.WRITE | p.CREATE | p.CLAIM | p.EXECUTE | p.OWN
@@ -84,15 +86,15 @@ SHIPPED: Final[Mapping[str, Role]] = {
 
 def roles_of(store: Store) -> dict[str, Role]:
     """Return the built-in roles, with this mesh's changes and additions."""
-    found = dict(SHIPPED)
+    roles = dict(SHIPPED)
     record = store.worknodes.get(store.root)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
         if ns == NS_CONFIG and type_code == REGISTER and name.startswith(ROLE_PREFIX):
             assert isinstance(cell, RegisterCell)
             role = Role.from_value(name.removeprefix(ROLE_PREFIX), cell.value)
             if role is not None:
-                found[role.name] = role
-    return found
+                roles[role.name] = role
+    return roles
 
 
 def role_of(store: Store, name: str) -> Role:

@@ -86,7 +86,7 @@ class Field:
 
     def to_value(self) -> Value:
         """Encode the definition as a value, omitting defaults."""
-        found: dict[str, Value] = {
+        pairs: dict[str, Value] = {
             "choices": (TAG_LIST, *self.choices) if self.choices else None,
             "default": self.default,
             "help": self.help or None,
@@ -98,7 +98,7 @@ class Field:
             "type": self.type,
             "value": self.value,
         }
-        return _pairs({key: value for key, value in found.items() if value is not None})
+        return _pairs({key: value for key, value in pairs.items() if value is not None})
 
     @classmethod
     def from_value(cls, value: Value) -> Field:
@@ -108,29 +108,29 @@ class Field:
         Raises:
             SchemaError: It is invalid.
         """
-        found = _mapping(value, "a field")
-        name = _text(found.get("name"), "a field's name")
-        where = f"field {name!r}"
-        kind = found.get("type", "register")
-        form = found.get("value", "text")
+        pairs = _mapping(value, "a field")
+        name = _text(pairs.get("name"), "a field's name")
+        location = f"field {name!r}"
+        kind = pairs.get("type", "register")
+        form = pairs.get("value", "text")
         if kind not in CELL_TYPES:
-            raise SchemaError(f"{where}: type {kind!r} is none of {', '.join(CELL_TYPES)}")
+            raise SchemaError(f"{location}: type {kind!r} is none of {', '.join(CELL_TYPES)}")
         if form not in get_args(ValueType):
-            raise SchemaError(f"{where}: value {form!r} is not known")
-        choices = _list(found.get("choices", (TAG_LIST,)), f"{where}: choices")
+            raise SchemaError(f"{location}: value {form!r} is not known")
+        choices = _list(pairs.get("choices", (TAG_LIST,)), f"{location}: choices")
         if len(choices) > CHOICES_MAX:
-            raise SchemaError(f"{where}: {len(choices)} choices, at most {CHOICES_MAX}")
+            raise SchemaError(f"{location}: {len(choices)} choices, at most {CHOICES_MAX}")
         return cls(
             name=name,
             type=cast("FieldType", kind),
             value=cast("ValueType", form),
-            ns=_namespace(found.get("ns", NS_PLAIN), where),
-            choices=tuple(_text(choice, f"{where}: a choice") for choice in choices),
-            least=_bound(found.get("least"), where),
-            most=_bound(found.get("most"), where),
-            default=found.get("default"),
-            help=_text(found.get("help", ""), f"{where}: help", least=0),
-            renamed=_text(found.get("renamed", ""), f"{where}: its new name", least=0),
+            ns=_namespace(pairs.get("ns", NS_PLAIN), location),
+            choices=tuple(_text(choice, f"{location}: a choice") for choice in choices),
+            least=_bound(pairs.get("least"), location),
+            most=_bound(pairs.get("most"), location),
+            default=pairs.get("default"),
+            help=_text(pairs.get("help", ""), f"{location}: help", length_min=0),
+            renamed=_text(pairs.get("renamed", ""), f"{location}: its new name", length_min=0),
         )
 
 
@@ -173,59 +173,59 @@ class Kind:
         Raises:
             SchemaError: It is invalid.
         """
-        found = _mapping(value, f"kind {name!r}")
-        version = found.get("version", 1)
+        pairs = _mapping(value, f"kind {name!r}")
+        version = pairs.get("version", 1)
         if type(version) is not int or version < 1:
             raise SchemaError(f"kind {name!r}: version {version!r} is not an integer from 1 on")
-        is_open = found.get("open", True)
+        is_open = pairs.get("open", True)
         if type(is_open) is not bool:
             raise SchemaError(f"kind {name!r}: open is {is_open!r}, not true or false")
-        rows = _list(found.get("fields", (TAG_LIST,)), f"kind {name!r}: fields")
+        rows = _list(pairs.get("fields", (TAG_LIST,)), f"kind {name!r}: fields")
         if len(rows) > FIELDS_MAX:
             raise SchemaError(f"kind {name!r}: {len(rows)} fields, at most {FIELDS_MAX}")
         fields = tuple(Field.from_value(row) for row in rows)
         names = [field.name for field in fields]
         if len(set(names)) != len(names):
             raise SchemaError(f"kind {name!r} names a field twice")
-        text = _text(found.get("help", ""), f"kind {name!r}: help", least=0)
+        text = _text(pairs.get("help", ""), f"kind {name!r}: help", length_min=0)
         return cls(name, version, fields, is_open, text)
 
 
-def _pairs(found: Mapping[str, Value]) -> Value:
-    return (TAG_PAIRS, *sorted(found.items()))
+def _pairs(mapping: Mapping[str, Value]) -> Value:
+    return (TAG_PAIRS, *sorted(mapping.items()))
 
 
-def _mapping(value: Value, what: str) -> dict[str, Value]:
+def _mapping(value: Value, label: str) -> dict[str, Value]:
     if not isinstance(value, tuple) or not value or value[0] != TAG_PAIRS:
-        raise SchemaError(f"{what}: {value!r:.80} is not a record of named values")
-    found: dict[str, Value] = {}
+        raise SchemaError(f"{label}: {value!r:.80} is not a record of named values")
+    mapping: dict[str, Value] = {}
     for pair in value[1:]:
         assert isinstance(pair, tuple) and isinstance(pair[0], str), "the codec checked pairs"
-        found[pair[0]] = pair[1]
-    return found
+        mapping[pair[0]] = pair[1]
+    return mapping
 
 
-def _list(value: Value, what: str) -> tuple[Value, ...]:
+def _list(value: Value, label: str) -> tuple[Value, ...]:
     if not isinstance(value, tuple) or not value or value[0] != TAG_LIST:
-        raise SchemaError(f"{what}: {value!r:.80} is not a list")
+        raise SchemaError(f"{label}: {value!r:.80} is not a list")
     return value[1:]
 
 
-def _text(value: Value, what: str, *, least: int = 1) -> str:
-    if not isinstance(value, str) or len(value) < least:
-        raise SchemaError(f"{what}: {value!r:.80} is not a text")
+def _text(value: Value, label: str, *, length_min: int = 1) -> str:
+    if not isinstance(value, str) or len(value) < length_min:
+        raise SchemaError(f"{label}: {value!r:.80} is not a text")
     return value
 
 
-def _bound(value: Value, where: str) -> int | None:
+def _bound(value: Value, location: str) -> int | None:
     if value is not None and type(value) is not int:
-        raise SchemaError(f"{where}: the bound {value!r:.80} is not an integer")
+        raise SchemaError(f"{location}: the bound {value!r:.80} is not an integer")
     return value
 
 
-def _namespace(value: Value, where: str) -> int:
+def _namespace(value: Value, location: str) -> int:
     if isinstance(value, str) and value in NAMESPACES:
         return NAMESPACES[value]
     if type(value) is int and value >= 0:
         return value
-    raise SchemaError(f"{where}: namespace {value!r:.80} is none of {', '.join(NAMESPACES)}")
+    raise SchemaError(f"{location}: namespace {value!r:.80} is none of {', '.join(NAMESPACES)}")

@@ -16,7 +16,7 @@ from mesh.worknode.obstacles import WaitReason, Waits
 
 
 class Stage(StrEnum):
-    """The values of the `stage` key."""
+    """The lifecycle stages of a task, as shown under the JSON key `stage`."""
 
     WAITING = "waiting"
     READY = "ready"
@@ -44,6 +44,6 @@ _BY_REASON: Final = {
 }
 
 
-def stage_by_obstacle(waits: Waits | None) -> Stage:
-    """Return the stage of an open task that is neither claimed nor delivered."""
-    return Stage.READY if waits is None else _BY_REASON.get(waits.reason, Stage.WAITING)
+def stage_by_obstacle(obstacle: Waits | None) -> Stage:
+    """Return the lifecycle stage of an open task that has no claim and no submitted result."""
+    return Stage.READY if obstacle is None else _BY_REASON.get(obstacle.reason, Stage.WAITING)

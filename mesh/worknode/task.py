@@ -44,7 +44,7 @@ RETRIES_DEFAULT: Final = 3
 RETRY_MS_MAX: Final = 3_600_000
 #: A status can arrive before the result or claim that caused it. The task is not offered for this
 #: long, in ms, while that entry is on its way. A guess: one round of anti-entropy.
-UNDER_WAY_MS: Final = 5_000
+IN_TRANSIT_MS: Final = 5_000
 #: Statuses that satisfy a dependency on something other than a task.
 SETTLED: Final = frozenset(
     [
@@ -146,12 +146,12 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         return None
     dot, hlc, kind = (creation[0], creation[1].hlc, creation[1].kind) if creation else (0, 0, "")
     cells = record.cells
-    course = record.course(store.order) if record.steps else _INITIAL_STATE
+    task_state = record.course(store.order) if record.steps else _INITIAL_STATE
     created_ms = _instant(cells, "created_at") or milliseconds(hlc)
     status = cells.get((*STATUS, REGISTER))
     ended_ms = milliseconds(status.hlc) if isinstance(status, RegisterCell) else 0
     life_ms = _number(cells, "expires_after")
-    state, parked = _state(record, course)
+    state, parked = _state(record, task_state)
     not_before_ms = _instant(cells, "not_before") or 0
     is_paused, held_max = _pause(cells, state)
     respects_assignees = _register(cells, "respect_assignees")
@@ -167,9 +167,9 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         blocks=_others(_nodes(cells, "blocks"), node),
         skills=_texts(cells, "skills"),
         region=_region(cells),
-        holder=course.holder,
-        lapses=course.lapses,
-        retry_ms=max(retry_ms(course), _under_way_ms(status, course), not_before_ms),
+        holder=task_state.holder,
+        lapses=task_state.lapses,
+        retry_ms=max(retry_ms(task_state), _in_transit_ms(status, task_state), not_before_ms),
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
         ended_ms=ended_ms,
         held_max=held_max,
@@ -181,22 +181,22 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
         parked=parked,
-        is_duplicated=len(course.claims) > 1 and duplication(record, course) is not None,
+        is_duplicated=len(task_state.claims) > 1 and duplication(record, task_state) is not None,
     )
 
 
-def _state(record: Worknode, course: TaskState) -> tuple[str, Stage | None]:
+def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
     """Return the status, and the stage if the task awaits review, merging or an answer."""
-    status = status_of(record, course)
+    status = status_of(record, task_state)
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
         return status, Stage.NEEDS_ANSWER
-    delivery = delivery_of(record, course) if course.top and status not in ENDED else None
+    delivery = delivery_of(record, task_state) if task_state.top and status not in ENDED else None
     if delivery is None:
         return status, None
     if delivery.is_current:
         return status, delivery.stage
     # A validator of 0.1.0 rejects without clearing the status that the delivery has set.
-    if status == "in_progress" and course.holder is None and course.last[0] == delivery.hlc:
+    if status == "in_progress" and task_state.holder is None and task_state.last[0] == delivery.hlc:
         return "pending", None
     return status, None
 
@@ -214,32 +214,32 @@ def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:
     return status == "paused" or not pause.get("by_status"), held_max
 
 
-def retry_ms(course: TaskState) -> int:
+def retry_ms(task_state: TaskState) -> int:
     """Return when the backoff after the last failure ends; 0 if there was none."""
-    if not course.failures:
+    if not task_state.failures:
         return 0
-    return milliseconds(course.failed_hlc) + min(1000 * course.failures**4, RETRY_MS_MAX)
+    return milliseconds(task_state.failed_hlc) + min(1000 * task_state.failures**4, RETRY_MS_MAX)
 
 
-def _under_way_ms(status: Cell | None, course: TaskState) -> int:
+def _in_transit_ms(status: Cell | None, task_state: TaskState) -> int:
     """Return until when to wait for the entry that explains *status*; 0 if none is missing."""
-    is_free = course.top > 0 and course.holder is None and course.status in FREE
+    is_free = task_state.top > 0 and task_state.holder is None and task_state.status in FREE
     if not is_free or not isinstance(status, RegisterCell) or not isinstance(status.value, str):
         return 0
-    return 0 if status.value in FREE else milliseconds(status.hlc) + UNDER_WAY_MS
+    return 0 if status.value in FREE else milliseconds(status.hlc) + IN_TRANSIT_MS
 
 
-def status_of(record: Worknode, course: TaskState) -> str:
+def status_of(record: Worknode, task_state: TaskState) -> str:
     """Return a task's status, which is `failed` once it is out of retries; empty if unset."""
-    if not course.top:
+    if not task_state.top:
         status = record.cells.get((*STATUS, REGISTER))
         value = status.value if isinstance(status, RegisterCell) else None
         return value if isinstance(value, str) else ""
-    if course.failures and course.status in FREE and course.holder is None:
+    if task_state.failures and task_state.status in FREE and task_state.holder is None:
         tries = _number(record.cells, "max_retries")
-        if course.failures > (RETRIES_DEFAULT if tries is None else tries):
+        if task_state.failures > (RETRIES_DEFAULT if tries is None else tries):
             return "failed"
-    return course.status
+    return task_state.status
 
 
 def _register(cells: dict[CellKey, Cell], name: str) -> Value:

@@ -98,12 +98,12 @@ class TaskState:
         cls, steps: Iterable[Step], order: EntryOrder, *, skipped_max: int = ATTEMPTS_SKIPPED_MAX
     ) -> TaskState:
         """Return the state that *steps* lead to, whatever their order."""
-        course, steps = cls(order, skipped_max), list(steps)
+        state, steps = cls(order, skipped_max), list(steps)
         if len(steps) > 1:
             steps.sort(key=lambda step: place(step, order))
         for step in steps:
-            course.take(step)
-        return course
+            state.take(step)
+        return state
 
     @property
     def is_ended(self) -> bool:
@@ -129,14 +129,14 @@ class TaskState:
     def _author(self, step: Step) -> NodeKey:
         return self.order(dot_entry(step.at))[0]
 
-    def _end_claim(self, why: str) -> None:
-        """End the current claim, if any, with the outcome *why*."""
+    def _end_claim(self, outcome: str) -> None:
+        """End the current claim, if any, with the outcome *outcome*."""
         if self.holder is not None:
-            self.fates[self.holder.at] = why
+            self.fates[self.holder.at] = outcome
             self.holder = None
 
-    def _free(self, why: str) -> None:
-        self._end_claim(why)
+    def _free(self, outcome: str) -> None:
+        self._end_claim(outcome)
         if self.status != "blocked":
             self.status = "pending"
 

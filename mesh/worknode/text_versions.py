@@ -55,9 +55,14 @@ def live_versions(cells: Mapping[CellKey, Cell], name: str, stored: Value) -> li
     cell = cells.get(VERSION_CELLS[name])
     if not isinstance(cell, DotCell):
         return []
-    stamped = sorted((hlc, one) for hlc, one in cell.dots.values() if isinstance(one, bytes))
-    versions, digest = list(dict.fromkeys(one for _, one in stamped)), _digest(stored or None)
-    return versions if any(one.startswith(digest) for one in versions) else []
+    stamped = sorted(
+        (hlc, version) for hlc, version in cell.dots.values() if isinstance(version, bytes)
+    )
+    versions, digest = (
+        list(dict.fromkeys(version for _, version in stamped)),
+        _digest(stored or None),
+    )
+    return versions if any(version.startswith(digest) for version in versions) else []
 
 
 def new_version(
@@ -89,9 +94,11 @@ class TextHistory:
         text, ancestors = self._text(versions[0]), self._ancestors(versions[0])
         for version in versions[1:] if depth < _DEPTH_MAX else ():
             own = self._ancestors(version)
-            common = [self._versions[one] for one in ancestors & own]
-            older = {parent for one in common for parent in _parents(one)}
-            bases = sorted(one for one in common if _digest(one) not in older)
+            common = [self._versions[ancestor_id] for ancestor_id in ancestors & own]
+            older = {parent for ancestor_id in common for parent in _parents(ancestor_id)}
+            bases = sorted(
+                ancestor_id for ancestor_id in common if _digest(ancestor_id) not in older
+            )
             text = merge(self.merged(bases, depth + 1) if bases else "", text, self._text(version))
             ancestors |= own
         return text
@@ -104,8 +111,8 @@ class TextHistory:
         known: set[bytes] = set()
         waiting = [_digest(version)]
         while waiting:
-            one = waiting.pop()
-            if one not in known and one in self._versions:
-                known.add(one)
-                waiting += _parents(self._versions[one])
+            current = waiting.pop()
+            if current not in known and current in self._versions:
+                known.add(current)
+                waiting += _parents(self._versions[current])
         return known

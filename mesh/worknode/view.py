@@ -124,8 +124,8 @@ class Views:
     stage_of: Callable[[WorknodeId], Stage | None] | None = None
     kinds: KindRegistry = field(init=False)
     _secrets: list[str] = field(init=False, repr=False)
-    _who: dict[NodeKey, str] = field(factory=dict, init=False)
-    _named: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
+    _author_names: dict[NodeKey, str] = field(factory=dict, init=False)
+    _declared_cells: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
     _renamed: dict[str, dict[CellKey, str]] = field(factory=dict, init=False)
     #: The paths of the Worknodes viewed so far, and of their ancestors.
     _places: dict[WorknodeId, Place] = field(factory=dict, init=False)
@@ -166,34 +166,34 @@ class Views:
 
     def fields(self, node: WorknodeId, reader: FieldReader, kind: Kind) -> dict[str, Json]:
         """Return all non-empty fields, by name."""
-        found: dict[str, Json] = {}
+        fields_by_name: dict[str, Json] = {}
         renamed = self._renamed.get(kind.name)
         if renamed is None:
             renamed = self._renamed[kind.name] = {
-                one.cell: one.renamed for one in kind.fields if one.renamed
+                declared.cell: declared.renamed for declared in kind.fields if declared.renamed
             }
         for key in self._in_order(reader, kind):
-            shown = self._cell(node, reader, key)
-            if shown is None or shown == []:
+            value = self._cell(node, reader, key)
+            if value is None or value == []:
                 continue
             ns, name, type_code = key
             name = renamed.get(key, name)
-            if name in found:
+            if name in fields_by_name:
                 space = NAMESPACE_NAMES.get(ns, str(ns))
                 name = f"{space}:{TYPE_NAMES.get(type_code, type_code)}:{name}"
-            found[name] = replace_secrets(shown, self._secrets) if self._secrets else shown
-        return dict(sorted(found.items()))
+            fields_by_name[name] = replace_secrets(value, self._secrets) if self._secrets else value
+        return dict(sorted(fields_by_name.items()))
 
     def _in_order(self, reader: FieldReader, kind: Kind) -> list[CellKey]:
-        named = self._named.get(kind.name)
-        if named is None:
-            named = self._named[kind.name] = frozenset(
+        declared = self._declared_cells.get(kind.name)
+        if declared is None:
+            declared = self._declared_cells[kind.name] = frozenset(
                 field.cell for field in kind.fields if not _is_hidden(field.cell)
             )
         keys = reader.cell_keys()
         # The cell that the schema declares comes first, so that it gets the plain name.
-        others = [key for key in keys if key not in named and not _is_hidden(key)]
-        return [key for key in keys if key in named] + others
+        others = [key for key in keys if key not in declared and not _is_hidden(key)]
+        return [key for key in keys if key in declared] + others
 
     def _cell(self, node: WorknodeId, reader: FieldReader, key: CellKey) -> Json:
         """Return one cell's value: a register, a counter's total, or all items of the others."""
@@ -204,37 +204,37 @@ class Views:
             return reader.total(ns, name)
         if type_code == LOG:
             return self._log(log(self.replica, node, ns, name))
-        shown = (to_json(v) for v in reader.members(ns, name, type_code))
-        return sorted(shown, key=str)
+        values = (to_json(v) for v in reader.members(ns, name, type_code))
+        return sorted(values, key=str)
 
     def _log(self, items: list[tuple[int, NodeKey, Value]]) -> list[Json]:
         """Return a log's records, each with its author and time unless it states its own."""
-        found: list[Json] = []
+        records: list[Json] = []
         seen: dict[bytes, tuple[NodeKey, Value]] = {}
         for hlc, author, value in items:
-            shown = to_json(value)
+            record = to_json(value)
             if isinstance(value, tuple) and value[0] == TAG_PAIRS:
                 # A comment that two members have imported, perhaps with different times, is shown
                 # once.
-                if "at" in shown:
+                if "at" in record:
                     key = comment_key(value)
                     member, first = seen.get(key, (author, None))
                     if member != author or first == value:
                         continue
                     seen[key] = author, value
-                shown = {"at": iso(milliseconds(hlc)), "author": self.who(author), **shown}
-            found.append(shown)
-        return found
+                record = {"at": iso(milliseconds(hlc)), "author": self.who(author), **record}
+            records.append(record)
+        return records
 
     # -- who and when ---------------------------------------------------------------------------
 
     def who(self, author: NodeKey) -> str:
         """Return a member's name and key prefix, or only the prefix if it has no name."""
-        known = self._who.get(author)
+        known = self._author_names.get(author)
         if known is None:
             name = (self.label or self.replica.label)(author)
             short = author.hex()[:8]
-            known = self._who[author] = f"{name} ({short})" if name else short
+            known = self._author_names[author] = f"{name} ({short})" if name else short
         return known
 
     def _stamp(self, hlc: int, author: NodeKey) -> Authorship:
@@ -269,19 +269,19 @@ class LazyView(Mapping[str, Json]):
     It is valid as long as its `Views`. Reading one or two keys costs a quarter of a whole view.
     """
 
-    __slots__ = ("_made", "_place", "kind", "node", "reader", "views")
+    __slots__ = ("_computed", "_place", "kind", "node", "reader", "views")
 
     def __init__(self, views: Views, node: WorknodeId) -> None:
         self.views, self.node = views, node
         self.reader = read_fields(views.replica, node)
         self.kind = views.kinds.get(kind_of(views.replica.store, node))
-        self._made: dict[str, Json] = {}
+        self._computed: dict[str, Json] = {}
         self._place: Place | None = None
 
     def __getitem__(self, name: str) -> Json:
-        if name not in self._made:
-            self._made[name] = _PARTS[name](self)
-        return self._made[name]
+        if name not in self._computed:
+            self._computed[name] = _PARTS[name](self)
+        return self._computed[name]
 
     def __iter__(self) -> Iterator[str]:
         return iter(_PARTS if self.views.stage_of else _STORED_PARTS)
@@ -302,31 +302,31 @@ class LazyView(Mapping[str, Json]):
         return self._place
 
 
-def _parent(glance: LazyView) -> Json:
-    parent = glance.views.replica.store.parent(glance.node)
+def _parent(view: LazyView) -> Json:
+    parent = view.views.replica.store.parent(view.node)
     return None if parent in {None, TRASH} else id_text(parent)
 
 
-def _children(glance: LazyView) -> Json:
-    store = glance.views.replica.store
-    return sum(map(store.exists, store.tree.family(glance.node)))
+def _children(view: LazyView) -> Json:
+    store = view.views.replica.store
+    return sum(map(store.exists, store.tree.family(view.node)))
 
 
 _PARTS: Final[dict[str, Callable[[LazyView], Json]]] = {
-    "id": lambda one: id_text(one.node),
-    "short": lambda one: short_id(one.views.replica, one.node),
-    "kind": lambda one: kind_of(one.views.replica.store, one.node),
-    "title": lambda one: title_of(one.views.replica, one.node, one.reader),
+    "id": lambda view: id_text(view.node),
+    "short": lambda view: short_id(view.views.replica, view.node),
+    "kind": lambda view: kind_of(view.views.replica.store, view.node),
+    "title": lambda view: title_of(view.views.replica, view.node, view.reader),
     "parent": _parent,
-    "path": lambda one: one.place.path,
-    "archived": lambda one: one.place.archived,
-    "status": lambda one: status_of(one.reader, one.kind),
-    "priority": lambda one: one["fields"].get("priority"),
-    "fields": lambda one: one.views.fields(one.node, one.reader, one.kind),
-    "created": lambda one: one.views.created(one.node),
-    "updated": lambda one: one.views.updated(one.node, one.reader),
+    "path": lambda view: view.place.path,
+    "archived": lambda view: view.place.archived,
+    "status": lambda view: status_of(view.reader, view.kind),
+    "priority": lambda view: view["fields"].get("priority"),
+    "fields": lambda view: view.views.fields(view.node, view.reader, view.kind),
+    "created": lambda view: view.views.created(view.node),
+    "updated": lambda view: view.views.updated(view.node, view.reader),
     "children": _children,
-    "stage": lambda one: one.views.stage_of(one.node) if one.views.stage_of else None,
+    "stage": lambda view: view.views.stage_of(view.node) if view.views.stage_of else None,
 }
 _STORED_PARTS: Final = tuple(name for name in _PARTS if name != "stage")
 
@@ -335,8 +335,8 @@ def comment_key(comment: Value) -> bytes:
     """Return a comment's identity: its author and text, without its time."""
     if not isinstance(comment, tuple) or comment[0] != TAG_PAIRS:
         return encode(comment)
-    said = (pair for pair in comment[1:] if isinstance(pair, tuple) and pair[0] != "at")
-    return encode(tuple(said))
+    pairs = (pair for pair in comment[1:] if isinstance(pair, tuple) and pair[0] != "at")
+    return encode(tuple(pairs))
 
 
 # -- many ---------------------------------------------------------------------------------------

@@ -17,23 +17,23 @@ _CELL: Final[CellKey] = (NS_CONFIG, FIELD, REGISTER)
 
 def named(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:
     """Return the nearest Worknode at or above *node* that lists voters, and their keys."""
-    place: WorknodeId | None = node
-    while place is not None:
-        keys = named_at(store, place)
+    ancestor: WorknodeId | None = node
+    while ancestor is not None:
+        keys = named_at(store, ancestor)
         if keys:
-            return place, keys
-        place = store.parent(place)
+            return ancestor, keys
+        ancestor = store.parent(ancestor)
     return store.root, ()
 
 
-def named_at(store: Store, place: WorknodeId) -> tuple[NodeKey, ...]:
-    """Return the voters that *place* itself lists."""
-    record = store.worknodes.get(place)
+def named_at(store: Store, node: WorknodeId) -> tuple[NodeKey, ...]:
+    """Return the voters that *node* itself lists."""
+    record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(_CELL)
     return keys_of(cell.value) if isinstance(cell, RegisterCell) else ()
 
 
 def keys_of(value: Value) -> tuple[NodeKey, ...]:
     """Decode the keys in the register."""
-    listed = value[1:] if isinstance(value, tuple) and value[0] == TAG_LIST else ()
-    return tuple(sorted(NodeKey(key) for key in listed if isinstance(key, bytes)))
+    items = value[1:] if isinstance(value, tuple) and value[0] == TAG_LIST else ()
+    return tuple(sorted(NodeKey(key) for key in items if isinstance(key, bytes)))

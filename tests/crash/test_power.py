@@ -21,7 +21,7 @@ import pytest
 from mesh.core.errors import Conflict, MeshError
 from mesh.node.repair import repair_home
 from mesh.node.setup import init_mesh
-from mesh.replica.repair.recovery import decode_kept, encode_kept
+from mesh.replica.repair.recovery import decode_kept, encode_set_aside
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import Disk, Step, read_trace, traced
@@ -185,7 +185,9 @@ async def test_outage_during_rekey_leaves_the_old_or_the_new_home(tmp_path: Path
         with SqliteStore(Home(image).database_path) as store:
             assert store.check() == []
             held = {stored.entry.id for stored in store.entries()}
-            kept = {entry.id for entry in decode_kept(store.meta("stranded") or encode_kept(()))}
+            kept = {
+                entry.id for entry in decode_kept(store.meta("stranded") or encode_set_aside(()))
+            }
         assert key == new or not said, "it was answered"
         lost = set(own) - held - kept
         assert not lost

@@ -14,7 +14,7 @@ from mesh.node.backup import back_up
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node
 from mesh.node.repair import repair_home
-from mesh.node.restore import Restored, restore_home
+from mesh.node.restore import RestoreResult, restore_home
 from mesh.storage import Home, HomeExists
 from tests.crash.homes import agree, found
 from tests.worst.homes import pair, tokens, until, up, write
@@ -25,7 +25,7 @@ def backed_up(home: Path, target: Path) -> Path:
     return target
 
 
-def restored(file: Path, home: Path) -> Restored:
+def restored(file: Path, home: Path) -> RestoreResult:
     return restore_home(file, home, wall_ms())
 
 

@@ -113,7 +113,7 @@ async def test_interrupted_repair_still_signs_writes_again(
             await write(beta, "off line")
         await blocked(b, alpha)
         with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-            patch.setattr("mesh.node.repair.put_in_place", _interrupt)
+            patch.setattr("mesh.node.repair.install_replacement", _interrupt)
             repair_home(Home(b))
         done = repair_home(Home(b))
         assert done.reason == "a repair was interrupted" and done.kept >= 4

@@ -24,7 +24,7 @@ from mesh.replica.repair.recovery import META_KEPT, decode_kept
 from mesh.replica.repair.reissue import META_REISSUED, META_STRANDED
 from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
-from mesh.storage.schema import repair_mark
+from mesh.storage.schema import repair_marker
 from tests.cli.machine import Machine
 from tests.crash.homes import agree, found, ticket_of
 from tests.worst.homes import labelled, pair, settle, tokens, until, up, write
@@ -194,7 +194,7 @@ async def test_interrupted_repair_resumes(tmp_path: Path) -> None:
     done = repair_home(Home(b))
     assert done.aside is not None
     # As after a crash between the two renames: the mark stands, the old file is in its place.
-    repair_mark(path).write_text(done.aside.name)
+    repair_marker(path).write_text(done.aside.name)
     path.write_bytes(damaged)
     with pytest.raises(StorageError, match="a repair was interrupted") as caught:
         async with up(b):

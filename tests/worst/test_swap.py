@@ -14,10 +14,10 @@ from mesh.core.errors import StorageError
 from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
-from mesh.node.swap import PART, keep_aside, new_database, new_key
-from mesh.replica.repair.recovery import decode_kept, encode_kept
+from mesh.node.swap import PART, new_database, new_key, preserve_database
+from mesh.replica.repair.recovery import decode_kept, encode_set_aside
 from mesh.storage import Home, SqliteStore
-from mesh.storage.schema import repair_mark
+from mesh.storage.schema import repair_marker
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import read_trace, traced
 from tests.crash.rounds import ROOT
@@ -37,7 +37,7 @@ def change(home: Path, trace: Path, ticket: str, full: tuple[int, int]) -> bool:
 def held_or_kept(home: Path) -> set[bytes]:
     with SqliteStore(Home(home).database_path) as store:
         held = {stored.entry.id for stored in store.entries()}
-        return held | {e.id for e in decode_kept(store.meta("stranded") or encode_kept(()))}
+        return held | {e.id for e in decode_kept(store.meta("stranded") or encode_set_aside(()))}
 
 
 async def test_full_disk_during_rekey_leaves_a_usable_home(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ async def _full_in_a_change(tmp_path: Path, places: Callable[[int], set[int]]) -
         copy_home(b, home)
         (tmp_path / "trace").unlink()
         is_changed = change(home, tmp_path / "trace", ticket, (first, writes))
-        if not is_changed and not repair_mark(Home(home).database_path).exists():
+        if not is_changed and not repair_marker(Home(home).database_path).exists():
             left = {path.name for path in home.iterdir()} - names
             assert not [
                 name for name in left if not name.startswith(("identity.key.old-", "mesh.db.old-"))
@@ -110,8 +110,8 @@ async def test_interrupt_before_the_marker_leaves_the_old_home(
 async def test_corrupt_marker_is_reported_with_a_hint(tmp_path: Path, text: bytes) -> None:
     _, b = await pair(tmp_path)
     home = Home(b)
-    aside = keep_aside(home)
-    mark = repair_mark(home.database_path)
+    aside = preserve_database(home)
+    mark = repair_marker(home.database_path)
     mark.write_bytes(text)
     with pytest.raises(StorageError, match="does not name the old database") as caught:
         repair_home(home)

@@ -22,13 +22,13 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.writer import Writer
 
 
-def left_out(held: EntryStore, author: NodeKey, node: WorknodeId | None) -> list[int]:
+def left_out(entry_store: EntryStore, author: NodeKey, node: WorknodeId | None) -> list[int]:
     """Return the adoptable entries of *author*, ascending; only those touching *node* if given."""
-    table, lane = held.table, held.ledger.lane(author, LANE_DATA)
-    covered = held.ledger.covered(author, LANE_DATA)
+    table, lane = entry_store.table, entry_store.ledger.lane(author, LANE_DATA)
+    covered = entry_store.ledger.covered(author, LANE_DATA)
     if lane is None or covered is None:
         return []
-    touching = None if node is None else set(held.touching(node))
+    touching = None if node is None else set(entry_store.touching(node))
     numbers = (table.number[entry_id] for _, entry_id in lane.held_from(1))
     return [
         n
@@ -42,13 +42,22 @@ def left_out(held: EntryStore, author: NodeKey, node: WorknodeId | None) -> list
 def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
     """Return the authority under which this node can adopt entries of *author*, or None."""
     granted = [passes for _, passes in writer.held.ledger.grants_to(author)]
-    mine = (by for by in writer.standing.candidates(b"", now) if not by.bars_acts())
-    return next((by for by in mine if any(is_above(by, passes) for passes in granted)), None)
+    candidates = (
+        authority for authority in writer.standing.candidates(b"", now) if not authority.bars_acts()
+    )
+    return next(
+        (
+            authority
+            for authority in candidates
+            if any(is_above(authority, passes) for passes in granted)
+        ),
+        None,
+    )
 
 
 def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes]:
     """
-    Adopt entries. Return the effects and the id of the adoption.
+    Make another member's invalid entries valid. Return the effects and the adoption's id.
 
     Raises:
         Denied: This node is not above the author in the grant chain. Nothing was changed.

@@ -16,23 +16,23 @@ def issue(
     replica: Replica, request: IssueGrant | Revoke | Adopt | TakeIn, now: Now
 ) -> list[Effect]:
     """Carry out an authority request. The reply contains the ids of the new entries."""
-    made: object = None
+    result: object = None
     try:
         match request:
             case IssueGrant():
-                effects, made = replica.issue_grant(request, now)
+                effects, result = replica.issue_grant(request, now)
             case Revoke():
-                effects, made = revoke(replica.writer, request, now)
+                effects, result = revoke(replica.writer, request, now)
             case Adopt():
-                effects, made = adopt(replica.writer, request, now)
+                effects, result = adopt(replica.writer, request, now)
             case TakeIn():
-                effects = _take_in(replica, request, now)
+                effects = _store_signed(replica, request, now)
     except LocalError as error:
         return [Reply(request.request, error=error)]
-    return [*effects, *replica.finish(), Reply(request.request, made)]
+    return [*effects, *replica.finish(), Reply(request.request, result)]
 
 
-def _take_in(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
+def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     """
     Store entries signed locally by another key, and broadcast them like this node's own.
 

@@ -49,80 +49,84 @@ class Plan:
     lost: tuple[int, ...]
 
 
-def membership_of(held: EntryStore, author: NodeKey) -> list[bytes]:
+def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
     """
     Return the grants to revoke in order to end the membership of *author*.
 
     For a single-use ticket this is the ticket's grant, because its key could otherwise admit
     another node.
     """
-    found = []
-    for act in held.ledger.grants_held(author):
-        is_member = act.counts and act.grant is not None and act.grant.akind == MEMBER
-        if is_member and not held.ledger.cuts_of(act.id):
-            by = act.under
+    grants = []
+    for issued in entry_store.ledger.grants_held(author):
+        is_member = issued.counts and issued.grant is not None and issued.grant.akind == MEMBER
+        if is_member and not entry_store.ledger.cuts_of(issued.id):
+            by = issued.under
             single = by is not None and by.akind == JOIN and by.grant is not None
             uses = by.grant.caveat(CAVEAT_GRANTS) if single and by and by.grant else None
-            found.append(act.header.leaf if uses == 1 else act.id)
-    return list(dict.fromkeys(found))
+            grants.append(issued.header.leaf if uses == 1 else issued.id)
+    return list(dict.fromkeys(grants))
 
 
-def session_grants_of(held: EntryStore, author: NodeKey, session: bytes) -> list[bytes]:
+def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) -> list[bytes]:
     """Return the grants to revoke so that a named session of *author* can no longer write."""
     return [
-        act.id
-        for act in held.ledger.grants_held(author)
-        if act.counts
-        and act.grant is not None
-        and act.header.author == author
-        and session_of(act.grant) == session
-        and not held.ledger.cuts_of(act.id)
+        issued.id
+        for issued in entry_store.ledger.grants_held(author)
+        if issued.counts
+        and issued.grant is not None
+        and issued.header.author == author
+        and session_of(issued.grant) == session
+        and not entry_store.ledger.cuts_of(issued.id)
     ]
 
 
-def plan_of(held: EntryStore, grant: bytes, since_ms: int | None) -> Plan:
+def plan_of(entry_store: EntryStore, grant: bytes, since_ms: int | None) -> Plan:
     """Plan the revocation of a stored grant from the current state. Cost: O(delegated grants)."""
-    made = list(below(held, grant))
-    authors = {act.grant.audience: act.grant.akind for act in made if act.grant is not None}
+    delegated = list(delegated_grants(entry_store, grant))
+    authors = {
+        issued.grant.audience: issued.grant.akind
+        for issued in delegated
+        if issued.grant is not None
+    }
     rows: dict[NodeKey, PinRow] = {}
     for author, akind in authors.items():
         # Members admitted by a ticket must stay known, or peers would drop their entries.
         before = None if since_ms is None or akind == JOIN else pack(since_ms, 0)
-        tips = (tip_of(held, author, lane, before) for lane in (LANE_AUTHORITY, LANE_DATA))
+        tips = (tip_of(entry_store, author, lane, before) for lane in (LANE_AUTHORITY, LANE_DATA))
         rows[author] = PinRow(author, *tips)
     void: set[bytes] = set()
     lost: list[int] = []
-    table = held.table
-    for act in made:
-        for n in table.citing(act.id):
+    table = entry_store.table
+    for issued in delegated:
+        for n in table.citing(issued.id):
             tip = (rows[table.authors[n]].auth, rows[table.authors[n]].data)[table.lanes[n]]
-            is_lost = act.id in void or tip is None or table.seqs[n] > tip[0]
+            is_lost = issued.id in void or tip is None or table.seqs[n] > tip[0]
             if is_lost and table.counts(n):
                 lost.append(n)
                 void.add(table.ids[n])
-    named = tuple(
+    cutoffs = tuple(
         rows[author] for author in sorted(rows) if rows[author] != PinRow(author, None, None)
     )
-    grants = frozenset(act.id for act in made)
-    return Plan(grant, named, tuple(authors), grants, tuple(sorted(lost)))
+    grants = frozenset(issued.id for issued in delegated)
+    return Plan(grant, cutoffs, tuple(authors), grants, tuple(sorted(lost)))
 
 
-def below(held: EntryStore, grant: bytes) -> Iterator[Act]:
+def delegated_grants(entry_store: EntryStore, grant: bytes) -> Iterator[Act]:
     """Yield the grant and the valid grants delegated from it, parents first."""
     queue = [grant]
-    for here in queue:
-        act = held.ledger.links.acts.get(here)
-        if act is not None and act.counts and act.passes is not None:
-            yield act
-            queue += [made.id for made in held.ledger.links.made_by(here)]
+    for grant_id in queue:
+        issued = entry_store.ledger.links.acts.get(grant_id)
+        if issued is not None and issued.counts and issued.passes is not None:
+            yield issued
+            queue += [child.id for child in entry_store.ledger.links.made_by(grant_id)]
 
 
-def tip_of(held: EntryStore, author: NodeKey, lane: int, before: int | None) -> Tip | None:
-    """Return a lane's last required entry with a timestamp below *before*."""
-    covered, log = held.ledger.covered(author, lane), held.ledger.lane(author, lane)
+def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | None) -> Tip | None:
+    """Return the last required entry of one of an author's logs that is older than *before*."""
+    covered, log = entry_store.ledger.covered(author, lane), entry_store.ledger.lane(author, lane)
     if covered is None or log is None:
         return None
-    path, table = held.ledger.pinned(author, lane), held.table
+    path, table = entry_store.ledger.pinned(author, lane), entry_store.table
 
     def at(seq: int) -> bytes:
         return (path.beyond_trunk(seq) if path is not None else None) or log.at(seq)
@@ -135,25 +139,31 @@ def tip_of(held: EntryStore, author: NodeKey, lane: int, before: int | None) -> 
 
 def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
     """Return the authority under which this node can revoke a grant, or None."""
-    act = writer.held.ledger.links.acts.get(grant)
-    if act is None or act.passes is None:
+    issued = writer.held.ledger.links.acts.get(grant)
+    if issued is None or issued.passes is None:
         return None
-    mine = writer.standing.candidates(b"", now)
-    return next((by for by in mine if not by.bars_acts() and may_cut(by, act.passes)), None)
+    candidates = writer.standing.candidates(b"", now)
+    return next(
+        (by for by in candidates if not by.bars_acts() and may_cut(by, issued.passes)), None
+    )
 
 
-def revocable(writer: Writer, grant: bytes, whom: NodeKey | None, now: Now) -> list[bytes]:
+def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) -> list[bytes]:
     """
-    Return what this node can revoke so that *whom* loses a stored grant.
+    Return what this node can revoke so that *member* loses a stored grant.
 
     This is the grant itself or, for a ticket issued by a node of equal rank, the grants that the
     ticket's key has issued.
     """
     if may_revoke(writer, grant, now):
         return [grant]
-    made = writer.held.ledger.links.made_by(grant)
-    theirs = [act.id for act in made if act.grant is not None and act.grant.audience == whom]
-    return [each for each in theirs if may_revoke(writer, each, now)]
+    children = writer.held.ledger.links.made_by(grant)
+    member_grants = [
+        issued.id
+        for issued in children
+        if issued.grant is not None and issued.grant.audience == member
+    ]
+    return [grant_id for grant_id in member_grants if may_revoke(writer, grant_id, now)]
 
 
 def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tuple[bytes, ...]]:
@@ -186,7 +196,7 @@ def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tup
             raise UsageError(str(error)) from error
     ids = []
     for body, leaf in bodies:
-        more, entry_id = writer.issue(KIND_REVOKE, body, leaf, now)
-        effects += more
+        issue_effects, entry_id = writer.issue(KIND_REVOKE, body, leaf, now)
+        effects += issue_effects
         ids.append(entry_id)
     return effects, tuple(ids)

@@ -28,7 +28,7 @@ from capability.reserved import Cut, Rotate
 from crdt.classes import frozen
 from crdt.hlc import pack
 from mesh.core.inputs import Now
-from mesh.replica.authority.revoke import below, plan_of, tip_of
+from mesh.replica.authority.revoke import delegated_grants, plan_of, tip_of
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
 
@@ -51,44 +51,52 @@ class Takeover:
     lost: tuple[int, ...]
 
 
-def takeover_of(held: EntryStore, key: bytes, me: NodeKey, since_ms: int | None) -> Takeover:
+def takeover_of(
+    entry_store: EntryStore, key: bytes, own_key: NodeKey, since_ms: int | None
+) -> Takeover:
     """Plan a takeover with the recovery key *key* from the current state."""
-    ledger = held.ledger
+    ledger = entry_store.ledger
     if ledger.rotation is not None:
-        made = (act for act in ledger.links.made_by(b"") if act.header.author == key)
-        leaders = [a for a in made if a.grant and a.counts and not ledger.cuts_of(a.id)]
-        others = tuple(act.id for act in leaders if act.grant and act.grant.audience != me)
-        plans = [plan_of(held, grant, since_ms) for grant in others]
-        out = dict.fromkeys(author for plan in plans for author in plan.authors)
+        recovery_grants = (
+            issued for issued in ledger.links.made_by(b"") if issued.header.author == key
+        )
+        leaders = [a for a in recovery_grants if a.grant and a.counts and not ledger.cuts_of(a.id)]
+        others = tuple(
+            issued.id for issued in leaders if issued.grant and issued.grant.audience != own_key
+        )
+        plans = [plan_of(entry_store, grant, since_ms) for grant in others]
+        excluded = dict.fromkeys(author for plan in plans for author in plan.authors)
         lost = {n for plan in plans for n in plan.lost}
-        return Takeover((), others, tuple(out), tuple(sorted(lost)))
+        return Takeover((), others, tuple(excluded), tuple(sorted(lost)))
     before = None if since_ms is None else pack(since_ms, 0)
     founders = sorted(ledger.links.roots)
     rows = []
     for root in founders:
-        ends = (tip_of(held, root, lane, before) for lane in (LANE_AUTHORITY, LANE_DATA))
-        rows.append(PinRow(root, *ends))
-    gone = list(_beyond(held, rows))
-    table = held.table
-    lost = {n for act in gone for n in table.citing(act.id) if table.counts(n)}
+        tips = (tip_of(entry_store, root, lane, before) for lane in (LANE_AUTHORITY, LANE_DATA))
+        rows.append(PinRow(root, *tips))
+    late_grants = list(_grants_after(entry_store, rows))
+    table = entry_store.table
+    lost = {n for issued in late_grants for n in table.citing(issued.id) if table.counts(n)}
     for row in rows:
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
             log, last = ledger.lane(row.author, lane), tip[0] if tip is not None else 0
-            numbers = (table.number[each] for _, each in (log.held_from(last + 1) if log else ()))
+            numbers = (
+                table.number[entry_id] for _, entry_id in (log.held_from(last + 1) if log else ())
+            )
             lost.update(n for n in numbers if table.counts(n))
-    let_in = (act.grant.audience for act in gone if act.grant is not None)
+    admitted = (issued.grant.audience for issued in late_grants if issued.grant is not None)
     return Takeover(
-        tuple(rows), (), tuple(dict.fromkeys([*founders, *let_in])), tuple(sorted(lost))
+        tuple(rows), (), tuple(dict.fromkeys([*founders, *admitted])), tuple(sorted(lost))
     )
 
 
-def _beyond(held: EntryStore, rows: Iterable[PinRow]) -> Iterable[Act]:
+def _grants_after(entry_store: EntryStore, rows: Iterable[PinRow]) -> Iterable[Act]:
     """Return the grants that founders issued after these cutoffs, and their descendants."""
     for row in rows:
-        log = held.ledger.lane(row.author, LANE_AUTHORITY)
+        log = entry_store.ledger.lane(row.author, LANE_AUTHORITY)
         last = row.auth[0] if row.auth is not None else 0
         for _, entry_id in log.held_from(last + 1) if log is not None else ():
-            yield from below(held, entry_id)
+            yield from delegated_grants(entry_store, entry_id)
 
 
 def signed(
@@ -101,7 +109,7 @@ def signed(
     now: Now,
 ) -> tuple[bytes, ...]:
     """Return the entries, signed by the recovery key, with which this node takes over."""
-    held, author = replica.held, signer.public
+    entry_store, author = replica.held, signer.public
     grant = Grant(
         audience=replica.author,
         akind=MEMBER,
@@ -115,13 +123,13 @@ def signed(
     )
     bodies = [(KIND_ROTATE, Rotate((author,), 1, ZERO_ID, plan.rows).encode())] * bool(plan.rows)
     for leader in plan.leaders:
-        rows = plan_of(held, leader, since_ms).rows
+        rows = plan_of(entry_store, leader, since_ms).rows
         bodies.append((KIND_REVOKE, Cut(leader, (), rows, 0, reason).encode()))
     bodies.append((KIND_GRANT, grant.encode()))
-    log = held.ledger.lane(author, LANE_AUTHORITY)
+    log = entry_store.ledger.lane(author, LANE_AUTHORITY)
     seq, prev = log.tip if log is not None else (0, replica.mesh_id)
-    hlc = max(pack(now.wall_ms, 0), held.clock.last)
-    made: list[Entry] = []
+    hlc = max(pack(now.wall_ms, 0), entry_store.clock.last)
+    entries: list[Entry] = []
     for at, (kind, body) in enumerate(bodies, 1):
         entry = make_entry(
             signer,
@@ -134,6 +142,6 @@ def signed(
             leaf=b"",
             body=body,
         )
-        made.append(entry)
+        entries.append(entry)
         prev = entry.id
-    return tuple(entry.encode() for entry in made)
+    return tuple(entry.encode() for entry in entries)

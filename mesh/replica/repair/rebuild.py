@@ -1,5 +1,5 @@
 """
-Rebuild: turns the readable remains of a home into a new home that cannot fork its log.
+Rebuild: turns the readable contents of a home into a new home that cannot fork its log.
 
 Entries are kept as far as they continue their lanes. The node's own entries are set aside if they
 do not, or if they were never sent and peers have different ones at their position. The new home
@@ -24,12 +24,12 @@ from crdt.errors import CodecError
 from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutMeta, PutPeer, PutPending, PutProof, Record
 from mesh.replica.repair.recovery import (
-    KEPT_BYTES_MAX,
     META_BLOCKED,
     META_KEPT,
     META_RECOVER,
+    SET_ASIDE_BYTES_MAX,
     decode_kept,
-    encode_kept,
+    encode_set_aside,
 )
 from mesh.replica.repair.reissue import IN_DOUBT, META_REISSUED, META_STRANDED
 from mesh.replica.state.fold import touched_by
@@ -102,54 +102,56 @@ class PlacedLog:
 
 
 def rebuild(
-    found: Remains, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
+    salvaged: Remains, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
 ) -> Rebuilt:
     """
     Return the records of a new home.
 
     Args:
-        found: The readable contents of the old home.
+        salvaged: The readable contents of the old home.
         author: The home's key.
         mode: Which peers to wait for: `WAIT_FOR_ALL` or `WAIT_FOR_ONE`.
         is_signed: Verifies the signature of an entry that an earlier repair set aside.
 
     Raises:
-        StorageError: More than `KEPT_BYTES_MAX` would have to be set aside.
+        StorageError: More than `SET_ASIDE_BYTES_MAX` would have to be set aside.
     """
-    sent = sent_marks(found)
+    sent = sent_heights(salvaged)
     unsent: list[Entry] = []
-    if not found.is_damaged or found.meta.get(META_BLOCKED):
+    if not salvaged.is_damaged or salvaged.meta.get(META_BLOCKED):
         # These entries conflict with the peers' copy and were never sent, so they can be re-signed.
-        own = [e for e in found.entries if e.header.author == author]
-        unsent = [e for e in own if not has_left(e, sent)]
-    log = _placed(found, unsent)
+        own = [e for e in salvaged.entries if e.header.author == author]
+        unsent = [e for e in own if not may_be_replicated(e, sent)]
+    log = _place_entries(salvaged, unsent)
     if orphans := _orphans(log, author, sent):
-        log, unsent = _placed(found, [*unsent, *orphans]), [*unsent, *orphans]
+        log, unsent = _place_entries(salvaged, [*unsent, *orphans]), [*unsent, *orphans]
     unsent += [entry for entry in log.left if entry.header.author == author]
-    before, unreadable = kept_before(found, {e.id for e in (*log.placed, *unsent)}, is_signed)
+    before, unreadable = earlier_set_aside(
+        salvaged, {e.id for e in (*log.placed, *unsent)}, is_signed
+    )
     unsent += before
-    kept = encode_kept(unsent)
-    if len(kept) > KEPT_BYTES_MAX:
+    set_aside = encode_set_aside(unsent)
+    if len(set_aside) > SET_ASIDE_BYTES_MAX:
         raise StorageError(
-            f"{len(unsent)} unreplicated local entries take {len(kept)} bytes, "
-            f"at most {KEPT_BYTES_MAX} can be set aside",
+            f"{len(unsent)} unreplicated local entries take {len(set_aside)} bytes, "
+            f"at most {SET_ASIDE_BYTES_MAX} can be set aside",
             hint="keep a copy of the home, and join again with a new home",
         )
-    knows_others = len(log.ledger.members()) > 1 or found.peers or sent != (0, 0)
+    knows_others = len(log.ledger.members()) > 1 or salvaged.peers or sent != (0, 0)
     is_alone = not knows_others and not unreadable
-    waits = bool(not is_alone or unsent)
-    metas = {**found.meta, META_MESH: found.mesh_id, META_BLOCKED: b"", META_KEPT: b""}
+    must_wait = bool(not is_alone or unsent)
+    metas = {**salvaged.meta, META_MESH: salvaged.mesh_id, META_BLOCKED: b"", META_KEPT: b""}
     if META_STRANDED in metas:
         metas[META_REISSUED] = IN_DOUBT
-    if waits:
-        metas |= {META_RECOVER: mode, META_KEPT: kept if unsent else b""}
-    records = records_of(found, log.placed, author, metas)
-    return Rebuilt(records, len(log.placed), len(unsent), unreadable, waits)
+    if must_wait:
+        metas |= {META_RECOVER: mode, META_KEPT: set_aside if unsent else b""}
+    records = records_of(salvaged, log.placed, author, metas)
+    return Rebuilt(records, len(log.placed), len(unsent), unreadable, must_wait)
 
 
-def _placed(found: Remains, unsent: Iterable[Entry]) -> PlacedLog:
-    log, aside = PlacedLog(Ledger(found.mesh_id)), {entry.id for entry in unsent}
-    log.take(entry for entry in found.entries if entry.id not in aside)
+def _place_entries(salvaged: Remains, unsent: Iterable[Entry]) -> PlacedLog:
+    log, aside = PlacedLog(Ledger(salvaged.mesh_id)), {entry.id for entry in unsent}
+    log.take(entry for entry in salvaged.entries if entry.id not in aside)
     return log
 
 
@@ -165,13 +167,13 @@ def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> lis
         for entry in own
         if entry.header.leaf
         and log.ledger.grant(entry.header.leaf) is None
-        and not has_left(entry, sent)
+        and not may_be_replicated(entry, sent)
     ]
     return [entry for entry in own if lost and entry.header.seq >= min(lost)]
 
 
 def records_of(
-    found: Remains, placed: Sequence[Entry], author: NodeKey, metas: Mapping[str, bytes]
+    salvaged: Remains, placed: Sequence[Entry], author: NodeKey, metas: Mapping[str, bytes]
 ) -> tuple[Record, ...]:
     """Return all records of a new home: the log, the metadata and the side tables."""
     records: list[Record] = [
@@ -179,34 +181,34 @@ def records_of(
         for n, entry in enumerate(placed, start=1)
     ]
     records += [PutMeta(key, value) for key, value in metas.items() if value]
-    records += [PutPending(slot, data) for slot, data in found.pending]
-    records += [PutPeer(node, data) for node, data in found.peers]
-    records += [PutProof(*row) for row in found.proofs]
+    records += [PutPending(slot, data) for slot, data in salvaged.pending]
+    records += [PutPeer(node, data) for node, data in salvaged.peers]
+    records += [PutProof(*row) for row in salvaged.proofs]
     return tuple(records)
 
 
-def kept_before(
-    found: Remains,
-    held: set[bytes],
+def earlier_set_aside(
+    salvaged: Remains,
+    stored_ids: set[bytes],
     is_signed: Callable[[Entry], bool],
     *,
     key: str = META_KEPT,
 ) -> tuple[list[Entry], int]:
     """Return the entries set aside by an unfinished earlier repair, and the unreadable count."""
     try:
-        entries = decode_kept(found.meta.get(key, encode_kept(())))
+        entries = decode_kept(salvaged.meta.get(key, encode_set_aside(())))
     except (CapabilityError, CodecError):
-        return [], found.unreadable + 1
-    good = [entry for entry in entries if entry.id not in held and is_signed(entry)]
-    return good, found.unreadable
+        return [], salvaged.unreadable + 1
+    good = [entry for entry in entries if entry.id not in stored_ids and is_signed(entry)]
+    return good, salvaged.unreadable
 
 
-def sent_marks(found: Remains) -> tuple[int, int] | None:
-    """Return how far this home's lanes may have been sent, or None if that is unknown."""
-    data = found.meta.get("sent")
+def sent_heights(salvaged: Remains) -> tuple[int, int] | None:
+    """Return how far this home's two logs may have been sent to peers, or None if unknown."""
+    data = salvaged.meta.get("sent")
     if data is None:
-        # The mark is persisted before the first entry is sent.
-        return None if found.is_damaged else (0, 0)
+        # These positions are persisted before the first entry is sent.
+        return None if salvaged.is_damaged else (0, 0)
     try:
         value = decode(data, size_max=_SENT_BYTES_MAX)
     except CodecError:
@@ -217,9 +219,9 @@ def sent_marks(found: Remains) -> tuple[int, int] | None:
     return (authority, own) if isinstance(authority, int) and isinstance(own, int) else None
 
 
-def has_left(entry: Entry, sent: Sequence[int] | None) -> bool:
+def may_be_replicated(entry: Entry, sent: Sequence[int] | None) -> bool:
     """Whether another node may have one of this node's entries."""
-    # Without a readable mark, assume that everything was sent. The genesis defines the mesh.
+    # If the sent positions are unreadable, assume that all was sent. The genesis defines the mesh.
     if sent is None or entry.header.kind == KIND_GENESIS:
         return True
     return entry.header.seq <= sent[entry.header.lane]

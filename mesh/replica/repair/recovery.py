@@ -55,17 +55,17 @@ META_BLOCKED: Final = "blocked"
 #: Own entries that were set aside, encoded; see `mesh.replica.repair.rebuild`.
 META_KEPT: Final = "kept"
 #: This home's previous keys, 32 bytes each. No node runs under them any more.
-META_FORMER: Final = "former"
+META_FORMER_KEYS: Final = "former"
 #: When the home was restored from a backup, in wall-clock ms as decimal digits.
 META_RESTORED: Final = "restored"
 #: Previous keys remembered; each takes a manual command. Beyond this, the home waits in vain for
 #: its oldest keys.
 FORMER_KEYS_MAX: Final = 64
-KEPT_BYTES_MAX: Final = 64 * 1024 * 1024
-#: Operations whose last field lists the dots that they remove.
-_KILLING: Final = frozenset({OP_MULTI_VALUE, OP_ADD, OP_REMOVE})
+SET_ASIDE_BYTES_MAX: Final = 64 * 1024 * 1024
+#: Operations whose last field lists the earlier operations (dots) that they remove.
+_REMOVING_OPS: Final = frozenset({OP_MULTI_VALUE, OP_ADD, OP_REMOVE})
 #: Metadata that is deleted when recovery ends.
-_OVER: Final = (META_RECOVER, META_KEPT, META_BLOCKED, META_RESTORED)
+_RECOVERY_META_KEYS: Final = (META_RECOVER, META_KEPT, META_BLOCKED, META_RESTORED)
 #: Members named in a message.
 _NAMED_MAX: Final = 3
 
@@ -75,7 +75,7 @@ PARTED: Final = (
     "ran twice"
 )
 #: Blocks the writer until `mesh doctor --repair` restarts the recovery.
-LIVES_ON: Final = (
+ORIGINAL_RUNNING: Final = (
     "the home that was backed up is still running: it has written since this one was restored from "
     "it; stop it permanently, then run here: mesh down, mesh doctor --repair, mesh up"
 )
@@ -97,35 +97,35 @@ class Recovery:
     kept: tuple[Entry, ...] = ()
     former: frozenset[NodeKey] = frozenset()
     #: Whether the home has no record of any peer, or of sending anything.
-    knows_nobody: bool = False
+    has_no_peers: bool = False
     #: Own entries after this time come from another node running with the same key; wall-clock ms.
     restored_ms: int | None = None
-    #: The heads of this node's lanes that each peer has reported since start-up.
-    stated: dict[NodeKey, tuple[SignedHeader | None, ...]] = field(factory=dict)
+    #: The heads of this node's two logs that each peer has reported since start-up.
+    reported_heads: dict[NodeKey, tuple[SignedHeader | None, ...]] = field(factory=dict)
     #: Records that are not persisted yet.
     unsaved: list[Record] = field(factory=list)
 
     @classmethod
-    def load(cls, reader: LogReader, held: EntryStore, author: NodeKey) -> Recovery:
+    def load(cls, reader: LogReader, entry_store: EntryStore, author: NodeKey) -> Recovery:
         """Restore the recovery state from storage."""
-        kept = read_aside(reader, META_KEPT)
-        former = former_keys(reader.meta(META_FORMER))
-        knows_nobody = not reader.peers() and reader.meta("sent") is None
+        set_aside = read_set_aside(reader, META_KEPT)
+        former = former_keys(reader.meta(META_FORMER_KEYS))
+        has_no_peers = not reader.peers() and reader.meta("sent") is None
         restored = reader.meta(META_RESTORED)
         restored_ms = int(restored) if restored and restored.isdigit() else None
         mode = reader.meta(META_RECOVER) or b""
-        return cls(held, author, mode, kept, former, knows_nobody, restored_ms)
+        return cls(entry_store, author, mode, set_aside, former, has_no_peers, restored_ms)
 
     @property
     def is_active(self) -> bool:
         return bool(self.mode)
 
     def note(self, peer: NodeKey, heads: Sequence[SignedHeader | None]) -> bool:
-        """Record a peer's heads of this node's lanes. Return whether they fit the local log."""
-        self.stated[peer] = tuple(heads)
-        return not any(head and self._is_elsewhere(head) for head in heads)
+        """Record the heads of this node's logs that a peer has. Return whether they match ours."""
+        self.reported_heads[peer] = tuple(heads)
+        return not any(head and self._conflicts(head) for head in heads)
 
-    def _is_elsewhere(self, head: SignedHeader) -> bool:
+    def _conflicts(self, head: SignedHeader) -> bool:
         lane = self.held.ledger.lane(self.author, head.header.lane)
         return lane is not None and head.header.seq <= lane.height and not self._holds(head)
 
@@ -133,50 +133,52 @@ class Recovery:
         lane = self.held.ledger.lane(self.author, head.header.lane)
         return lane is not None and lane.holds(head.header.seq, head.id)
 
-    def lives_on(self) -> bool:
+    def is_original_running(self) -> bool:
         """Whether own entries have arrived that were written while this writer was blocked."""
         if self.restored_ms is None:
             return False
         lanes = (
             self.held.ledger.lane(self.author, number) for number in (LANE_AUTHORITY, LANE_DATA)
         )
-        lasts = (lane.facts(len(lane))[0] for lane in lanes if lane is not None and len(lane))
-        return any(milliseconds(last) > self.restored_ms for last in lasts)
+        last_stamps = (lane.facts(len(lane))[0] for lane in lanes if lane is not None and len(lane))
+        return any(milliseconds(last) > self.restored_ms for last in last_stamps)
 
     def absent(self) -> list[NodeKey]:
         """Return the members that have not yet reported their heads of this node's log."""
         own = {self.author, *self.former}
         members = self.held.ledger.members()
-        return [one for one in members if one not in own and one not in self.stated]
+        return [
+            member for member in members if member not in own and member not in self.reported_heads
+        ]
 
     def is_over(self) -> bool:
         """Whether every own entry that peers have is stored locally again."""
-        if self.lives_on():
+        if self.is_original_running():
             return False
         if self.mode == WAIT_FOR_NOBODY:
             return self.holds_all_stated()
-        if not self.stated and self.knows_nobody and self.mode == WAIT_FOR_ONE:
+        if not self.reported_heads and self.has_no_peers and self.mode == WAIT_FOR_ONE:
             # The only member of a mesh would otherwise wait forever.
             return not self.absent()
-        if not self.stated or (self.mode != WAIT_FOR_ONE and self.absent()):
+        if not self.reported_heads or (self.mode != WAIT_FOR_ONE and self.absent()):
             return False
         return self.holds_all_stated()
 
     def holds_all_stated(self) -> bool:
         """Whether every own entry that peers have reported so far is stored locally again."""
-        heads = (head for stated in self.stated.values() for head in stated if head)
+        heads = (head for stated in self.reported_heads.values() for head in stated if head)
         return all(map(self._holds, heads))
 
     def sentence(self, names: Sequence[str]) -> str:
         """Explain why writes are blocked. *names* are the members that have not reported."""
-        if self.lives_on():
-            return LIVES_ON
+        if self.is_original_running():
+            return ORIGINAL_RUNNING
         if names:
             more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
-            waits = f"{', '.join(names[:_NAMED_MAX])}{more} to report how much of its log they have"
+            cause = f"{', '.join(names[:_NAMED_MAX])}{more} to report how much of its log they have"
         else:
-            waits = "its own entries to come back from its peers"
-        return f"this home is being repaired: before it writes again it waits for {waits}"
+            cause = "its own entries to come back from its peers"
+        return f"this home is being repaired: before it writes again it waits for {cause}"
 
     def finish(
         self, signer: Signer, mesh_id: bytes, body_of: Callable[[Entry], bytes]
@@ -191,51 +193,51 @@ class Recovery:
         """
         records: list[Record] = []
         fresh: list[Entry] = []
-        pen = _Resigner(self.held, signer, mesh_id, body_of)
+        resigner = _Resigner(self.held, signer, mesh_id, body_of)
         for kept in sorted(self.kept, key=lambda e: (e.header.lane, e.header.seq)):
-            entry = pen.place(kept)
+            entry = resigner.place(kept)
             if entry is not None:
                 n, touched, _ = self.held.hold(entry, wall_ms=0)
                 records.append(PutEntry(n, entry, touched, own=True))
                 fresh.append(entry)
-        records += [PutMeta(key, b"") for key in _OVER]
+        records += [PutMeta(key, b"") for key in _RECOVERY_META_KEYS]
         self.mode, self.kept = b"", ()
-        fields = (("entries", len(fresh)), ("signed_anew", pen.signed_anew))
+        fields = (("entries", len(fresh)), ("signed_anew", resigner.resigned_count))
         return [Persist(tuple(records)), Log("info", "node.recovered", fields)], fresh
 
 
 @define
 class _Resigner:
-    """Appends set-aside entries to the head of their lane, lowest seq first."""
+    """Appends set-aside entries to this node's log, re-signing those that no longer fit."""
 
     held: EntryStore
     signer: Signer
     mesh_id: bytes
     body_of: Callable[[Entry], bytes]
-    signed_anew: int = 0
+    resigned_count: int = 0
     #: The new ids of re-signed entries, and the lowest original seq re-signed in each lane.
     _ids: dict[bytes, bytes] = field(factory=dict)
     _first: dict[int, int] = field(factory=dict)
 
     def place(self, entry: Entry) -> Entry | None:
         """Return the entry in a form that can be appended, or None if it is already stored."""
-        place = self.held.ledger.continues(entry.header, entry.id)
-        if place is Place.HELD:
+        placement = self.held.ledger.continues(entry.header, entry.id)
+        if placement is Place.HELD:
             return None
         # Do this before choosing a grant, which must be valid at the entry's timestamp.
         self.held.clock.observe(entry.header.hlc)
         body = self.body_of(entry)
-        is_as_it_was = (body, self._leaf(entry)) == (entry.body, entry.header.leaf)
-        if place is Place.NEXT and is_as_it_was and entry.header.lane not in self._first:
+        is_unchanged = (body, self._grant_to_cite(entry)) == (entry.body, entry.header.leaf)
+        if placement is Place.NEXT and is_unchanged and entry.header.lane not in self._first:
             return entry
         # Re-sign even an empty entry, so that relative references in later ones stay correct.
-        return self._anew(entry, body)
+        return self._resign(entry, body)
 
-    def _anew(self, entry: Entry, body: bytes) -> Entry:
+    def _resign(self, entry: Entry, body: bytes) -> Entry:
         old = entry.header
         first = self._first.setdefault(old.lane, old.seq)
-        held = self.held.ledger.lane(old.author, old.lane)
-        seq, prev = held.tip if held is not None else (0, self.mesh_id)
+        own_log = self.held.ledger.lane(old.author, old.lane)
+        seq, prev = own_log.tip if own_log is not None else (0, self.mesh_id)
         hlc = self.held.clock.tick(0)
         if old.kind == KIND_DATA:
             try:
@@ -243,8 +245,10 @@ class _Resigner:
             except FormError:
                 pass
             else:
-                body = self._moved(data, age=hlc - old.hlc, first=first, old=old.seq, new=seq + 1)
-        made = make_entry(
+                body = self._renumbered(
+                    data, age=hlc - old.hlc, first=first, old=old.seq, new=seq + 1
+                )
+        resigned = make_entry(
             self.signer,
             mesh_id=self.mesh_id,
             lane=old.lane,
@@ -252,96 +256,102 @@ class _Resigner:
             prev=prev,
             hlc=hlc,
             kind=old.kind,
-            leaf=self._leaf(entry, hlc),
+            leaf=self._grant_to_cite(entry, hlc),
             body=body,
         )
-        self._ids[entry.id] = made.id
-        self.signed_anew += 1
-        return made
+        self._ids[entry.id] = resigned.id
+        self.resigned_count += 1
+        return resigned
 
-    def _leaf(self, entry: Entry, hlc: int | None = None) -> bytes:
+    def _grant_to_cite(self, entry: Entry, hlc: int | None = None) -> bytes:
         """Return the grant to cite: the original one, unless it has been lost."""
         old = entry.header
         leaf = self._ids.get(old.leaf, old.leaf)
-        if old.kind != KIND_DATA or not leaf or self._serves(leaf, old.author, hlc):
+        if old.kind != KIND_DATA or not leaf or self._authorizes(leaf, old.author, hlc):
             return leaf
-        data, standing, now = (
+        data, session_grants, now = (
             self.held.data_of(entry),
             SessionGrants(self.held, old.author),
             Now(0, 0),
         )
         draft = _operations(data)
-        fresh = {op.node: _birth(op.payload) for op in draft if isinstance(op.payload, Create)}
-        births = self.held.store.judging_births(fresh)
+        fresh = {op.node: _origin(op.payload) for op in draft if isinstance(op.payload, Create)}
+        origins = self.held.store.judging_births(fresh)
         session = data.session if data is not None else b""
         try:
             # Choose a covering grant: others may have issued narrow grants to this key.
-            return standing.covering(draft, session, now, births=births).leaf
+            return session_grants.covering(draft, session, now, births=origins).leaf
         except Denied:
-            known = standing.candidates(session, now)
+            known = session_grants.candidates(session, now)
             return known[0].leaf if known else leaf
 
-    def _serves(self, leaf: bytes, author: NodeKey, hlc: int | None) -> bool:
+    def _authorizes(self, leaf: bytes, author: NodeKey, hlc: int | None) -> bool:
         """Whether a grant is stored and authorizes an entry re-signed with timestamp *hlc*."""
         if hlc is None:
             return self.held.ledger.grant(leaf) is not None
-        under = self.held.ledger.authority(leaf, author)
-        return under is not None and under.nbf_ms <= milliseconds(hlc) < under.exp_ms
+        authority = self.held.ledger.authority(leaf, author)
+        return authority is not None and authority.nbf_ms <= milliseconds(hlc) < authority.exp_ms
 
-    def _moved(self, data: Data, *, age: int, first: int, old: int, new: int) -> bytes:
+    def _renumbered(self, data: Data, *, age: int, first: int, old: int, new: int) -> bytes:
         """Return the same operations, adjusted for an entry at seq *new*."""
 
-        def back(dot: Value) -> Value:
+        def shift_dot(dot: Value) -> Value:
             r, index = cast("tuple[int, int]", dot)
             # A negative reference is relative to this entry. Its target has moved by the same
             # amount, unless it precedes all set-aside entries.
             return (r - (new - old) if r < 0 and old + r < first else r, index)
 
-        def moved(op: Value) -> Value:
+        def shift_op(op: Value) -> Value:
             if not isinstance(op, tuple) or len(op) < 4 or not isinstance(op[3], tuple):
                 return op
             code, older, node, dots, *rest = op
             if isinstance(older, int) and code not in STRICT:
                 # Loose operations keep their original time.
                 older += age
-            killed = rest[-1] if code in _KILLING and rest else None
+            killed = rest[-1] if code in _REMOVING_OPS and rest else None
             if isinstance(killed, tuple):
-                rest[-1] = tuple(map(back, killed))
-            return (code, older, node, tuple(map(back, cast("tuple[Value, ...]", dots))), *rest)
+                rest[-1] = tuple(map(shift_dot, killed))
+            return (
+                code,
+                older,
+                node,
+                tuple(map(shift_dot, cast("tuple[Value, ...]", dots))),
+                *rest,
+            )
 
         refs = tuple(self._ids.get(ref, ref) for ref in data.refs)
-        ops = tuple(map(moved, data.ops))
+        ops = tuple(map(shift_op, data.ops))
         return encode_data(evolve(data, refs=refs, ops=ops, registers=None))
 
 
 def _operations(data: Data | None) -> list[Op]:
-    listed = range(len(data.ops)) if data is not None else ()
-    return [op for at in listed if data is not None and (op := parse_op(data, at)) is not None]
+    indexes = range(len(data.ops)) if data is not None else ()
+    return [op for at in indexes if data is not None and (op := parse_op(data, at)) is not None]
 
 
-def _birth(made: Create) -> Birth:
-    return Birth(made.parent, made.key_class, made.key)
+def _origin(create: Create) -> Birth:
+    return Birth(create.parent, create.key_class, create.key)
 
 
 def former_keys(data: bytes | None) -> frozenset[NodeKey]:
-    """Decode the value of `META_FORMER`."""
+    """Decode the value of `META_FORMER_KEYS`."""
     data = data or b""
     return frozenset(
         NodeKey(data[at : at + PUBLIC_BYTES]) for at in range(0, len(data), PUBLIC_BYTES)
     )
 
 
-def with_former(data: bytes | None, key: NodeKey) -> bytes:
-    """Return the value of `META_FORMER` with *key* added."""
+def add_former_key(data: bytes | None, key: NodeKey) -> bytes:
+    """Return the value of `META_FORMER_KEYS` with *key* added."""
     return ((data or b"") + key)[-FORMER_KEYS_MAX * PUBLIC_BYTES :]
 
 
-def encode_kept(entries: Sequence[Entry]) -> bytes:
+def encode_set_aside(entries: Sequence[Entry]) -> bytes:
     """Encode the value of `META_KEPT`."""
     return encode(tuple(entry.encode() for entry in entries))
 
 
-def read_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
+def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
     """
     Return the entries set aside under *key*.
 
@@ -352,10 +362,10 @@ def read_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
     try:
         return () if data is None else decode_kept(data)
     except (CapabilityError, CodecError) as error:
-        raise unreadable_aside(error) from error
+        raise set_aside_error(error) from error
 
 
-def unreadable_aside(error: Exception) -> StorageError:
+def set_aside_error(error: Exception) -> StorageError:
     """Return the error for damaged data left by a repair or a key change."""
     return StorageError(
         f"the entries that the repair set aside cannot be read: {error}",

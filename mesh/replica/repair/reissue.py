@@ -38,13 +38,13 @@ from mesh.core.inputs import Now
 from mesh.core.ports import LogReader
 from mesh.core.records import PutMeta
 from mesh.replica.repair.recovery import (
-    META_FORMER,
+    META_FORMER_KEYS,
     WAIT_FOR_ONE,
     former_keys,
-    read_aside,
-    unreadable_aside,
+    read_set_aside,
+    set_aside_error,
 )
-from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed, parsed
+from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter, parsed_operations
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.writer import Writer
 from mesh.worknode.store import Birth
@@ -82,28 +82,30 @@ class Reissue:
     is_found: bool = False
     #: Whether a repair has intervened, so that progress must be derived from the log.
     is_in_doubt: bool = False
-    handed: Handed = field(init=False)
-    _pen: _Rewriter | None = None
+    handed: SealedRowFilter = field(init=False)
+    _rewriter: _Rewriter | None = None
     #: Members that this node has been in sync with since start-up.
     met: set[NodeKey] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
-        self.handed = Handed(self.held)
+        self.handed = SealedRowFilter(self.held)
 
     @classmethod
-    def load(cls, reader: LogReader, held: EntryStore, writer: Writer) -> Reissue:
+    def load(cls, reader: LogReader, entry_store: EntryStore, writer: Writer) -> Reissue:
         """Restore the state left by a key change. Raises StorageError if it is unreadable."""
-        entries = read_aside(reader, META_STRANDED)
-        former = former_keys(reader.meta(META_FORMER))
-        made = cls(held, writer, reader.meta(META_REISSUE) or b"", ordered(entries), former)
-        made.handed = Handed.load(held, reader.meta(META_HANDED))
-        said = reader.meta(META_REISSUED)
-        made.is_found, made.is_in_doubt = said is not None, said == IN_DOUBT
+        entries = read_set_aside(reader, META_STRANDED)
+        former = former_keys(reader.meta(META_FORMER_KEYS))
+        reissue = cls(
+            entry_store, writer, reader.meta(META_REISSUE) or b"", reissue_order(entries), former
+        )
+        reissue.handed = SealedRowFilter.load(entry_store, reader.meta(META_STRANDED_ROWS))
+        saved = reader.meta(META_REISSUED)
+        reissue.is_found, reissue.is_in_doubt = saved is not None, saved == IN_DOUBT
         try:
-            made.done, made.lost, made.runs = progress(said)
+            reissue.done, reissue.lost, reissue.runs = decode_progress(saved)
         except (CodecError, TypeError, ValueError) as error:
-            raise unreadable_aside(error) from error
-        return made
+            raise set_aside_error(error) from error
+        return reissue
 
     @property
     def is_active(self) -> bool:
@@ -114,7 +116,7 @@ class Reissue:
         # Include keys that were replaced before they wrote anything or met any peer.
         own = {self.writer.author, *self.former, *(entry.header.author for entry in self.entries)}
         members = self.held.ledger.members()
-        return [one for one in members if one not in own and one not in self.met]
+        return [member for member in members if member not in own and member not in self.met]
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
         """Whether enough members are in sync to determine which entries are stranded."""
@@ -132,32 +134,32 @@ class Reissue:
         """Reissue the next stranded entries and record the progress, in one commit."""
         assert self.writer.group is None, "what was open is sealed"
         effects: list[Effect] = []
-        pen = self._pen = self._pen or self._restored()
-        before = pen.lost
+        rewriter = self._rewriter = self._rewriter or self._restore_rewriter()
+        before = rewriter.lost
         stop = min(self.done + STEP_ENTRIES_MAX, len(self.entries))
         for at in range(self.done, stop):
             entry = self.entries[at]
             n = self.held.table.number.get(entry.id)
             if n is not None and self.held.table.counts(n):
                 continue
-            seq, more = pen.write(entry, now)
-            effects += more
+            seq, write_effects = rewriter.write(entry, now)
+            effects += write_effects
             if seq:
-                self._note(at, seq)
-        self.done, self.lost = stop, self.lost + pen.lost - before
+                self._record_run(at, seq)
+        self.done, self.lost = stop, self.lost + rewriter.lost - before
         if stop < len(self.entries):
             self.due_ms = now.mono_ms
             value = encode((self.done, self.lost, tuple(self.runs)))
             return [*effects, Persist((PutMeta(META_REISSUED, value),))]
         metas = tuple(PutMeta(k, b"") for k in (META_STRANDED, META_REISSUE, META_REISSUED))
-        metas += (PutMeta(META_HANDED, b""),) if self.handed.ids else ()
+        metas += (PutMeta(META_STRANDED_ROWS, b""),) if self.handed.ids else ()
         count = sum(run[2] for run in self.runs)
         fields = (("entries", len(self.entries)), ("reissued", count), ("lost", self.lost))
-        self.entries, self.mode, self.runs, self._pen = (), b"", [], None
+        self.entries, self.mode, self.runs, self._rewriter = (), b"", [], None
         self.done, self.due_ms = 0, None
         return [*effects, Persist(metas), Log("info", "node.reissued", fields)]
 
-    def _note(self, at: int, seq: int) -> None:
+    def _record_run(self, at: int, seq: int) -> None:
         if self.runs:
             position, first, count = self.runs[-1]
             if (position + count, first + count) == (at, seq):
@@ -165,28 +167,30 @@ class Reissue:
                 return
         self.runs.append((at, seq, 1))
 
-    def _restored(self) -> _Rewriter:
+    def _restore_rewriter(self) -> _Rewriter:
         """Return the rewriter, with its state from before a restart."""
         if self.is_in_doubt:
-            for at, seq in said_again(self.handed, self.writer.author, self.entries):
-                self._note(at, seq)
+            for at, seq in already_reissued(self.handed, self.writer.author, self.entries):
+                self._record_run(at, seq)
                 self.done = at + 1
             self.is_in_doubt = False
-        pen = _Rewriter(self.held, self.writer, self.entries, self.handed)
+        rewriter = _Rewriter(self.held, self.writer, self.entries, self.handed)
         lane = self.held.ledger.lane(self.writer.author, LANE_DATA)
         for position, seq, count in self.runs:
             assert lane is not None, "it was written with the same commit"
             for k in range(count):
-                pen.remember(self.entries[position + k], self.held.table.number[lane.at(seq + k)])
-        return pen
+                rewriter.remember(
+                    self.entries[position + k], self.held.table.number[lane.at(seq + k)]
+                )
+        return rewriter
 
 
-def ordered(entries: Iterable[Entry]) -> tuple[Entry, ...]:
+def reissue_order(entries: Iterable[Entry]) -> tuple[Entry, ...]:
     """Sort entries into reissue order."""
     return tuple(sorted(entries, key=lambda e: (e.header.author, e.header.seq, e.id)))
 
 
-def progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
+def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
     """Decode `META_REISSUED` as (done, lost, runs). Raises CodecError if it is damaged."""
     if not data:
         return 0, 0, []
@@ -203,11 +207,11 @@ class _Rewriter:
     held: EntryStore
     writer: Writer
     entries: Sequence[Entry]
-    handed: Handed
+    handed: SealedRowFilter
     #: Operations that cannot be reissued: malformed, or from a newer version.
     lost: int = 0
     #: The new dot of each reissued operation.
-    _moved: dict[tuple[bytes, int], Dot] = field(factory=dict)
+    _new_dots: dict[tuple[bytes, int], Dot] = field(factory=dict)
     _at: dict[tuple[bytes, int], bytes] = field(init=False)
     #: The old keys' session names, from the labels of their session grants.
     _names: dict[bytes, str] = field(init=False)
@@ -216,15 +220,19 @@ class _Rewriter:
         self._at = {(e.header.author, e.header.seq): e.id for e in self.entries}
         self._names = {}
         for author in sorted({entry.header.author for entry in self.entries}):
-            for _, held in self.held.ledger.grants_to(author):
-                if held.akind == SESSION and held.grant is not None and held.grant.label:
-                    self._names.setdefault(session_id(held.grant.label), held.grant.label)
+            for _, authority in self.held.ledger.grants_to(author):
+                if (
+                    authority.akind == SESSION
+                    and authority.grant is not None
+                    and authority.grant.label
+                ):
+                    self._names.setdefault(session_id(authority.grant.label), authority.grant.label)
 
     def remember(self, entry: Entry, n: int) -> None:
         """Record that *entry* was reissued as the entry with local number *n*."""
         data = self.held.data_of(entry)
-        for place, (index, _) in enumerate(self.handed.left(entry, data) if data else ()):
-            self._moved[entry.id, index] = dot(n, place)
+        for new_index, (index, _) in enumerate(self.handed.left(entry, data) if data else ()):
+            self._new_dots[entry.id, index] = dot(n, new_index)
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
         """Reissue one entry. Return the new seq (0 if nothing was written) and the effects."""
@@ -232,16 +240,16 @@ class _Rewriter:
         if data is None:
             self.lost += 1
             return 0, []
-        self.lost += len(data.ops) - len(parsed(data))
-        found = self.handed.left(entry, data)
-        if not found:
+        self.lost += len(data.ops) - len(parsed_operations(data))
+        remaining = self.handed.left(entry, data)
+        if not remaining:
             return 0, []
-        effects = self._open([op for _, op in found], data, len(entry.body), now)
+        effects = self._open([op for _, op in remaining], data, len(entry.body), now)
         group = self.writer.group
         assert group is not None
-        for index, op in found:
+        for index, op in remaining:
             age = max(0, group.facts.hlc - (entry.header.hlc - op.age))
-            self._moved[entry.id, index] = dot(group.facts.n, len(group.ops))
+            self._new_dots[entry.id, index] = dot(group.facts.n, len(group.ops))
             self.writer.put(
                 group,
                 evolve(
@@ -260,11 +268,11 @@ class _Rewriter:
             for op in draft
             if isinstance(op.payload, Create)
         }
-        standing, session = self.writer.standing, data.session
-        births = self.held.store.judging_births(fresh)
+        session_grants, session = self.writer.standing, data.session
+        origins = self.held.store.judging_births(fresh)
         effects: list[Effect] = []
         try:
-            authority = standing.covering(draft, session, now, births=births)
+            authority = session_grants.covering(draft, session, now, births=origins)
             name = self._names.get(session, "")
             if name:
                 authority, effects = self.writer.open_session(authority, name, now)
@@ -272,7 +280,7 @@ class _Rewriter:
             # Operations that only the old key may write are rejected individually and visibly.
             if not isinstance(error, Denied):
                 effects = []
-            authority = standing.candidates(session, now)[0]
+            authority = session_grants.candidates(session, now)[0]
         return effects + self.writer.open(authority, session, len(draft), size, now)
 
     def _payload(
@@ -291,16 +299,16 @@ class _Rewriter:
         data: Data,
         cite: Callable[[Sequence[Dot]], tuple[WireDot, ...]],
     ) -> tuple[WireDot, ...]:
-        """Translate dots for the new entry, dropping those of entries that no node has."""
-        found: set[Dot] = set()
+        """Translate references to operations for the new entry, dropping those that no node has."""
+        translated: set[Dot] = set()
         for r, index in dots:
-            named = self._entry_at(r, entry, data)
-            n = self.held.table.number.get(named)
-            if (named, index) in self._moved:
-                found.add(self._moved[named, index])
+            entry_id = self._entry_at(r, entry, data)
+            n = self.held.table.number.get(entry_id)
+            if (entry_id, index) in self._new_dots:
+                translated.add(self._new_dots[entry_id, index])
             elif n is not None:
-                found.add(dot(n, index))
-        return cite(sorted(found))
+                translated.add(dot(n, index))
+        return cite(sorted(translated))
 
     def _entry_at(self, r: int, entry: Entry, data: Data) -> bytes:
         if r > 0:
@@ -312,7 +320,9 @@ class _Rewriter:
         return lane.at(seq) if lane is not None and 0 < seq <= len(lane) else b""
 
 
-def said_again(handed: Handed, author: NodeKey, entries: Sequence[Entry]) -> list[tuple[int, int]]:
+def already_reissued(
+    row_filter: SealedRowFilter, author: NodeKey, entries: Sequence[Entry]
+) -> list[tuple[int, int]]:
     """
     Return (position, seq), ascending, for those of *entries* that *author* has reissued.
 
@@ -323,43 +333,43 @@ def said_again(handed: Handed, author: NodeKey, entries: Sequence[Entry]) -> lis
 
     Cost: O(log of *author* + entries), each read once.
     """
-    held = handed.held
-    lane = held.ledger.lane(author, LANE_DATA)
+    entry_store = row_filter.held
+    lane = entry_store.ledger.lane(author, LANE_DATA)
     own = [lane.at(seq) for seq in range(1, len(lane) + 1)] if lane is not None else []
     waiting: dict[bytes, deque[tuple[int, list[int]]]] = defaultdict(deque)
     for at, entry in enumerate(entries if own else ()):
-        n = held.table.number.get(entry.id)
-        data = held.data_of(entry)
-        if data is not None and (n is None or not held.table.counts(n)):
-            ops = [op for _, op in handed.left(entry, data)]
-            waiting[_shape(data, ops)].append((at, _stamps(entry, ops)))
-    found: list[tuple[int, int]] = []
+        n = entry_store.table.number.get(entry.id)
+        data = entry_store.data_of(entry)
+        if data is not None and (n is None or not entry_store.table.counts(n)):
+            ops = [op for _, op in row_filter.left(entry, data)]
+            waiting[_fingerprint(data, ops)].append((at, _stamps(entry, ops)))
+    matches: list[tuple[int, int]] = []
     for seq, entry_id in enumerate(own if waiting else (), start=1):
-        entry = held.read(held.table.number[entry_id])
-        data = held.data_of(entry)
-        ops = [op for _, op in parsed(data)] if data is not None else []
-        queue = waiting.get(_shape(data, ops)) if data is not None else None
+        entry = entry_store.read(entry_store.table.number[entry_id])
+        data = entry_store.data_of(entry)
+        ops = [op for _, op in parsed_operations(data)] if data is not None else []
+        queue = waiting.get(_fingerprint(data, ops)) if data is not None else None
         if not queue:
             continue
         at, stamps = queue[0]
         # A future timestamp was replaced by the time of the reissue, like any new write, so such an
         # entry only matches as part of a run.
-        said_at = [min(stamp, entry.header.hlc) for stamp in stamps]
-        is_in_run = said_at == stamps or not found or found[-1][1] == seq - 1
-        if is_in_run and _stamps(entry, ops) == said_at:
-            found.append((at, seq))
+        expected_stamps = [min(stamp, entry.header.hlc) for stamp in stamps]
+        is_in_run = expected_stamps == stamps or not matches or matches[-1][1] == seq - 1
+        if is_in_run and _stamps(entry, ops) == expected_stamps:
+            matches.append((at, seq))
             queue.popleft()
-    return sorted(found)
+    return sorted(matches)
 
 
-def _shape(data: Data, said: Sequence[Op]) -> bytes:
-    """Hash the operations, ignoring timestamps and dots, which differ between the logs."""
-    ops = [evolve(op, age=0, cites=(), payload=_plain(op)) for op in said]
+def _fingerprint(data: Data, operations: Sequence[Op]) -> bytes:
+    """Hash the operations, ignoring timestamps and references, which differ between the logs."""
+    ops = [evolve(op, age=0, cites=(), payload=_payload_without_dots(op)) for op in operations]
     body = encode_data(build_data(ops, session=data.session))
     return hashlib.blake2b(body, digest_size=_DIGEST_BYTES).digest()
 
 
-def _plain(op: Op) -> Payload:
+def _payload_without_dots(op: Op) -> Payload:
     match op.payload:
         case MultiValue() | SetAdd() | SetRemove():
             return evolve(op.payload, kills=())
@@ -367,6 +377,6 @@ def _plain(op: Op) -> Payload:
             return op.payload
 
 
-def _stamps(entry: Entry, said: Sequence[Op]) -> list[int]:
+def _stamps(entry: Entry, operations: Sequence[Op]) -> list[int]:
     """Return the timestamps that a reissue preserves."""
-    return [entry.header.hlc - op.age for op in said if op.code not in STRICT]
+    return [entry.header.hlc - op.age for op in operations if op.code not in STRICT]

@@ -42,90 +42,90 @@ from mesh.core.records import Record
 from mesh.replica.repair.rebuild import (
     PlacedLog,
     Remains,
-    has_left,
-    kept_before,
+    earlier_set_aside,
+    may_be_replicated,
     records_of,
-    sent_marks,
+    sent_heights,
 )
 from mesh.replica.repair.recovery import (
-    KEPT_BYTES_MAX,
     META_BLOCKED,
     META_KEPT,
     META_RECOVER,
+    SET_ASIDE_BYTES_MAX,
     decode_kept,
-    encode_kept,
+    encode_set_aside,
 )
 from mesh.replica.repair.reissue import (
     META_REISSUE,
     META_REISSUED,
     META_STRANDED,
-    ordered,
-    progress,
+    decode_progress,
+    reissue_order,
 )
-from mesh.replica.repair.rekeyed_rows import META_HANDED, entries_of, mark_of
+from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, encode_row_marker, entries_of
 
 _PROOF_BYTES_MAX: Final = 2048
 
 
 @frozen
-class Estate:
-    """What an old key leaves behind: the log, and the doubtful entries set aside from it."""
+class RetiredKeyData:
+    """The contents of a home whose key is retired: the log to keep, and the entries set aside."""
 
-    found: Remains
+    salvaged: Remains
     placed: tuple[Entry, ...]
     stranded: tuple[Entry, ...]
     unreadable: int
     #: Marks the set-aside entries that came from LOCAL rows (`mesh.replica.repair.rekeyed_rows`).
-    handed: bytes = b""
+    row_marker: bytes = b""
 
     @classmethod
     def of(
-        cls, found: Remains, *, old: Signer, wall_ms: int, is_signed: Callable[[Entry], bool]
-    ) -> Estate:
+        cls, salvaged: Remains, *, old: Signer, wall_ms: int, is_signed: Callable[[Entry], bool]
+    ) -> RetiredKeyData:
         """
         Divide the old home's contents into entries to keep and entries to set aside.
 
         Args:
-            found: The readable contents of the old home.
+            salvaged: The readable contents of the old home.
             old: Its key, used to end its log if the clock ran ahead.
             wall_ms: The current time. The clock must have been corrected.
             is_signed: Verifies the signature of an entry that was set aside earlier.
         """
-        sent = sent_marks(found)
-        own = [e for e in found.entries if e.header.author == old.public]
+        sent = sent_heights(salvaged)
+        own = [e for e in salvaged.entries if e.header.author == old.public]
         data = [entry for entry in own if entry.header.lane == LANE_DATA]
-        ahead = _first_ahead(data, wall_ms)
-        first = 1 if ahead is None or _is_in_doubt(found, old.public) else ahead.header.seq
-        proofs = list(found.proofs)
-        if ahead is not None and has_left(ahead, sent):
-            proofs.append((old.public, LANE_DATA, _ended(ahead, old, found.mesh_id)))
+        ahead = _first_future_entry(data, wall_ms)
+        first = 1 if ahead is None or _is_in_doubt(salvaged, old.public) else ahead.header.seq
+        proofs = list(salvaged.proofs)
+        if ahead is not None and may_be_replicated(ahead, sent):
+            proofs.append((old.public, LANE_DATA, _closing_proof(ahead, old, salvaged.mesh_id)))
 
-        def stays(entry: Entry) -> bool:
+        def is_kept(entry: Entry) -> bool:
             if entry.header.author != old.public:
                 return True
             if entry.header.lane == LANE_AUTHORITY:
                 # A grant that was never sent has admitted nobody.
-                return has_left(entry, sent)
+                return may_be_replicated(entry, sent)
             return entry.header.seq < first
 
-        log = PlacedLog(Ledger(found.mesh_id))
-        log.take(entry for entry in found.entries if stays(entry))
+        log = PlacedLog(Ledger(salvaged.mesh_id))
+        log.take(entry for entry in salvaged.entries if is_kept(entry))
         placed = {entry.id for entry in log.placed}
         stranded = [entry for entry in data if entry.id not in placed]
-        unreadable = found.unreadable
+        unreadable = salvaged.unreadable
         # Left by an unfinished earlier repair or key change.
         for key in (META_KEPT, META_STRANDED):
             known = placed | {entry.id for entry in stranded}
-            before, seen = kept_before(found, known, is_signed, key=key)
-            unreadable += seen - found.unreadable
-            said = _said_again(found) if key == META_STRANDED else set()
-            stranded += [e for e in before if e.header.lane == LANE_DATA and e.id not in said]
+            before, seen = earlier_set_aside(salvaged, known, is_signed, key=key)
+            unreadable += seen - salvaged.unreadable
+            reissued = _reissued_ids(salvaged) if key == META_STRANDED else set()
+            stranded += [e for e in before if e.header.lane == LANE_DATA and e.id not in reissued]
         last = max((entry.header.seq for entry in stranded), default=0)
-        rows = tuple(entries_of(found.pending, old, found.mesh_id, after=last))
+        rows = tuple(entries_of(salvaged.pending, old, salvaged.mesh_id, after=last))
         stranded += rows
-        handed = mark_of(found.meta, rows, stranded)
-        found = evolve(found, proofs=tuple(proofs), pending=())
-        return cls(found, tuple(log.placed), tuple(stranded), unreadable, handed)
+        row_marker = encode_row_marker(salvaged.meta, rows, stranded)
+        salvaged = evolve(salvaged, proofs=tuple(proofs), pending=())
+        return cls(salvaged, tuple(log.placed), tuple(stranded), unreadable, row_marker)
 
     def records(
         self, author: NodeKey, metas: Mapping[str, bytes], mode: bytes
@@ -139,60 +139,64 @@ class Estate:
             mode: Which peers to wait for before reissuing.
 
         Raises:
-            StorageError: More than `KEPT_BYTES_MAX` would have to be set aside.
+            StorageError: More than `SET_ASIDE_BYTES_MAX` would have to be set aside.
         """
-        kept = encode_kept(self.stranded)
-        if len(kept) > KEPT_BYTES_MAX:
+        set_aside = encode_set_aside(self.stranded)
+        if len(set_aside) > SET_ASIDE_BYTES_MAX:
             raise StorageError(
-                f"{len(self.stranded)} entries of the old key take {len(kept)} bytes, "
-                f"at most {KEPT_BYTES_MAX} can be set aside",
+                f"{len(self.stranded)} entries of the old key take {len(set_aside)} bytes, "
+                f"at most {SET_ASIDE_BYTES_MAX} can be set aside",
                 hint="keep a copy of the home, and join again with a new home",
             )
         names = dict(metas)
         if self.stranded:
-            names |= {META_STRANDED: kept, META_REISSUE: mode, META_HANDED: self.handed}
-        return records_of(self.found, self.placed, author, names)
+            names |= {
+                META_STRANDED: set_aside,
+                META_REISSUE: mode,
+                META_STRANDED_ROWS: self.row_marker,
+            }
+        return records_of(self.salvaged, self.placed, author, names)
 
 
-def _said_again(found: Remains) -> set[bytes]:
+def _reissued_ids(salvaged: Remains) -> set[bytes]:
     """Return the entries that an unfinished reissue already rewrote into the old key's log."""
     try:
-        entries = ordered(decode_kept(found.meta.get(META_STRANDED, encode_kept(()))))
-        done, _, _ = progress(found.meta.get(META_REISSUED))
+        entries = reissue_order(decode_kept(salvaged.meta.get(META_STRANDED, encode_set_aside(()))))
+        done, _, _ = decode_progress(salvaged.meta.get(META_REISSUED))
     except (CapabilityError, CodecError):
         return set()
     return {entry.id for entry in entries[:done]}
 
 
-def _first_ahead(own: Iterable[Entry], wall_ms: int) -> Entry | None:
-    """Return the old key's first entry that peers have parked, judging by the local clock."""
+def _first_future_entry(own: Iterable[Entry], wall_ms: int) -> Entry | None:
+    """Return the old key's first entry with a future timestamp, judging by the local clock."""
     ahead = [e for e in own if e.header.hlc > pack(wall_ms + SKEW_MS_MAX, 0)]
     return min(ahead, key=lambda entry: entry.header.seq, default=None)
 
 
-def _is_in_doubt(found: Remains, old: NodeKey) -> bool:
+def _is_in_doubt(salvaged: Remains, old: NodeKey) -> bool:
     """Whether the old key's log may differ from the peers' copy."""
-    if found.meta.get(META_BLOCKED) or found.meta.get(META_RECOVER):
+    if salvaged.meta.get(META_BLOCKED) or salvaged.meta.get(META_RECOVER):
         return True
-    log = PlacedLog(Ledger(found.mesh_id))
-    log.take(found.entries)
-    for halves in map(_halves, found.proofs):
-        if halves is not None:
-            log.ledger.add_proof(*halves)
+    log = PlacedLog(Ledger(salvaged.mesh_id))
+    log.take(salvaged.entries)
+    for headers in map(_proof_headers, salvaged.proofs):
+        if headers is not None:
+            log.ledger.add_proof(*headers)
     lanes = (log.ledger.lane(old, lane) for lane in (LANE_AUTHORITY, LANE_DATA))
     return any(lane is not None and lane.fork_seq is not None for lane in lanes)
 
 
-def _halves(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, SignedHeader] | None:
+def _proof_headers(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, SignedHeader] | None:
     try:
-        halves = record(decode(row[2], size_max=_PROOF_BYTES_MAX), 2, "fork proof")
-        first, second = map(decode_signed_header, halves)
+        headers = record(decode(row[2], size_max=_PROOF_BYTES_MAX), 2, "fork proof")
+        first, second = map(decode_signed_header, headers)
     except (CapabilityError, CodecError):
         return None
     return first, second
 
 
-def _ended(ahead: Entry, old: Signer, mesh_id: bytes) -> bytes:
+def _closing_proof(ahead: Entry, old: Signer, mesh_id: bytes) -> bytes:
     """Return the fork proof with which the old key ends its log before *ahead*."""
     header = ahead.header
     other = make_entry(
@@ -206,5 +210,5 @@ def _ended(ahead: Entry, old: Signer, mesh_id: bytes) -> bytes:
         leaf=header.leaf,
         body=b"",
     )
-    halves = (ahead.signed_header, other.signed_header)
-    return encode(tuple(half.value() for half in sorted(halves, key=lambda half: half.id)))
+    headers = (ahead.signed_header, other.signed_header)
+    return encode(tuple(half.value() for half in sorted(headers, key=lambda half: half.id)))

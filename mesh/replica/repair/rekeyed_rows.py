@@ -24,85 +24,91 @@ from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
-from mesh.replica.repair.startup_rows import META_FOUND, Sealed, ids_in, local_writes, stamp_in
+from mesh.replica.repair.startup_rows import (
+    META_FOUND,
+    SealedWrites,
+    decode_ids,
+    decode_stamp,
+    local_writes,
+)
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, Row, decode_row
 
 #: Which set-aside entries came from rows, and the timestamp up to which those rows may come from a
 #: copy, in which case the log may contain them in coalesced form.
-META_HANDED: Final = "stranded_rows"
+META_STRANDED_ROWS: Final = "stranded_rows"
 
 
-def parsed(data: Data) -> list[tuple[int, Op]]:
+def parsed_operations(data: Data) -> list[tuple[int, Op]]:
     """Return the operations that this version can parse, each with its index."""
     return [(i, op) for i in range(len(data.ops)) if (op := parse_op(data, i)) is not None]
 
 
 @define
-class Handed:
-    """Filters already sealed operations out of the entries to be reissued."""
+class SealedRowFilter:
+    """Omits from a reissue the LOCAL writes that the old key's log already contains."""
 
     held: EntryStore
     ids: frozenset[bytes] = frozenset()
     old_until: int = 0
     #: Log entries before this timestamp cannot contain any of the rows.
     oldest: int = 0
-    _sealed: dict[bytes, Sealed] = field(factory=dict)
+    _sealed: dict[bytes, SealedWrites] = field(factory=dict)
 
     @classmethod
-    def load(cls, held: EntryStore, mark: bytes | None) -> Self:
-        """Decode a value written by `mark_of`."""
-        ids, until, oldest = _read(mark)
-        return cls(held, frozenset(ids), until, oldest)
+    def load(cls, entry_store: EntryStore, marker: bytes | None) -> Self:
+        """Decode a value written by `encode_row_marker`."""
+        ids, until, oldest = _decode_marker(marker)
+        return cls(entry_store, frozenset(ids), until, oldest)
 
     def left(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
         """Return the parseable operations of *entry* that the old log does not contain."""
-        found = parsed(data)
+        operations = parsed_operations(data)
         if entry.id not in self.ids:
-            return found
+            return operations
         sealed = self._log_of(entry.header.author)
-        gone = {
+        duplicates = {
             at
-            for at, place, stamp, value in local_writes(entry, data)
-            if sealed.has(place, stamp, value, may_have_grown=stamp <= self.old_until)
+            for at, key, stamp, value in local_writes(entry, data)
+            if sealed.has(key, stamp, value, may_be_coalesced=stamp <= self.old_until)
         }
-        return [(at, op) for at, op in found if at not in gone]
+        return [(at, op) for at, op in operations if at not in duplicates]
 
-    def _log_of(self, author: NodeKey) -> Sealed:
-        """Return what an old key's valid entries have sealed. Cost: O(recent entries), once."""
+    def _log_of(self, author: NodeKey) -> SealedWrites:
+        """Return the LOCAL writes in an old key's valid entries. Cost: O(recent entries), once."""
         sealed = self._sealed.get(author)
         if sealed is None:
-            sealed = self._sealed[author] = Sealed()
+            sealed = self._sealed[author] = SealedWrites()
             lane = self.held.ledger.lane(author, LANE_DATA)
             for _, entry_id in lane.held_from(1) if lane is not None else ():
                 n = self.held.table.number[entry_id]
                 if self.held.table.hlcs[n] >= self.oldest and self.held.table.counts(n):
                     entry = self.held.read(n)
-                    for _, place, stamp, value in local_writes(entry, self.held.data_of(entry)):
-                        sealed.add(place, stamp, value)
+                    for _, key, stamp, value in local_writes(entry, self.held.data_of(entry)):
+                        sealed.add(key, stamp, value)
         return sealed
 
 
 def entries_of(
     rows: Sequence[tuple[int, bytes]], old: Signer, mesh_id: bytes, *, after: int
 ) -> Iterator[Entry]:
-    """Convert rows to entries of the old key, following *after*. They are never sent."""
+    """Convert pending LOCAL writes to entries of the old key after *after*, never to be sent."""
     group: list[Row] = []
     size = 0
     for row in sorted((decode_row(data) for _, data in rows), key=lambda row: row.session):
-        more = len(row.encode())
-        is_full = len(group) == GROUP_OPS_MAX or size + more > GROUP_BYTES_MAX
+        row_bytes = len(row.encode())
+        is_full = len(group) == GROUP_OPS_MAX or size + row_bytes > GROUP_BYTES_MAX
         if group and (is_full or row.session != group[0].session):
             after += 1
-            yield _sealed_by(old, mesh_id, group, after)
+            yield _entry_from_rows(old, mesh_id, group, after)
             group, size = [], 0
         group.append(row)
-        size += more
+        size += row_bytes
     if group:
-        yield _sealed_by(old, mesh_id, group, after + 1)
+        yield _entry_from_rows(old, mesh_id, group, after + 1)
 
 
-def _sealed_by(old: Signer, mesh_id: bytes, rows: Sequence[Row], seq: int) -> Entry:
+def _entry_from_rows(old: Signer, mesh_id: bytes, rows: Sequence[Row], seq: int) -> Entry:
     hlc = max(row.hlc for row in rows)
     ops = [row.operation(hlc - row.hlc) for row in rows]
     return make_entry(
@@ -118,36 +124,41 @@ def _sealed_by(old: Signer, mesh_id: bytes, rows: Sequence[Row], seq: int) -> En
     )
 
 
-def mark_of(meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]) -> bytes:
+def encode_row_marker(
+    meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]
+) -> bytes:
     """
-    Encode the value of `META_HANDED`.
+    Encode the value of `META_STRANDED_ROWS`.
 
     Args:
         meta: The old home's metadata.
         rows: The entries made from its rows.
         stranded: All set-aside entries.
     """
-    before, until, _ = _read(meta.get(META_HANDED))
+    before, until, _ = _decode_marker(meta.get(META_STRANDED_ROWS))
     last = max((entry.header.hlc for entry in rows), default=0)
-    kept = meta.get(META_FOUND)
+    stored_until = meta.get(META_FOUND)
     # As in `FoundRows.load`: rows written after start-up and before a repair are this home's own.
-    is_own = kept is not None and (META_BLOCKED in meta or META_RECOVER in meta)
-    until = max(until, stamp_in(kept, else_=last) if is_own and kept is not None else last)
-    known = {*before, *ids_in(meta.get(META_EARLY, b"")), *(entry.id for entry in rows)}
-    handed = [entry for entry in stranded if entry.id in known]
-    stamps = [write[2] for entry in handed for write in local_writes(entry, data_of(entry))]
-    ids = tuple(entry.id for entry in handed)
+    is_own = stored_until is not None and (META_BLOCKED in meta or META_RECOVER in meta)
+    until = max(
+        until,
+        decode_stamp(stored_until, default=last) if is_own and stored_until is not None else last,
+    )
+    known = {*before, *decode_ids(meta.get(META_EARLY, b"")), *(entry.id for entry in rows)}
+    row_entries = [entry for entry in stranded if entry.id in known]
+    stamps = [write[2] for entry in row_entries for write in local_writes(entry, data_of(entry))]
+    ids = tuple(entry.id for entry in row_entries)
     return encode((until, min(stamps, default=0), ids)) if ids else b""
 
 
-def _read(mark: bytes | None) -> tuple[tuple[bytes, ...], int, int]:
-    """Decode a mark. An unreadable one names no entries, so that no write is dropped."""
+def _decode_marker(marker: bytes | None) -> tuple[tuple[bytes, ...], int, int]:
+    """Decode `META_STRANDED_ROWS`. If unreadable it names no entries, so no write is dropped."""
     try:
-        value = decode(mark, size_max=len(mark)) if mark else None
+        value = decode(marker, size_max=len(marker)) if marker else None
     except CodecError:
         return (), 0, 0
     match value:
         case (int(until), int(oldest), tuple(ids)):
-            return tuple(one for one in ids if isinstance(one, bytes)), until, oldest
+            return tuple(entry_id for entry_id in ids if isinstance(entry_id, bytes)), until, oldest
         case _:
             return (), 0, 0

@@ -41,27 +41,27 @@ META_FOUND: Final = "rows_found"
 _STAMP_BYTES_MAX: Final = 16
 
 #: The coalescing key of LOCAL writes: session, Worknode, cell.
-Place = tuple[bytes, WorknodeId, CellKey]
+CoalescingKey = tuple[bytes, WorknodeId, CellKey]
 
 
 @define
-class Sealed:
+class SealedWrites:
     """The LOCAL writes in this node's log, indexed by coalescing key and individually."""
 
-    latest: dict[Place, int] = field(factory=dict)
-    each: set[tuple[Place, int, bytes]] = field(factory=set)
+    latest: dict[CoalescingKey, int] = field(factory=dict)
+    writes: set[tuple[CoalescingKey, int, bytes]] = field(factory=set)
 
-    def add(self, place: Place, stamp: int, value: Value) -> None:
-        self.latest[place] = max(self.latest.get(place, 0), stamp)
-        self.each.add((place, stamp, encode(value)))
+    def add(self, key: CoalescingKey, stamp: int, value: Value) -> None:
+        self.latest[key] = max(self.latest.get(key, 0), stamp)
+        self.writes.add((key, stamp, encode(value)))
 
-    def has(self, place: Place, stamp: int, value: Value, *, may_have_grown: bool) -> bool:
-        """Whether this write was sealed, either as it is or coalesced with later ones."""
+    def has(self, key: CoalescingKey, stamp: int, value: Value, *, may_be_coalesced: bool) -> bool:
+        """Whether the log has this write, either as it is or coalesced with later ones."""
         # A later write by the same session to the same cell either coalesced with this one or was
         # sealed after it, because each key is sealed in timestamp order.
-        if may_have_grown and place[2][2] != LOG:
-            return self.latest.get(place, 0) >= stamp
-        return (place, stamp, encode(value)) in self.each
+        if may_be_coalesced and key[2][2] != LOG:
+            return self.latest.get(key, 0) >= stamp
+        return (key, stamp, encode(value)) in self.writes
 
 
 def load_rows(reader: LogReader) -> PendingRows:
@@ -84,7 +84,7 @@ def load_rows(reader: LogReader) -> PendingRows:
 
 @define
 class FoundRows:
-    """Holds back the rows found at start-up until it is known whether they were sealed."""
+    """Holds back LOCAL writes pending at start-up until it is known whether the log has them."""
 
     held: EntryStore
     author: NodeKey
@@ -95,37 +95,42 @@ class FoundRows:
     #: Records that are not persisted yet.
     unsaved: list[Record] = field(factory=list)
     #: What the log contained once it was fully recovered; None until then.
-    _sealed: Sealed | None = None
+    _sealed: SealedWrites | None = None
 
     @classmethod
     def load(
-        cls, reader: LogReader, held: EntryStore, author: NodeKey, pending: PendingRows, now: Now
+        cls,
+        reader: LogReader,
+        entry_store: EntryStore,
+        author: NodeKey,
+        pending: PendingRows,
+        now: Now,
     ) -> FoundRows:
         """Restore the state from storage. In a mesh with no other member, rows do not wait."""
-        found = cls(held, author, pending)
+        startup_rows = cls(entry_store, author, pending)
         mark = reader.meta(META_EARLY)
-        pending.early += ids_in(mark or b"")
+        pending.early += decode_ids(mark or b"")
         if mark and not pending.early:
-            found.unsaved.append(PutMeta(META_EARLY, b""))
+            startup_rows.unsaved.append(PutMeta(META_EARLY, b""))
         last = pending.last_hlc()
-        kept = reader.meta(META_FOUND)
-        if kept is not None:
-            found.old_until = stamp_in(kept, else_=last)
+        stored_until = reader.meta(META_FOUND)
+        if stored_until is not None:
+            startup_rows.old_until = decode_stamp(stored_until, default=last)
         if not pending.rows:
-            if kept is not None and not pending.early:
-                found.unsaved.append(PutMeta(META_FOUND, b""))
-            return found
-        if held.ledger.members() in ((), (author,)):
+            if stored_until is not None and not pending.early:
+                startup_rows.unsaved.append(PutMeta(META_FOUND, b""))
+            return startup_rows
+        if entry_store.ledger.members() in ((), (author,)):
             pending.due_ms = now.mono_ms
-            return found
+            return startup_rows
         pending.found_until = max(pending.rows)
-        if kept is None or not (reader.meta(META_BLOCKED) or reader.meta(META_RECOVER)):
-            found.old_until = last
-            found.unsaved.append(PutMeta(META_FOUND, encode(last)))
-        return found
+        if stored_until is None or not (reader.meta(META_BLOCKED) or reader.meta(META_RECOVER)):
+            startup_rows.old_until = last
+            startup_rows.unsaved.append(PutMeta(META_FOUND, encode(last)))
+        return startup_rows
 
     def heard(self, heads: Sequence[SignedHeader | None]) -> None:
-        """Note that a peer reported heads of this node's lanes, all of which are stored locally."""
+        """Note that a peer reported heads of this node's logs, all of which are stored locally."""
         lane = self.held.ledger.lane(self.author, LANE_DATA)
         # A peer that has none of a non-empty log proves nothing.
         if lane is None or len(lane) == 0 or heads[LANE_DATA] is not None:
@@ -137,7 +142,7 @@ class FoundRows:
         return bool(self.pending.found_until or self.pending.early)
 
     def release(self) -> None:
-        """Allow the found rows to be sealed, and treat their entries like any others."""
+        """Let the writes pending at start-up be appended as ordinary entries."""
         if self.waits:
             self.pending.found_until = self.old_until = 0
             self.pending.early.clear()
@@ -146,7 +151,7 @@ class FoundRows:
 
     def came_back(self) -> None:
         """Note that the log is fully recovered, so its contents were sealed earlier."""
-        self._sealed = Sealed()
+        self._sealed = SealedWrites()
         if not self.waits and not self.pending.rows:
             return
         # A row's entry is newer than the row. For early entries that bound is not known here.
@@ -158,8 +163,8 @@ class FoundRows:
             if lane.facts(seq)[0] < oldest:
                 break
             entry = self.held.read(self.held.table.number[lane.at(seq)])
-            for _, place, stamp, value in local_writes(entry, self.held.data_of(entry)):
-                self._sealed.add(place, stamp, value)
+            for _, key, stamp, value in local_writes(entry, self.held.data_of(entry)):
+                self._sealed.add(key, stamp, value)
 
     def without_sealed(self, entry: Entry) -> bytes:
         """Return the body of a set-aside entry, without the writes that the log already has."""
@@ -168,24 +173,24 @@ class FoundRows:
         if data is None or sealed is None:
             return entry.body
         writes = local_writes(entry, data)
-        gone = {
+        duplicates = {
             at
-            for at, place, stamp, value in writes
-            if sealed.has(place, stamp, value, may_have_grown=stamp <= self.old_until)
+            for at, key, stamp, value in writes
+            if sealed.has(key, stamp, value, may_be_coalesced=stamp <= self.old_until)
         }
-        if not gone:
+        if not duplicates:
             return entry.body
         # Nothing refers to the operations of such an entry, so their indexes may change.
-        ops = tuple(op for at, op in enumerate(data.ops) if at not in gone)
+        ops = tuple(op for at, op in enumerate(data.ops) if at not in duplicates)
         return encode_data(evolve(data, ops=ops, registers=None, parsed=None))
 
     def recovered(self) -> list[Record]:
-        """Drop the found rows that were already sealed, once set-aside entries are appended."""
-        sealed, until = self._sealed or Sealed(), self.old_until
+        """Drop start-up writes that the log has, once set-aside entries are appended."""
+        sealed, until = self._sealed or SealedWrites(), self.old_until
         slots = [
             slot
             for slot, row in sorted(self.pending.rows.items())
-            if sealed.has(*_write_of(row), may_have_grown=row.hlc <= until)
+            if sealed.has(*_write_of(row), may_be_coalesced=row.hlc <= until)
         ]
         self.pending.drop(slots)
         self.release()
@@ -194,7 +199,9 @@ class FoundRows:
         return [DeletePending(tuple(slots)), *records] if slots else records
 
 
-def local_writes(entry: Entry, data: Data | None) -> Iterator[tuple[int, Place, int, Value]]:
+def local_writes(
+    entry: Entry, data: Data | None
+) -> Iterator[tuple[int, CoalescingKey, int, Value]]:
     """Yield (index, key, timestamp, value) for operations that may come from LOCAL writes."""
     for index in range(len(data.ops) if data is not None else 0):
         assert data is not None
@@ -204,7 +211,7 @@ def local_writes(entry: Entry, data: Data | None) -> Iterator[tuple[int, Place, 
             yield index, write[0], entry.header.hlc - op.age, write[1]
 
 
-def _write_in(op: Op, data: Data) -> tuple[Place, Value] | None:
+def _write_in(op: Op, data: Data) -> tuple[CoalescingKey, Value] | None:
     match op.payload:
         case Register(ns, name, value):
             kind = REGISTER
@@ -217,26 +224,26 @@ def _write_in(op: Op, data: Data) -> tuple[Place, Value] | None:
     return (data.session, op.node, (ns, name, kind)), value
 
 
-def _write_of(row: Row) -> tuple[Place, int, Value]:
+def _write_of(row: Row) -> tuple[CoalescingKey, int, Value]:
     op = row.operation(0)
     assert isinstance(op.payload, Register | Append | Increment), "a row is one of these"
     value = op.payload.amount if isinstance(op.payload, Increment) else op.payload.value
     return (session_id(row.session), *row.cell), row.hlc, value
 
 
-def ids_in(data: bytes) -> list[bytes]:
-    """Decode the entry ids in a mark. An unreadable one names none, so no write is dropped."""
+def decode_ids(data: bytes) -> list[bytes]:
+    """Decode a stored list of entry ids. An unreadable one is empty, so no write is dropped."""
     try:
-        listed = decode(data, size_max=len(data)) if data else ()
+        items = decode(data, size_max=len(data)) if data else ()
     except CodecError:
         return []
-    return [one for one in listed if isinstance(one, bytes)] if isinstance(listed, tuple) else []
+    return [item for item in items if isinstance(item, bytes)] if isinstance(items, tuple) else []
 
 
-def stamp_in(data: bytes, *, else_: int) -> int:
-    """Decode a mark's timestamp. If it is unreadable, any row may have come from a copy."""
+def decode_stamp(data: bytes, *, default: int) -> int:
+    """Decode a stored timestamp. If it is unreadable, any row may have come from a copy."""
     try:
         stamp = decode(data, size_max=_STAMP_BYTES_MAX)
     except CodecError:
-        return else_
-    return stamp if isinstance(stamp, int) else else_
+        return default
+    return stamp if isinstance(stamp, int) else default

@@ -109,7 +109,7 @@ def member_grant(
     ticket: Ticket, facts: TicketFacts, node_key: NodeKey, name: str, wall_ms: int
 ) -> Entry:
     """
-    Return the entry with which the join key admits *node_key*, at seq 1 of its authority lane.
+    Return the first entry of the ticket key's authority log, which admits *node_key*.
 
     Raises:
         Denied: The ticket's chain does not allow it, so every peer would reject it.

@@ -48,21 +48,21 @@ def grant_under(authority: Authority, request: IssueGrant, store: Store) -> Gran
 
 
 def scopes_under(
-    authority: Authority, wanted: Sequence[WorknodeId], store: Store
+    authority: Authority, nodes: Sequence[WorknodeId], store: Store
 ) -> tuple[Scope, ...] | None:
     """Return scopes with their origin steps from the authority's scopes; None if one is outside."""
-    found = []
-    for node in wanted:
+    scopes = []
+    for node in nodes:
         steps: list[tuple[int, bytes]] = []
-        here = node
-        while here not in authority.scopes:
-            birth = store.births.get(here)
-            if birth is None:
+        ancestor = node
+        while ancestor not in authority.scopes:
+            origin = store.births.get(ancestor)
+            if origin is None:
                 return None
-            steps.append((birth.key_class, birth.key))
-            here = birth.parent
-        found.append(Scope(authority.scopes.index(here), tuple(reversed(steps)), node))
-    return tuple(sorted(found, key=lambda scope: scope.id))
+            steps.append((origin.key_class, origin.key))
+            ancestor = origin.parent
+        scopes.append(Scope(authority.scopes.index(ancestor), tuple(reversed(steps)), node))
+    return tuple(sorted(scopes, key=lambda scope: scope.id))
 
 
 def session_grant(authority: Authority, audience: NodeKey, session: bytes, name: str) -> Grant:
@@ -84,23 +84,25 @@ def session_grant(authority: Authority, audience: NodeKey, session: bytes, name:
 def label_of(ledger: Ledger, author: NodeKey) -> str:
     """Return the name in an author's first stored member grant, or an empty string."""
     # Any member can issue a later grant, which must not rename the author.
-    granted = (act.grant for act in ledger.grants_held(author) if act.counts)
-    return next((each.label for each in granted if each and each.akind == MEMBER), "")
+    granted = (issued.grant for issued in ledger.grants_held(author) if issued.counts)
+    return next((grant.label for grant in granted if grant and grant.akind == MEMBER), "")
 
 
-def revoked_by(ledger: Ledger, cut: Act) -> str:
+def revoked_by(ledger: Ledger, revocation: Act) -> str:
     """Describe who revoked a grant, when and why, for its former holder."""
-    author = cut.header.author
+    author = revocation.header.author
     name = label_of(ledger, author) or ("the founder" if author in ledger.links.roots else "")
-    who = f"{name} ({author.hex()[:8]})" if name else author.hex()[:8]
-    if cut.rotates:
-        who = "whoever has the recovery code of this mesh"
-    why = cut.cut.text.replace("\n", " ") if cut.cut is not None else ""
-    summary = f"{who} took back the right to write here, {iso(milliseconds(cut.header.hlc))}"
+    revoker = f"{name} ({author.hex()[:8]})" if name else author.hex()[:8]
+    if revocation.rotates:
+        revoker = "whoever has the recovery code of this mesh"
+    why = revocation.cut.text.replace("\n", " ") if revocation.cut is not None else ""
+    summary = (
+        f"{revoker} took back the right to write here, {iso(milliseconds(revocation.header.hlc))}"
+    )
     return f"{summary}: {why}" if why else summary
 
 
 def session_of(grant: Grant) -> bytes:
     """Return the session that a session grant names; empty for other grants."""
-    named = grant.caveat(CAVEAT_SESSION)
-    return named if isinstance(named, bytes) else b""
+    caveat = grant.caveat(CAVEAT_SESSION)
+    return caveat if isinstance(caveat, bytes) else b""

@@ -62,7 +62,7 @@ class Group:
         )
 
     def cite(self, dots: Sequence[Dot]) -> tuple[WireDot, ...]:
-        """Convert local dots to this entry's wire dots, ascending, adding references as needed."""
+        """Convert local operation ids (dots) to their wire form, adding references as needed."""
         return tuple(sorted((self._reference(dot_entry(at)), dot_index(at)) for at in dots))
 
     def _reference(self, n: int) -> int:

@@ -51,7 +51,7 @@ class Row:
 
     @property
     def place(self) -> tuple[str, WorknodeId, CellKey]:
-        """The coalescing key."""
+        """The key under which LOCAL writes are merged: session, Worknode and field."""
         return self.session, *self.cell
 
     def encode(self) -> bytes:
@@ -75,21 +75,21 @@ class Row:
 def decode_row(data: bytes) -> Row:
     """Decode a stored row. Raises CodecError or FormError if it is damaged."""
     value = decode(data, size_max=_ROW_BYTES_MAX)
-    session, hlc, kind, node, ns, name, held = record(value, 7, "pending row")
-    place = (
+    session, hlc, kind, node, ns, name, content = record(value, 7, "pending row")
+    target = (
         WorknodeId(fixed(node, WORKNODE_BYTES, "pending node")),
         unsigned(ns, "pending ns", most=ops.NS_CONFIG),
         text(name, "pending name", most=NAME_BYTES_MAX),
     )
     write: LocalWrite
     if kind == COUNTER:
-        if type(held) is not int:
-            raise FormError(f"pending amount: {held!r:.80} is not an integer")
-        write = Increment(*place, held)
+        if type(content) is not int:
+            raise FormError(f"pending amount: {content!r:.80} is not an integer")
+        write = Increment(*target, content)
     elif kind == LOG:
-        write = Append(*place, held)
+        write = Append(*target, content)
     elif kind == REGISTER:
-        write = SetRegister(*place, held)
+        write = SetRegister(*target, content)
     else:
         raise FormError(f"pending kind: {kind!r:.80} names no write")
     return Row(
@@ -99,7 +99,7 @@ def decode_row(data: bytes) -> Row:
 
 @define
 class PendingRows:
-    """All pending rows by slot, in sealing order."""
+    """All LOCAL writes that are not in the log yet, by slot, in the order of appending."""
 
     rows: dict[int, Row] = field(factory=dict)
     next_slot: int = 1
@@ -121,13 +121,13 @@ class PendingRows:
 
     @property
     def deadline(self) -> int | None:
-        """When the next rows must be sealed, in monotonic ms."""
+        """When the next pending writes must be appended to the log, in monotonic ms."""
         return min(
             (due for due in (self.due_ms, self.soft_due_ms) if due is not None), default=None
         )
 
     def schedule(self, slot: int, now_ms: int, *, is_soft: bool) -> None:
-        """Set the time by which the row just added is sealed."""
+        """Set the time by which the write just added must be appended to the log."""
         if is_soft:
             self.soft[slot], self.soft_hlc = None, self.rows[slot].hlc
             if self.soft_due_ms is None:
@@ -145,12 +145,12 @@ class PendingRows:
         return {row.write.node for slot, row in self.rows.items() if slot not in self.soft}
 
     def reported(self) -> Reported:
-        """Return the latest soft value of each task."""
-        found: Reported = {}
+        """Return each task's latest progress report that is gossiped but not in the log yet."""
+        progress: Reported = {}
         for row in sorted(map(self.rows.__getitem__, self.soft), key=lambda row: row.hlc):
             if isinstance(row.write, SetRegister) and isinstance(row.write.value, int):
-                found[row.write.node] = row.hlc, row.write.value
-        return found
+                progress[row.write.node] = row.hlc, row.write.value
+        return progress
 
     def load(self, stored: list[tuple[int, bytes]]) -> None:
         """Load the stored rows."""
@@ -196,7 +196,7 @@ class PendingRows:
         """Whether *node* has a pending row."""
         return node in self._by_node
 
-    def has_found(self) -> bool:
+    def has_startup_rows(self) -> bool:
         """Whether any rows found at start-up are still pending."""
         return self.found_until > 0 and min(self.rows, default=INT_MAX) <= self.found_until
 
@@ -205,23 +205,23 @@ class PendingRows:
         return max((row.hlc for row in self.rows.values()), default=0)
 
     def keep(self, slot: int, row: Row) -> None:
-        """Put back a drained row that could not be sealed."""
+        """Put back a drained write that could not be appended to the log."""
         self._put(slot, row)
 
     def drain(
-        self, *, whole: bool, only: Collection[WorknodeId] | None = None
+        self, *, with_startup_rows: bool, only: Collection[WorknodeId] | None = None
     ) -> list[tuple[int, Row]]:
         """
         Remove all rows, or those of *only*: start-up rows first, then by session and slot.
 
-        Start-up rows are included only with *whole*. Otherwise they stay, along with later writes
-        to the same keys, because each key must be sealed in timestamp order.
+        Start-up rows are included only if *with_startup_rows*. Otherwise they stay, with later
+        writes to the same keys, because each key must be appended in timestamp order.
         """
         until = self.found_until
         slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
         rows = [(slot, self.rows[slot]) for slot in slots]
-        held = {row.place for slot, row in rows if slot <= until and not whole}
-        drained = [(slot, row) for slot, row in rows if row.place not in held]
+        held_back = {row.place for slot, row in rows if slot <= until and not with_startup_rows}
+        drained = [(slot, row) for slot, row in rows if row.place not in held_back]
         self.drop([slot for slot, _ in drained])
         if only is None or len(self.rows) == len(self.soft):
             self.due_ms = None

@@ -47,19 +47,19 @@ _DOT_BYTES: Final = 7
 _REFERENCE_BYTES: Final = 34
 
 
-def check_text(what: str, text: str, *, least: int = 1) -> None:
-    """Raise UsageError unless *text* is valid and *least* to `NAME_BYTES_MAX` bytes long."""
+def check_text(label: str, text: str, *, bytes_min: int = 1) -> None:
+    """Raise UsageError unless *text* is valid and *bytes_min* to `NAME_BYTES_MAX` bytes long."""
     try:
         size = len(text.encode())
     except UnicodeEncodeError as error:
-        raise UsageError(f"{what} {text!r:.80} is not valid text") from error
-    if not least <= size <= NAME_BYTES_MAX:
-        raise UsageError(f"{what} {text!r:.80} must have {least} to {NAME_BYTES_MAX} bytes")
+        raise UsageError(f"{label} {text!r:.80} is not valid text") from error
+    if not bytes_min <= size <= NAME_BYTES_MAX:
+        raise UsageError(f"{label} {text!r:.80} must have {bytes_min} to {NAME_BYTES_MAX} bytes")
 
 
-def _bounded(what: str, value: bytes, most: int) -> None:
-    if len(value) > most:
-        raise UsageError(f"{what} of {len(value)} bytes is longer than {most}")
+def _check_size(label: str, value: bytes, bytes_max: int) -> None:
+    if len(value) > bytes_max:
+        raise UsageError(f"{label} of {len(value)} bytes is longer than {bytes_max}")
 
 
 def _checked_value(name: str, value: Value) -> None:
@@ -91,16 +91,16 @@ class Planner:
     created: list[WorknodeId] = field(factory=list)
     #: The origins of the Worknodes that this request creates.
     fresh: dict[WorknodeId, Birth] = field(factory=dict)
-    course: TaskOpPlanner = field(init=False)
+    task_ops: TaskOpPlanner = field(init=False)
     #: Whether task operations also write the resulting status.
     echoes: bool = True
 
     def __attrs_post_init__(self) -> None:
-        self.course = TaskOpPlanner(self.store, self.author, self.session)
+        self.task_ops = TaskOpPlanner(self.store, self.author, self.session)
 
     def allow(self, perms: int) -> None:
         """Set the writer's permissions. Raises Denied if they are insufficient."""
-        self.course.check_right(perms)
+        self.task_ops.check_permission(perms)
         self.echoes = bool(perms & WRITE)
 
     def check(self, writes: Sequence[Write]) -> None:
@@ -127,14 +127,14 @@ class Planner:
                     self._exists(write.node)
                     if isinstance(write, FinishTask):
                         _checked_value("result", write.account)
-                    self.course.check(write)
+                    self.task_ops.check(write)
                 case _:
                     self._check_field(write.node, write.ns, write.name)
                     _checked_value(write.name, write.value)
 
     def draft(self, writes: Sequence[Write]) -> tuple[list[Op], int]:
         """
-        Return validated writes as operations without citations, and the citations' size.
+        Return validated writes as operations without their references, and the size of those.
 
         A dot is removed at most once, so the citations are bounded by the currently live dots plus
         one per write.
@@ -145,39 +145,39 @@ class Planner:
             cited.update(dots)
             return ()
 
-        found = [op for op in (self.operation(write, collect) for write in writes) if op]
+        operations = [op for op in (self.operation(write, collect) for write in writes) if op]
         entries = {dot_entry(at) for at in cited}
-        return found, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
+        return operations, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
-    def birth(self, node: WorknodeId) -> Birth | None:
+    def origin_of(self, node: WorknodeId) -> Birth | None:
         """Return the origin of *node*, which this request may be creating."""
         return self.fresh.get(node) or self.store.births.get(node)
 
     def _check_create(self, write: Create) -> None:
         self._exists(write.parent)
-        _bounded("position", write.position, POSITION_BYTES_MAX)
+        _check_size("position", write.position, POSITION_BYTES_MAX)
         check_text("kind", write.kind)
         if not 0 <= write.schema <= INT_MAX:
             raise UsageError(f"schema version {write.schema} is not in 0 … 2**63 - 1")
         if write.shared_key is not None:
-            _bounded("key", write.shared_key, KEY_BYTES_MAX)
+            _check_size("key", write.shared_key, KEY_BYTES_MAX)
         depth, node = 1, write.parent
         while node != self.store.root:
             depth += 1
-            birth = self.birth(node)
-            if birth is None or depth > TREE_DEPTH_MAX:
+            origin = self.origin_of(node)
+            if origin is None or depth > TREE_DEPTH_MAX:
                 raise BackPressure(
                     f"max_depth_exceeded: the tree is deeper than {TREE_DEPTH_MAX} here",
                     hint="create it nearer to the root, or flatten the tree",
                 )
-            node = birth.parent
-        node, birth = self.identify(write)
-        self.fresh[node] = birth
+            node = origin.parent
+        node, origin = self.identify(write)
+        self.fresh[node] = origin
 
     def _check_move(self, write: Move) -> None:
         node, parent = write.node, write.parent
         self._exists(node)
-        _bounded("position", write.position, POSITION_BYTES_MAX)
+        _check_size("position", write.position, POSITION_BYTES_MAX)
         if node == self.store.root:
             raise Precondition("the root item cannot be moved")
         if parent == TRASH:
@@ -201,11 +201,11 @@ class Planner:
     def identify(self, write: Create) -> tuple[WorknodeId, Birth]:
         """Return the id and origin of the Worknode that a write creates."""
         if write.shared_key is not None:
-            birth = Birth(write.parent, CLASS_SHARED, write.shared_key)
+            origin = Birth(write.parent, CLASS_SHARED, write.shared_key)
         else:
             assert write.nonce is not None, "a create has a shared key or a nonce"
-            birth = Birth(write.parent, CLASS_OWN, own_key(self.author, write.nonce))
-        return worknode_id(birth.parent, birth.key_class, birth.key), birth
+            origin = Birth(write.parent, CLASS_OWN, own_key(self.author, write.nonce))
+        return worknode_id(origin.parent, origin.key_class, origin.key), origin
 
     def operation(self, write: Write, cite: Citer, hlc: int = 0) -> Op | None:
         """Return a validated write's operation in an entry stamped *hlc*; None for a no-op."""
@@ -215,7 +215,7 @@ class Planner:
             case Move(node=node, parent=parent, position=position):
                 return Op(ops.OP_MOVE, 0, node, (), ops.Move(parent, position))
             case ClaimTask() | ReleaseTask() | FinishTask():
-                return self.course.operation(write, cite)
+                return self.task_ops.operation(write, cite)
             case _:
                 return self._of_field(write, cite, hlc)
 
@@ -229,7 +229,7 @@ class Planner:
             case SetRegister(node=node, ns=ns, name=name, value=value, at_ms=at_ms):
                 age = 0 if at_ms is None else max(0, hlc - (max(0, at_ms) << COUNTER_BITS))
                 if (ns, name) == STATUS:
-                    return self.course.word(write, cite, age)
+                    return self.task_ops.word(write, cite, age)
                 return Op(ops.OP_REGISTER, age, node, (), ops.Register(ns, name, value))
             case SetMulti(node=node, ns=ns, name=name, value=value):
                 kills = cite([at for at, _ in self._live(node, (ns, name, MULTI))])
@@ -253,17 +253,17 @@ class Planner:
         if op is not None:
             yield op
             if self.echoes and op.code in ops.COURSE:
-                yield self.course.echo(op.node, len(group.ops) - 1)
+                yield self.task_ops.echo(op.node, len(group.ops) - 1)
 
     def _create(self, write: Create) -> Op | None:
-        node, birth = self.identify(write)
+        node, origin = self.identify(write)
         self.created.append(node)
         if self.store.exists(node):
             return None
         payload = ops.Create(
-            birth.parent,
-            birth.key_class,
-            birth.key,
+            origin.parent,
+            origin.key_class,
+            origin.key,
             write.kind,
             write.schema,
             ops.MODE_CONSENSUS if write.is_exclusive else ops.MODE_AP,
@@ -280,5 +280,5 @@ class Planner:
 
     def _live_of(self, node: WorknodeId, key: CellKey, value: Value) -> list[Dot]:
         # Compare encodings, because True == 1 in Python.
-        wanted = encode(value)
-        return [at for at, held in self._live(node, key) if encode(held) == wanted]
+        encoded = encode(value)
+        return [at for at, member in self._live(node, key) if encode(member) == encoded]

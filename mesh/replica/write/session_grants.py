@@ -44,20 +44,20 @@ SESSIONS_MAX: Final = 1_024
 MEMBERSHIPS_MAX: Final = 16
 
 
-def _is_confined(act: Act) -> bool:
+def _is_confined(issued: Act) -> bool:
     """Whether a session grant has a narrower scope than its node's."""
     return (
-        act.under is not None
-        and act.passes is not None
-        and set(act.passes.scopes) != set(act.under.scopes)
+        issued.under is not None
+        and issued.passes is not None
+        and set(issued.passes.scopes) != set(issued.under.scopes)
     )
 
 
-def _has_role(act: Act) -> bool:
+def _has_role(issued: Act) -> bool:
     """Whether a session grant has fewer permissions than its node's."""
-    if act.under is None or act.passes is None:
+    if issued.under is None or issued.passes is None:
         return False
-    return bool(act.under.perms & ~act.passes.perms & ~DELEGATE)
+    return bool(issued.under.perms & ~issued.passes.perms & ~DELEGATE)
 
 
 @define
@@ -72,8 +72,8 @@ class SessionGrants:
     _joined: list[Act] = field(factory=list)
     _sessions: dict[bytes, list[Act]] = field(factory=dict)
     #: The cached grant to present, and the candidates from which it was chosen.
-    _shown: bytes = b""
-    _shown_of: tuple[tuple[bytes, Authority], ...] = ()
+    _presented: bytes = b""
+    _presented_from: tuple[tuple[bytes, Authority], ...] = ()
     _ticket: bytes = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -81,17 +81,17 @@ class SessionGrants:
         self._ticket = SeedSigner(seed).public if seed else b""
 
     def tip(self, lane: int) -> tuple[int, bytes]:
-        """Return the last (seq, id) of one of this node's lanes."""
-        held = self.held.ledger.lane(self.author, lane)
-        return held.tip if held is not None else (0, self.held.ledger.mesh_id)
+        """Return the last (seq, id) of this node's authority log or data log."""
+        own_log = self.held.ledger.lane(self.author, lane)
+        return own_log.tip if own_log is not None else (0, self.held.ledger.mesh_id)
 
     def has_forked(self, lane: int) -> bool:
-        """Whether one of this node's lanes has forked, which invalidates further entries."""
-        held = self.held.ledger.lane(self.author, lane)
-        return held is not None and held.fork_seq is not None
+        """Whether one of this node's two logs has forked, which invalidates further entries."""
+        own_log = self.held.ledger.lane(self.author, lane)
+        return own_log is not None and own_log.fork_seq is not None
 
-    def why_ended(self, lane: int) -> str:
-        """Return why peers accept no more of this node's lane; empty if they do. Cost: O(1)."""
+    def end_reason(self, lane: int) -> str:
+        """Return why peers accept no more of this log of ours; empty if they do. Cost: O(1)."""
         if lane == LANE_DATA:
             return ENDED if self.held.ledger.end(self.author, lane) is not None else ""
         return FULL if self.tip(lane)[0] >= self.held.ledger.authority_seq_max else ""
@@ -102,28 +102,28 @@ class SessionGrants:
 
     def candidates(self, session: bytes, now: Now) -> list[Authority]:
         """Return the currently valid grants: the session's own first, then the node's."""
-        return list(self._in_time(session, now))
+        return list(self._unexpired(session, now))
 
-    def _in_time(self, session: bytes, now: Now) -> Iterator[Authority]:
+    def _unexpired(self, session: bytes, now: Now) -> Iterator[Authority]:
         ledger = self.held.ledger
         root = ledger.authority(b"", self.author) if ledger.leads(self.author) else None
         stamp_ms = self.stamp_ms(now)
-        acts = self._of_session(session) if session else ()
-        if any(self._is_revoked(act) for act in acts):
+        issued_grants = self._of_session(session) if session else ()
+        if any(self._is_revoked(issued) for issued in issued_grants):
             return  # Falling back to the node's grant would defeat the revocation.
-        narrow = [act for act in acts if _is_confined(act)]
+        narrow = [issued for issued in issued_grants if _is_confined(issued)]
         # Of several roles, the latest counts.
-        narrow = narrow or [act for act in acts if _has_role(act)][-1:]
-        own = self._counted(narrow or acts)
+        narrow = narrow or [issued for issued in issued_grants if _has_role(issued)][-1:]
+        own = self._valid_authorities(narrow or issued_grants)
         # A session limited to a subtree or a role must not fall back to the node's permissions.
         others = () if narrow else chain(() if root is None else (root,), self._of_node())
-        for each in chain(own, others):
-            if each.nbf_ms <= stamp_ms < each.exp_ms:
-                yield each
+        for candidate in chain(own, others):
+            if candidate.nbf_ms <= stamp_ms < candidate.exp_ms:
+                yield candidate
 
     def is_free(self, session: bytes) -> bool:
         """Whether a session has a grant with the node's full scope."""
-        return any(not _is_confined(act) for act in self._of_session(session))
+        return any(not _is_confined(issued) for issued in self._of_session(session))
 
     def _of_node(self) -> Iterator[Authority]:
         """
@@ -133,40 +133,42 @@ class SessionGrants:
         depending on a grant that another member controls, even if the peer that sends it its first
         entries delivers that grant earlier.
         """
-        self._look_through()
+        self._index_new_grants()
         granted = self.held.ledger.grants_held(self.author)
-        others = (act for act in granted if act.header.author != self._ticket)
+        others = (issued for issued in granted if issued.header.author != self._ticket)
         return (
-            each for each in self._counted(chain(self._joined, others)) if each.akind != SESSION
+            candidate
+            for candidate in self._valid_authorities(chain(self._joined, others))
+            if candidate.akind != SESSION
         )
 
     def _of_session(self, session: bytes) -> Sequence[Act]:
         """Return the grants that this node has issued to one of its sessions."""
-        self._look_through()
+        self._index_new_grants()
         return self._sessions.get(session, ())
 
-    def _counted(self, granted: Iterable[Act]) -> Iterator[Authority]:
+    def _valid_authorities(self, granted: Iterable[Act]) -> Iterator[Authority]:
         """Yield the authorities of the valid, unrevoked grants, in order."""
         cuts_of = self.held.ledger.cuts_of
         return (
             a.passes for a in granted if a.counts and a.passes is not None and not cuts_of(a.id)
         )
 
-    def _is_revoked(self, act: Act) -> bool:
+    def _is_revoked(self, issued: Act) -> bool:
         """Whether this grant itself was revoked, as opposed to an ancestor."""
-        cuts = self.held.ledger.cuts_of(act.id)
-        return any(cut.cut is not None and cut.cut.target == act.id for cut in cuts)
+        cuts = self.held.ledger.cuts_of(issued.id)
+        return any(cut.cut is not None and cut.cut.target == issued.id for cut in cuts)
 
-    def _look_through(self) -> None:
+    def _index_new_grants(self) -> None:
         """Index the grants to this node that have arrived since the last call."""
         granted = self.held.ledger.grants_held(self.author)
-        for act in granted[self._seen :]:
-            by = act.header.author
+        for issued in granted[self._seen :]:
+            by = issued.header.author
             if by == self._ticket:
-                self._joined.append(act)
+                self._joined.append(issued)
             # Only session grants that this node issued confer any authority.
-            if by == self.author and act.grant is not None and act.grant.akind == SESSION:
-                self._sessions.setdefault(session_of(act.grant), []).append(act)
+            if by == self.author and issued.grant is not None and issued.grant.akind == SESSION:
+                self._sessions.setdefault(session_of(issued.grant), []).append(issued)
         self._seen = len(granted)
 
     def membership(self) -> bytes:
@@ -177,18 +179,20 @@ class SessionGrants:
         longest is chosen; a tie goes to the node's own. Cost: O(1) until the valid grants change.
         """
         counting = self.held.ledger.grants_to(self.author)
-        if counting is not self._shown_of:
-            found = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
-            longest = max(found, key=lambda each: each.exp_ms, default=None)
-            self._shown_of = counting
-            self._shown = longest.leaf if longest is not None else b""
-        return self._shown
+        if counting is not self._presented_from:
+            member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
+            longest = max(member_grants, key=lambda candidate: candidate.exp_ms, default=None)
+            self._presented_from = counting
+            self._presented = longest.leaf if longest is not None else b""
+        return self._presented
 
     def memberships(self) -> list[bytes]:
         """Return its own and the first other grants that admit this node, longest-lived first."""
-        found = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
-        first = sorted(islice(found, MEMBERSHIPS_MAX), key=lambda each: -each.exp_ms)
-        return [each.leaf for each in first]
+        member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
+        first = sorted(
+            islice(member_grants, MEMBERSHIPS_MAX), key=lambda candidate: -candidate.exp_ms
+        )
+        return [candidate.leaf for candidate in first]
 
     def covering(
         self, draft: Sequence[Op], session: bytes, now: Now, *, births: Births, ahead: int = 0
@@ -200,11 +204,11 @@ class SessionGrants:
             Denied: There is none. The message gives the reason for the last grant tried.
         """
         reason = "this node has no valid grant"
-        for authority in self._in_time(session, now):
-            found = self._first_refusal(draft, authority, session, births, ahead)
-            if not found:
+        for authority in self._unexpired(session, now):
+            refusal_reason = self._first_refusal(draft, authority, session, births, ahead)
+            if not refusal_reason:
                 return authority
-            reason = found
+            reason = refusal_reason
         if (cut := self.revocation(session)) is not None:
             raise Denied(revoked_by(self.held.ledger, cut), hint=REVOKED_HINT)
         raise Denied(
@@ -222,11 +226,15 @@ class SessionGrants:
         ledger = self.held.ledger
         if ledger.retires(self.author):
             return ledger.rotation
-        acts: Iterable[Act] = [act for act in self._of_session(session) if self._is_revoked(act)]
+        issued_grants: Iterable[Act] = [
+            issued for issued in self._of_session(session) if self._is_revoked(issued)
+        ]
         is_member = ledger.leads(self.author) or any(self._of_node())
         if not is_member:
-            acts = ledger.grants_held(self.author)
-        cuts = (cut for act in acts if act.counts for cut in ledger.cuts_of(act.id))
+            issued_grants = ledger.grants_held(self.author)
+        cuts = (
+            cut for issued in issued_grants if issued.counts for cut in ledger.cuts_of(issued.id)
+        )
         return next(cuts, None)
 
     def _first_refusal(
@@ -234,25 +242,25 @@ class SessionGrants:
         draft: Sequence[Op],
         authority: Authority,
         session: bytes,
-        births: Births,
+        origins: Births,
         ahead: int,
     ) -> str:
         # Only a seq caveat depends on how many entries are sealed first, which is not known yet.
         seq = self.tip(LANE_DATA)[0] + 1 + ahead
         for op in draft:
-            found = judge(
+            result = judge(
                 op,
                 authority=authority,
                 author=self.author,
                 session=session,
                 seq=seq,
-                births=births,
+                births=origins,
             )
-            if found.verdict is not Verdict.COUNTS:
-                return found.reason
+            if result.verdict is not Verdict.COUNTS:
+                return result.reason
         return ""
 
-    def wanted_grant(self, under: Authority, session: bytes, name: str, now: Now) -> Grant | None:
+    def needed_grant(self, under: Authority, session: bytes, name: str, now: Now) -> Grant | None:
         """
         Return the grant to issue before a session can act under *under*, or None.
 
@@ -261,17 +269,24 @@ class SessionGrants:
         """
         if not session or under.akind == SESSION or not may_issue(under, 0):
             return None
-        if self.has_forked(LANE_AUTHORITY) or self.why_ended(LANE_AUTHORITY):
+        if self.has_forked(LANE_AUTHORITY) or self.end_reason(LANE_AUTHORITY):
             return None
         grant = session_grant(under, self.author, session, name)
-        if not self.may_pass_on(under, grant, now):
+        if not self.may_delegate(under, grant, now):
             return None
-        self._look_through()
-        if sum(act.counts for acts in self._sessions.values() for act in acts) >= SESSIONS_MAX:
+        self._index_new_grants()
+        if (
+            sum(
+                issued.counts
+                for issued_grants in self._sessions.values()
+                for issued in issued_grants
+            )
+            >= SESSIONS_MAX
+        ):
             raise BackPressure(f"this node has {SESSIONS_MAX} named sessions already")
         return grant
 
-    def may_pass_on(self, under: Authority, grant: Grant, now: Now) -> bool:
+    def may_delegate(self, under: Authority, grant: Grant, now: Now) -> bool:
         """Whether the caveats of the whole chain allow this grant in the next authority entry."""
         seq, prev = self.tip(LANE_AUTHORITY)
         hlc = self.stamp_ms(now) << COUNTER_BITS

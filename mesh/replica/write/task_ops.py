@@ -22,7 +22,7 @@ from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Ta
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import COMPLETED, LOST, Step, TaskState
 
-#: Converts local dots to wire dots, ascending.
+#: Converts local operation ids (dots) to their wire form, ascending.
 Citer = Callable[[Sequence[Dot]], tuple[WireDot, ...]]
 
 #: The reasons for a claim's end after which its work may still be delivered.
@@ -59,27 +59,27 @@ class TaskOpPlanner:
             Precondition: The task has ended.
             UsageError: The lease is out of range.
         """
-        course = self.store.course(write.node)
+        task_state = self.store.course(write.node)
         match write:
             case ClaimTask(node=node, lease_ms=lease_ms, over=over):
                 if not 0 <= lease_ms <= INT_MAX:
                     raise UsageError(f"a lease of {lease_ms} ms is out of range")
-                if course.is_ended:
-                    raise Precondition(f"the task is {course.status}", hint="mesh ready")
-                holder = course.holder
+                if task_state.is_ended:
+                    raise Precondition(f"the task is {task_state.status}", hint="mesh ready")
+                holder = task_state.holder
                 if holder is not None and holder.at != over and not self.is_own(holder):
                     raise Conflict("another agent holds the task", hint="mesh ready")
-                self.claimed[node] = write.attempt or course.top + 1
+                self.claimed[node] = write.attempt or task_state.top + 1
             case ReleaseTask(by_right=by_right):
-                holder = course.holder
+                holder = task_state.holder
                 if holder is None or not (by_right or self.is_own(holder)):
                     raise Conflict("this session does not hold the task")
                 self.overrides |= self.store.order(dot_entry(holder.at))[0] != self.author
             case FinishTask(node=node, ok=ok):
-                if self._attempt(course, node, ok=ok) is None:
+                if self._attempt(task_state, node, ok=ok) is None:
                     raise Conflict("this session has not claimed the task")
 
-    def check_right(self, perms: int) -> None:
+    def check_permission(self, perms: int) -> None:
         """Raise Denied if a task is taken from another node without the permission to do so."""
         if self.overrides and not perms & APPROVE:
             raise Denied(
@@ -92,41 +92,45 @@ class TaskOpPlanner:
         author = self.store.order(dot_entry(claim.at))[0]
         return author == self.author and claim.session == self.session
 
-    def _attempt(self, course: TaskState, node: WorknodeId, *, ok: bool) -> int | None:
-        """Return the attempt to deliver under: the session's current claim, else its last."""
-        if course.holder is not None and self.is_own(course.holder):
-            return course.holder.attempt
+    def _attempt(self, task_state: TaskState, node: WorknodeId, *, ok: bool) -> int | None:
+        """Return a result's attempt number: the session's current claim, else its last."""
+        if task_state.holder is not None and self.is_own(task_state.holder):
+            return task_state.holder.attempt
         if node in self.claimed:
             return self.claimed[node]
         if not ok:
             return None
-        own = (claim for claim in course.claims.values() if self.is_own(claim))
-        late = (claim.attempt for claim in own if course.fates[claim.at] in _LATE)
+        own = (claim for claim in task_state.claims.values() if self.is_own(claim))
+        late = (claim.attempt for claim in own if task_state.fates[claim.at] in _LATE)
         # Claims that were made during a partition share their attempt number.
         done = {
             result.attempt
-            for result in (*course.alternates, course.result)
+            for result in (*task_state.alternates, task_state.result)
             if result and self.store.order(dot_entry(result.at))[0] == self.author
         }
         return max((attempt for attempt in late if attempt not in done), default=None)
 
     def operation(self, write: TaskWrite, cite: Citer) -> Op | None:
         """Return the operation for a validated write, or None for a no-op."""
-        course, node = self.store.course(write.node), write.node
-        holder = course.holder
+        task_state, node = self.store.course(write.node), write.node
+        holder = task_state.holder
         match write:
             case ClaimTask(lease_ms=lease_ms):
                 if holder is not None and self.is_own(holder):
                     return None
                 return Op(
-                    ops.OP_CLAIM, 0, node, (), ops.Claim(write.attempt or course.top + 1, lease_ms)
+                    ops.OP_CLAIM,
+                    0,
+                    node,
+                    (),
+                    ops.Claim(write.attempt or task_state.top + 1, lease_ms),
                 )
             case ReleaseTask():
                 if holder is None:  # A LOCAL status write that was just sealed has ended the claim.
                     return None
                 return Op(ops.OP_RELEASE, 0, node, (), ops.Release(cite([holder.at])))
             case FinishTask(ok=ok, account=account):
-                attempt = self._attempt(course, node, ok=ok)
+                attempt = self._attempt(task_state, node, ok=ok)
                 if attempt is None:
                     return None
                 return Op(ops.OP_RESULT, 0, node, (), ops.Result(attempt, ok, account))
@@ -142,12 +146,12 @@ class TaskOpPlanner:
 
         A holder that sets the status to completed thereby delivers its work.
         """
-        course, value = self.store.course(write.node), write.value
-        target = course.result or course.holder
-        self.is_on_claimed |= course.top > 0
+        task_state, value = self.store.course(write.node), write.value
+        target = task_state.result or task_state.holder
+        self.is_on_claimed |= task_state.top > 0
         if target is None:
             return Op(ops.OP_REGISTER, age, write.node, (), ops.Register(*STATUS, value))
-        if value == COMPLETED and target is course.holder and self.is_own(target):
+        if value == COMPLETED and target is task_state.holder and self.is_own(target):
             result = ops.Result(target.attempt, ok=True, value=None)
             return Op(ops.OP_RESULT, 0, write.node, (), result)
         self.undone.add(target.at)

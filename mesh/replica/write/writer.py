@@ -1,8 +1,9 @@
 """
-The writer: appends to this node's data and authority lanes, and stores LOCAL rows.
+The writer: appends to this node's data and authority logs, and stores pending LOCAL writes.
 
-It plans a request, finds a grant that covers it, and applies it to the open group. Sealing the
-group adds a fresh timestamp, a header and a signature, and yields one `Persist`.
+It plans a request, finds a grant that covers it, and applies it to the open group, the batch of
+writes that will become one entry. *Sealing* the group adds a fresh timestamp, a header and a
+signature, and yields one `Persist`.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ class Writer:
             raise UsageError(
                 f"{len(request.writes)} writes in one request; the limit is {GROUP_OPS_MAX}"
             )
-        check_text("session name", request.session, least=0)
+        check_text("session name", request.session, bytes_min=0)
         session = session_id(request.session)
         planner = Planner(self.held.store, self.author, session)
         planner.check(request.writes)
@@ -108,23 +109,25 @@ class Writer:
                 f"{size} bytes in one request; the limit is {SUBMIT_BYTES_MAX}",
                 hint="split the request; each part is committed separately",
             )
-        births = self.held.store.judging_births(planner.fresh)
+        origins = self.held.store.judging_births(planner.fresh)
         authority = self.standing.covering(
-            draft, session, now, births=births, ahead=self._ahead(request)
+            draft, session, now, births=origins, ahead=self._entries_ahead(request)
         )
         planner.allow(authority.perms)
         # All checks are above this line. From here on, state changes.
         authority, effects = self.open_session(authority, request.session, now)
         may_wait = (
             request.level in {LOCAL, SOFT}
-            and not planner.course.is_on_claimed
-            and not self._ends_soon(authority, FLUSH_INTERVAL_MS, now)
+            and not planner.task_ops.is_on_claimed
+            and not self._expires_soon(authority, FLUSH_INTERVAL_MS, now)
         )
         if may_wait and all(isinstance(w, LocalWrite) for w in request.writes):
-            is_soft = request.level == SOFT and not self._ends_soon(authority, SOFT_FLUSH_MS, now)
+            is_soft = request.level == SOFT and not self._expires_soon(
+                authority, SOFT_FLUSH_MS, now
+            )
             return effects + self._put_rows(request, now, is_soft=is_soft)
         effects += self._seal_overlaid(request, now)
-        if self.group is not None and planner.course.undoes(self.group.facts.n):
+        if self.group is not None and planner.task_ops.undoes(self.group.facts.n):
             effects += self.seal()  # In the same entry it would look like an echo.
         if not draft:
             return effects + self._answer(request.request, created)
@@ -139,8 +142,8 @@ class Writer:
         return effects
 
     def bar(self, lane: int = LANE_DATA) -> str:
-        """Return why this node's lane is not writable, other than a fork; empty if it is."""
-        return self.blocked or self.standing.why_ended(lane)
+        """Return why this log of ours is not writable, other than a fork; empty if it is."""
+        return self.blocked or self.standing.end_reason(lane)
 
     def may_write(self, lane: int) -> None:
         if bar := self.bar(lane):
@@ -151,8 +154,8 @@ class Writer:
                 hint="run `mesh doctor`",
             )
 
-    def _ends_soon(self, authority: Authority, wait_ms: int, now: Now) -> bool:
-        """Whether a row written now might be sealed after its grant expires."""
+    def _expires_soon(self, authority: Authority, wait_ms: int, now: Now) -> bool:
+        """Whether a LOCAL write made now might reach the log only after its grant expires."""
         # Allow twice the delay, because a tick may be late.
         return authority.exp_ms - self.standing.stamp_ms(now) <= 2 * wait_ms
 
@@ -165,7 +168,7 @@ class Writer:
     def open(
         self, authority: Authority, session: bytes, writes: int, size: int, now: Now
     ) -> list[Effect]:
-        """Ensure that a group with room for these operations is open for the grant and session."""
+        """Ensure that a batch with room for these operations is open for the grant and session."""
         effects: list[Effect] = []
         if self.group is not None and not self.group.fits(authority, session, writes, size):
             effects = self.seal()
@@ -183,7 +186,7 @@ class Writer:
         return effects
 
     def put(self, group: Group, op: Op) -> None:
-        """Apply an operation to the open group. The caller must have authorized it."""
+        """Apply an operation to the open batch. The caller must have authorized it."""
         index = len(group.ops)
         if isinstance(op.payload, ops.Create):
             self.held.fold.learn_birth(op.node, op.payload)
@@ -198,7 +201,7 @@ class Writer:
     # -- sealing --------------------------------------------------------------------------------
 
     def seal(self) -> list[Effect]:
-        """Sign the open group, if any, as one entry that is persisted before its replies."""
+        """Sign the open batch of writes, if any, as one entry, persisted before its replies."""
         group, self.group = self.group, None
         if group is None:
             return []
@@ -246,7 +249,7 @@ class Writer:
 
     def _rename_moves(self, group: Group, entry: Entry) -> None:
         self.held.store.replace_moves(
-            (item.key, _named(item, entry.id), hlc, at) for item, hlc, at in group.moves
+            (item.key, _with_entry_id(item, entry.id), hlc, at) for item, hlc, at in group.moves
         )
 
     # -- LOCAL rows -----------------------------------------------------------------------------
@@ -266,35 +269,41 @@ class Writer:
             Reply(request.request, Submitted((), hlc)),
         ]
         if len(self.pending) >= PENDING_ROWS_MAX:
-            effects += self.seal_pending(now, whole=True)
+            effects += self.seal_pending(now, with_startup_rows=True)
         return effects
 
     def _seal_overlaid(self, request: Submit, now: Now) -> list[Effect]:
-        """Seal the pending rows of the request's Worknodes first, in the same commit."""
-        named = self._overlays(request)
-        if not named:
+        """Append the pending LOCAL writes of the request's Worknodes first, in the same commit."""
+        nodes = self._overlays(request)
+        if not nodes:
             return []
         # Rows found at start-up are sealed before any newer ones.
-        return self.seal_pending(now, whole=True, only=None if self.pending.has_found() else named)
+        return self.seal_pending(
+            now, with_startup_rows=True, only=None if self.pending.has_startup_rows() else nodes
+        )
 
     def _overlays(self, request: Submit) -> set[WorknodeId]:
         """Return the Worknodes in the request that have pending rows."""
-        named = (w.parent if isinstance(w, Create) else w.node for w in request.writes)
-        return set(filter(self.pending.touches, named))
+        nodes = (w.parent if isinstance(w, Create) else w.node for w in request.writes)
+        return set(filter(self.pending.touches, nodes))
 
-    def _ahead(self, request: Submit) -> int:
-        """Return the most entries that can be sealed before this request's entry."""
+    def _entries_ahead(self, request: Submit) -> int:
+        """Return the most entries that can be appended before this request's entry."""
         rows = len(self.pending) if self._overlays(request) else 0
         return rows + (self.group is not None)
 
     def seal_pending(
-        self, now: Now, *, whole: bool = False, only: Collection[WorknodeId] | None = None
+        self,
+        now: Now,
+        *,
+        with_startup_rows: bool = False,
+        only: Collection[WorknodeId] | None = None,
     ) -> list[Effect]:
         """
-        Seal all rows, or those of the Worknodes *only*, keeping their timestamps.
+        Append pending LOCAL writes to the log, all or those of *only*, with their timestamps.
 
-        Rows found at start-up wait for a peer's report unless *whole* is set. They then get
-        separate entries, which are recorded as sealed early.
+        Rows found at start-up wait for a peer's report unless *with_startup_rows* is set. They
+        then get separate entries, which are recorded as sealed early.
         """
         if self.bar():
             self.pending.due_ms = self.pending.soft_due_ms = None
@@ -305,19 +314,19 @@ class Writer:
             # negative.
             effects += self.seal()
         until = self.pending.found_until
-        drained = self.pending.drain(whole=whole, only=only)
-        found = [item for item in drained if item[0] <= until]
-        if found:
-            effects += self.seal() + self._put_drained(found, now) + self.seal()
-        return effects + self._put_drained(drained[len(found) :], now)
+        drained = self.pending.drain(with_startup_rows=with_startup_rows, only=only)
+        startup_rows = [item for item in drained if item[0] <= until]
+        if startup_rows:
+            effects += self.seal() + self._put_drained(startup_rows, now) + self.seal()
+        return effects + self._put_drained(drained[len(startup_rows) :], now)
 
     def _put_drained(self, rows: Iterable[tuple[int, Row]], now: Now) -> list[Effect]:
         effects: list[Effect] = []
-        births = self.held.store.judging_births()
+        origins = self.held.store.judging_births()
         for slot, row in rows:
             session = session_id(row.session)
             try:
-                authority = self.standing.covering([row.operation(0)], session, now, births=births)
+                authority = self.standing.covering([row.operation(0)], session, now, births=origins)
             except Denied as error:
                 # The write was acknowledged, so it must still reach the log and the history.
                 known = self.standing.candidates(session, now) or self._any_authority()
@@ -350,7 +359,7 @@ class Writer:
         self.may_write(LANE_AUTHORITY)
         for authority in self.standing.candidates(b"", now):
             grant = grant_under(authority, request, self.held.store)
-            if grant is None or not self.standing.may_pass_on(authority, grant, now):
+            if grant is None or not self.standing.may_delegate(authority, grant, now):
                 continue
             try:
                 body = grant.encode()
@@ -385,14 +394,14 @@ class Writer:
     def open_session(self, under: Authority, name: str, now: Now) -> tuple[Authority, list[Effect]]:
         """Return a named session's authority under *under*, and the effects of issuing it."""
         known = is_found(name)  # Detected sessions are unbounded in number.
-        grant = None if known else self.standing.wanted_grant(under, session_id(name), name, now)
+        grant = None if known else self.standing.needed_grant(under, session_id(name), name, now)
         if grant is None:
             return under, []
         effects, grant_id = self.issue(KIND_GRANT, grant.encode(), under.leaf, now)
         return self.held.ledger.authority(grant_id, self.author) or under, effects
 
     def pin(self, rows: Sequence[PinRow], leaf: bytes, now: Now) -> list[Effect]:
-        """Record which branch of these logs this node has seen."""
+        """Append a pin: an entry that records which branch of these logs this node has seen."""
         ordered = sorted(rows, key=lambda row: row.author)
         effects: list[Effect] = []
         for at in range(0, len(ordered), PIN_ROWS_MAX):
@@ -403,7 +412,7 @@ class Writer:
         return effects
 
 
-def _named(item: tree.Move[WorknodeId], entry_id: bytes) -> tree.Move[WorknodeId]:
+def _with_entry_id(item: tree.Move[WorknodeId], entry_id: bytes) -> tree.Move[WorknodeId]:
     """Return a move with its final order key, once its entry has an id."""
     hlc, author, seq, _, index = item.key
     return tree.Move((hlc, author, seq, entry_id, index), item.child, item.parent, item.meta)

@@ -20,7 +20,7 @@ from mesh.core.errors import MeshError, StorageError
 from mesh.core.records import PutProof
 from mesh.node import bootstrap, bootstrap_verify
 from mesh.node.bootstrap import borrow
-from mesh.node.bootstrap_checks import SIGNATURES, STATE, problems
+from mesh.node.bootstrap_checks import SIGNATURES, STATE, find_problems
 from mesh.node.driver import Driver
 from mesh.node.node import Node
 from mesh.replica.bootstrap import sender
@@ -157,10 +157,10 @@ async def test_last_signature_of_a_log_is_verified_first(tmp_path: Path) -> None
     async with up(found(tmp_path / "a")) as alpha:
         path = Home(await lent(alpha, tmp_path / "b")).database_path
     falsify_early_signature(path)
-    assert problems(path, STATE) == {"log": "", "state": ""}
-    assert "is not signed" in problems(path, SIGNATURES)["log"]
+    assert find_problems(path, STATE) == {"log": "", "state": ""}
+    assert "is not signed" in find_problems(path, SIGNATURES)["log"]
     falsify_log(path)
-    assert "is not signed" in problems(path, STATE)["log"]
+    assert "is not signed" in find_problems(path, STATE)["log"]
 
 
 async def test_fork_not_signed_by_its_author_is_detected(tmp_path: Path) -> None:
@@ -171,7 +171,7 @@ async def test_fork_not_signed_by_its_author_is_detected(tmp_path: Path) -> None
     proof = encode((true.signed_header.value(), (twin, true.signature)))
     with SqliteStore(path) as store:
         store.commit([PutProof(true.header.author, true.header.lane, proof)])
-    assert "is not signed" in problems(path, STATE)["log"]
+    assert "is not signed" in find_problems(path, STATE)["log"]
 
 
 async def test_missing_page_invalidates_the_state(
@@ -182,7 +182,7 @@ async def test_missing_page_invalidates_the_state(
         path = Home(await lent(alpha, tmp_path / "b")).database_path
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         assert connection.execute("DELETE FROM page WHERE number = 1").rowcount == 1
-    assert "page 1" in problems(path, STATE)["state"]
+    assert "page 1" in find_problems(path, STATE)["state"]
 
 
 async def test_false_bootstrap_state_is_rebuilt_from_the_log(tmp_path: Path) -> None:
@@ -209,10 +209,10 @@ async def test_false_state_is_discarded_even_while_the_disk_fails(
 
     async def checked(copy: Path, what: str) -> dict[str, str]:
         await is_paused.wait()
-        return problems(copy, what)
+        return find_problems(copy, what)
 
     monkeypatch.setattr(Driver, "_refuse_for", pause)
-    monkeypatch.setattr(bootstrap_verify, "_checked", checked)
+    monkeypatch.setattr(bootstrap_verify, "_run_check", checked)
     async with up(found(tmp_path / "a")) as alpha:
         home = await lent(alpha, tmp_path / "b")
     falsify_state(Home(home).database_path)

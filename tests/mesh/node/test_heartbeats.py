@@ -6,8 +6,8 @@ import trio
 
 from mesh.core.inputs import LinkClosed, LinkOpened, Measured, Received
 from mesh.core.limits import SILENCE_MS_MAX
-from mesh.node.keepalive import Heart
-from mesh.node.link import ASK_S, MEASURE_S
+from mesh.node.keepalive import Keepalive
+from mesh.node.link import MEASURE_S, PING_INTERVAL_S
 from tests.mesh.node.test_links import wired
 
 
@@ -33,7 +33,7 @@ async def test_periodic_ping_and_pong_keep_both_sides_alive(
             await trio.sleep(60)
             pings.append(link._pings_sent - before)
         asks, answers = pings
-        assert 60 / ASK_S - 1 <= asks <= 60 / ASK_S + 1
+        assert 60 / PING_INTERVAL_S - 1 <= asks <= 60 / PING_INTERVAL_S + 1
         assert answers <= 60 / MEASURE_S + 1
 
 
@@ -54,7 +54,7 @@ async def test_side_that_gets_traffic_but_no_pings_sends_its_own(autojump_clock:
 
 async def test_one_timer_checks_all_links(autojump_clock: object) -> None:
     """A process without links is not woken at all, and one with links at whole seconds."""
-    heart, looks = Heart({}), []
+    heart, looks = Keepalive({}), []
 
     class Quiet:
         def look(self, now_s: float) -> float:

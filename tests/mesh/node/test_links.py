@@ -220,7 +220,7 @@ async def wired() -> AsyncIterator[Wire]:
     wire = Wire()
     async with trio.open_nursery() as nursery:
         for end in (wire.a, wire.b):
-            nursery.start_soon(end.links.heart.run)
+            nursery.start_soon(end.links.keepalive.run)
         nursery.start_soon(lambda: wire.serve(wire.a, wire.near, outbound=True))
         nursery.start_soon(lambda: wire.serve(wire.b, wire.far, outbound=False))
         await wire.a.first(LinkOpened)

@@ -10,7 +10,7 @@ import trio
 from mesh.channel import pairing as p
 from mesh.core.errors import Denied, Unavailable
 from mesh.core.inputs import Address
-from mesh.node.pairing import ATTEMPTS_MAX, Newcomer, Offered, Talk
+from mesh.node.pairing import ATTEMPTS_MAX, Newcomer, Offered, PairingChannel
 from mesh.transport import tcp
 
 TICKET = "wnjoin-a-ticket"
@@ -70,8 +70,8 @@ async def test_man_in_the_middle_causes_different_codes() -> None:
 
     async def relay(stream: trio.SocketStream) -> None:
         async with stream, await tcp.dial(address) as other:
-            member = await Talk.begin(stream, outbound=False)
-            newcomer = await Talk.begin(other, outbound=True)
+            member = await PairingChannel.begin(stream, outbound=False)
+            newcomer = await PairingChannel.begin(other, outbound=True)
             _, mesh, by = await member.hear(p.OFFER)
             own = bytes(32)
             # What the member committed to holds for its own channel alone.
@@ -110,7 +110,7 @@ async def test_code_guessing_is_limited() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_denied, Newcomer(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
-                talk = await Talk.begin(await tcp.dial(address), outbound=True)
+                talk = await PairingChannel.begin(await tcp.dial(address), outbound=True)
                 await talk.say(p.OFFER, bytes(32), "acme", "anna")
                 await talk.hear(p.ANSWER)
                 await talk.end()
@@ -126,7 +126,7 @@ async def test_nonce_that_breaks_its_commitment_is_refused() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_denied, Newcomer(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
-                talk = await Talk.begin(await tcp.dial(address), outbound=True)
+                talk = await PairingChannel.begin(await tcp.dial(address), outbound=True)
                 await talk.say(p.OFFER, bytes(32), "acme", "anna")
                 await talk.hear(p.ANSWER)
                 await talk.say(p.REVEAL, b"7" * 32)

@@ -9,7 +9,7 @@ from capability.entry import Entry
 from capability.ids import session_id
 from crdt.cells import COUNTER
 from mesh.core.writes import Append, Increment, Write
-from mesh.replica.repair.startup_rows import FoundRows, Sealed
+from mesh.replica.repair.startup_rows import FoundRows, SealedWrites
 from mesh.replica.write.pending import PendingRows, Row
 from tests.mesh.replica.desk import Desk, field_of
 
@@ -59,7 +59,7 @@ def test_startup_rows_of_an_early_entry_may_have_grown(later: int) -> None:
     found = FoundRows(desk.node.replica.held, desk.bob.author, rows, stamp - later)
     found.came_back()
     place = (session_id(""), desk.task, (0, "n", COUNTER))
-    found._sealed = Sealed({place: stamp + 5})
+    found._sealed = SealedWrites({place: stamp + 5})
     assert len(decode_data(found.without_sealed(entry)).ops) == later
 
 
@@ -71,7 +71,7 @@ def test_entry_of_other_writes_is_reissued_whole() -> None:
     found.came_back()
     assert found.without_sealed(entry) == entry.body
     found.pending.early.append(entry.id)
-    found._sealed = Sealed()
+    found._sealed = SealedWrites()
     assert found.without_sealed(entry) == entry.body
 
 
@@ -80,10 +80,10 @@ def test_log_is_not_read_when_nothing_waits_for_it() -> None:
     stamp(desk, inc(desk))
     found = FoundRows(desk.node.replica.held, desk.bob.author, PendingRows())
     found.came_back()
-    assert found._sealed == Sealed()
+    assert found._sealed == SealedWrites()
     lost = FoundRows(desk.node.replica.held, b"?" * 32, PendingRows(found_until=1))
     lost.came_back()
-    assert lost._sealed == Sealed()
+    assert lost._sealed == SealedWrites()
 
 
 def test_early_entries_read_the_whole_log_however_recent_the_rows() -> None:

@@ -13,7 +13,7 @@ from capability.verdict import Verdict
 from crdt.codec import encode
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild
-from mesh.replica.repair.recovery import META_KEPT, WAIT_FOR_ONE, Recovery, encode_kept
+from mesh.replica.repair.recovery import META_KEPT, WAIT_FOR_ONE, Recovery, encode_set_aside
 from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import Hand, create, hand, put
 from tests.mesh.replica.stage import Stage
@@ -56,7 +56,7 @@ def test_own_data_is_set_aside_from_the_first_entry_with_a_lost_grant() -> None:
     act = stage.bob.pin(stage.first, leaf=LOST)
     others = [stage.root.data(put(stage.task, "f", at), leaf=LOST) for at in range(3)]
     result = made_of(stage, (0, 1), before, by_it, after, act, *others)
-    assert kept_by(result) == encode_kept([by_it, after])
+    assert kept_by(result) == encode_set_aside([by_it, after])
     stays = (*stage.node.log(), before, act, *others)
     assert logged(result) == {entry.id for entry in stays}
 

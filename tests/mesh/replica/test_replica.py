@@ -25,7 +25,7 @@ from mesh.replica.repair.recovery import (
     META_RECOVER,
     PARTED,
     WAIT_FOR_ALL,
-    encode_kept,
+    encode_set_aside,
 )
 from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRANDED
 from mesh.replica.repair.startup_rows import META_FOUND
@@ -220,7 +220,7 @@ def test_old_keys_writes_are_reissued_when_due() -> None:
     carol = hand(desk.mesh, "carol")
     entries = [carol.data(inc(desk.task, "n", 1)) for _ in range(2)]
     desk.node.store.commit(
-        [PutMeta(META_STRANDED, encode_kept(entries)), PutMeta(META_REISSUE, WAIT_FOR_ALL)]
+        [PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUE, WAIT_FOR_ALL)]
     )
     desk.node.reload()
     replica = desk.node.replica
@@ -261,7 +261,7 @@ def test_replica_wakes_for_parked_entries_and_reissues() -> None:
 def recovering(desk: Desk, *kept: Entry) -> Node:
     metas = [PutMeta(META_RECOVER, WAIT_FOR_ALL)]
     if kept:
-        metas.append(PutMeta(META_KEPT, encode_kept(kept)))
+        metas.append(PutMeta(META_KEPT, encode_set_aside(kept)))
     desk.node.store.commit(metas)
     desk.node.reload()
     return desk.node

@@ -9,7 +9,7 @@ import pytest
 from capability.entry import Entry
 from capability.keys import SeedSigner
 from capability.ops import Op
-from mesh.replica.waiting_rooms import Room
+from mesh.replica.waiting_rooms import EntryBuffer
 from tests.mesh.replica.hand import Hand, hand, put
 from tests.mesh.replica.world import new_mesh, seed
 
@@ -27,7 +27,7 @@ def _op(size: int) -> Op:
 
 
 def test_eviction_starts_one_entry_over_the_limit() -> None:
-    room = Room(3, 1 << 20)
+    room = EntryBuffer(3, 1 << 20)
     mine = said("mal", 4)
     for entry in mine[:3]:
         assert room.put(entry)
@@ -39,7 +39,7 @@ def test_eviction_starts_one_entry_over_the_limit() -> None:
 
 @pytest.mark.parametrize("size", [1, 4_000])
 def test_a_flood_of_one_author_evicts_nobody_else(size: int) -> None:
-    room = Room(50, 100_000)
+    room = EntryBuffer(50, 100_000)
     others = [said(name, 1)[0] for name in ("ann", "bob", "cec")]
     for entry in others:
         room.put(entry)
@@ -52,7 +52,7 @@ def test_a_flood_of_one_author_evicts_nobody_else(size: int) -> None:
 
 def test_many_keys_evict_at_most_one_entry_each_from_a_light_author() -> None:
     """A sybil costs a grant each; even so, who has one entry waiting is no worse off than any."""
-    room = Room(20, 1 << 20)
+    room = EntryBuffer(20, 1 << 20)
     honest = said("ann", 1)[0]
     room.put(honest)
     for number in range(19):
@@ -63,7 +63,7 @@ def test_many_keys_evict_at_most_one_entry_each_from_a_light_author() -> None:
 
 
 def test_pending_entries_are_listed_by_log_and_position() -> None:
-    room = Room(20, 1 << 20)
+    room = EntryBuffer(20, 1 << 20)
     by = hand(MESH, "ann")
     twin = by.twin()
     first, second = by.data(_op(1)), by.data(_op(1))
@@ -87,7 +87,7 @@ def test_pending_entries_are_listed_by_log_and_position() -> None:
 @pytest.mark.parametrize("number", range(5))
 def test_shares_match_the_pending_entries(number: int) -> None:
     random = Random(number)
-    room = Room(12, 6_000)
+    room = EntryBuffer(12, 6_000)
     hands = [Hand(SeedSigner(seed(name)), MESH) for name in "abcd"]
     for _ in range(200):
         if room.entries and random.randrange(3) == 0:
@@ -101,5 +101,5 @@ def test_shares_match_the_pending_entries(number: int) -> None:
             shares[author] = shares.get(author, 0) + max(len(entry.body), 500)
         assert room._charged == shares
         if shares:
-            assert shares[room._greediest()] == max(shares.values())
+            assert shares[room._largest_author()] == max(shares.values())
         assert len(room._greatest) <= 4 * len(room.entries) + 5

@@ -16,7 +16,7 @@ from crdt.codec import encode
 from mesh.core.errors import StorageError
 from mesh.core.records import PutEvents, PutMeta, PutPeer, PutPending, PutProof, Record
 from mesh.node.subscriptions import Reset, Subscriptions
-from mesh.storage.salvage import lay_events, salvage
+from mesh.storage.salvage import copy_events, salvage
 from mesh.storage.sqlite import SqliteStore
 from mesh.storage.wal import wal_of
 from tests.mesh.replica.world import new_mesh
@@ -78,7 +78,7 @@ async def test_events_keep_their_cursors_and_cursors_are_not_reused(
     for name, now, last in (("one", 1_000, 1_000), ("two", 900, 1_002)):
         new = tmp_path / name
         SqliteStore(new).close()
-        lay_events(new, salvage(path), wall_ms=now)
+        copy_events(new, salvage(path), wall_ms=now)
         with SqliteStore(new) as store:
             assert store.events(0, 9)[:3] == [an_event(1), an_event(2), an_event(3)]
             assert store.last_cursor() == last

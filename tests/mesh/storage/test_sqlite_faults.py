@@ -14,7 +14,7 @@ import pytest
 from mesh.core.errors import StorageError
 from mesh.core.records import PutEvents, PutMeta
 from mesh.storage import schema, sqlite, transaction
-from mesh.storage.schema import repair_mark
+from mesh.storage.schema import repair_marker
 from mesh.storage.sqlite import SqliteStore
 from mesh.storage.wal import heal, lost_commits, wal_of
 from tests.mesh.storage.conformance import ONE_OF_EACH, a_node, an_event, put, state
@@ -255,11 +255,11 @@ def test_wal_with_an_unknown_page_size_yields_nothing(
 def test_interrupted_repair_must_be_finished_first(store: SqliteStore, path: Path) -> None:
     before = state(store)
     store.close()
-    repair_mark(path).touch()
+    repair_marker(path).touch()
     with pytest.raises(StorageError, match="a repair was interrupted") as caught:
         SqliteStore(path)
     assert caught.value.hint == "run `mesh doctor --repair` again"
-    repair_mark(path).unlink()
+    repair_marker(path).unlink()
     with SqliteStore(path) as again:
         assert state(again) == before
 

@@ -12,7 +12,7 @@ from mesh.worknode.levels import (
     DECISIONS,
     LEVEL_PREFIX,
     Level,
-    decided,
+    decided_values,
     level_of,
     levels_for,
     seen,
@@ -50,7 +50,7 @@ class Mesh:
         self.store.add(SHOP, DECISIONS, self.n, self.next(), made.encode())
 
     def shown(self) -> object:
-        return decided(self.store, SHOP).get((NS_PLAIN, "live"))
+        return decided_values(self.store, SHOP).get((NS_PLAIN, "live"))
 
 
 def test_nearest_ancestor_wins_and_then_the_kind() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from capability.ids import TRASH
 from crdt.tree import Move
-from mesh.worknode.orphans import Astray
+from mesh.worknode.orphans import OrphanIndex
 from mesh.worknode.record import Creation
 from mesh.worknode.store import Birth, Store
 
@@ -17,7 +17,7 @@ class Mesh:
 
     def __init__(self, author: bytes) -> None:
         self.store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8))
-        self.astray = Astray(self.store, author)
+        self.astray = OrphanIndex(self.store, author)
         self._entries = 0
 
     def create(self, node: bytes, parent: bytes, *, hlc: int) -> None:
@@ -46,7 +46,7 @@ def test_later_item_is_orphaned_in_any_delivery_order() -> None:
             assert mesh.astray.find() == []
             mesh.move(FOLDER, TRASH, hlc=3)
         assert mesh.astray.find() == [NEW]
-        assert Astray(mesh.store, BO).find() == [NEW]
+        assert OrphanIndex(mesh.store, BO).find() == [NEW]
 
 
 def test_archiver_is_notified_of_unseen_items() -> None:

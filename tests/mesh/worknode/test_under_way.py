@@ -6,7 +6,7 @@ import pytest
 
 from crdt.cells import RegisterCell
 from crdt.hlc import COUNTER_BITS
-from mesh.worknode.task import UNDER_WAY_MS, _under_way_ms
+from mesh.worknode.task import IN_TRANSIT_MS, _in_transit_ms
 from mesh.worknode.task_state import TaskState
 
 AT_MS = 1_000_000
@@ -16,12 +16,12 @@ def until_ms(said: str | None, *, status: str = "pending", top: int = 2) -> int:
     """With a course that is free here, and *said* in the register by who gave it back."""
     course = TaskState(lambda _: (b"", 0, b""), status=status, top=top)
     cell = RegisterCell(hlc=AT_MS << COUNTER_BITS, dot=1, value=said)
-    return _under_way_ms(cell, course)
+    return _in_transit_ms(cell, course)
 
 
 @pytest.mark.parametrize("said", ["completed", "claimed", "cancelled"])
 def test_release_citing_missing_entries_defers_the_task(said: str) -> None:
-    assert until_ms(said) == AT_MS + UNDER_WAY_MS
+    assert until_ms(said) == AT_MS + IN_TRANSIT_MS
 
 
 def test_released_task_is_available_immediately() -> None:

@@ -14,14 +14,14 @@ from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutMeta, PutPeer, PutPending, PutProof
 from mesh.core.writes import Create
 from mesh.replica.repair import rebuild as rebuilding
-from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild, sent_marks
+from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild, sent_heights
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
     META_KEPT,
     META_RECOVER,
     WAIT_FOR_ALL,
     WAIT_FOR_ONE,
-    encode_kept,
+    encode_set_aside,
 )
 from mesh.storage.memory import MemoryStore
 from tests.mesh.replica.hand import hand, put
@@ -167,7 +167,7 @@ def test_unsent_own_entries_are_set_aside() -> None:
     meta = {"sent": encode((0, 2))}
     result = made_of(stage, read_of(stage, *more, grant, meta=meta))
     assert (result.entries, result.kept) == (4, 2)
-    assert metas(result)[META_KEPT] == encode_kept([more[1], grant])
+    assert metas(result)[META_KEPT] == encode_set_aside([more[1], grant])
     assert more[0].id in logged(result)
     # What a damaged home has lost may stand between: nothing is set aside that has its place.
     damaged = made_of(stage, read_of(stage, *more, grant, meta=meta, is_damaged=True))
@@ -191,16 +191,16 @@ def test_only_own_disconnected_entries_are_kept() -> None:
     mine = stage.bob.data(put(stage.task, "f", 2))
     carol = hand(stage.mesh, "carol").data(put(stage.task, "f", 3))
     result = made_of(stage, read_of(stage, mine, carol, is_damaged=True))
-    assert metas(result)[META_KEPT] == encode_kept([mine])
+    assert metas(result)[META_KEPT] == encode_set_aside([mine])
     assert (result.entries, result.kept) == (3, 1)
 
 
 def test_signed_entries_set_aside_by_an_earlier_repair_are_kept() -> None:
     stage = Stage()
     kept = stage.bob.data(put(stage.task, "f", 1))
-    meta = {"sent": encode((0, 9)), META_KEPT: encode_kept([kept, stage.first])}
+    meta = {"sent": encode((0, 9)), META_KEPT: encode_set_aside([kept, stage.first])}
     found = read_of(stage, meta=meta)
-    assert metas(made_of(stage, found))[META_KEPT] == encode_kept([kept])
+    assert metas(made_of(stage, found))[META_KEPT] == encode_set_aside([kept])
     assert META_KEPT not in metas(made_of(stage, found, signed=False))
     broken = evolve(found, meta={**meta, META_KEPT: b"\xc1"}, unreadable=2)
     result = made_of(stage, broken)
@@ -254,7 +254,7 @@ def test_sent_marks_are_two_numbers_or_unknown() -> None:
 
     def marks(data: bytes | None, *, is_damaged: bool = False) -> tuple[int, int] | None:
         meta = {} if data is None else {"sent": data}
-        return sent_marks(read_of(stage, meta=meta, is_damaged=is_damaged))
+        return sent_heights(read_of(stage, meta=meta, is_damaged=is_damaged))
 
     assert marks(encode((3, 4))) == (3, 4)
     assert marks(None) == (0, 0)
@@ -269,10 +269,10 @@ def test_set_aside_entries_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage()
     more = stage.bob.data(put(stage.task, "f", 1))
     found = read_of(stage, more, meta={"sent": encode((0, 1))})
-    size = len(encode_kept([more]))
-    monkeypatch.setattr(rebuilding, "KEPT_BYTES_MAX", size)
+    size = len(encode_set_aside([more]))
+    monkeypatch.setattr(rebuilding, "SET_ASIDE_BYTES_MAX", size)
     assert made_of(stage, found).kept == 1
-    monkeypatch.setattr(rebuilding, "KEPT_BYTES_MAX", size - 1)
+    monkeypatch.setattr(rebuilding, "SET_ASIDE_BYTES_MAX", size - 1)
     with pytest.raises(StorageError, match="1 unreplicated local entries") as caught:
         made_of(stage, found)
     assert caught.value.hint

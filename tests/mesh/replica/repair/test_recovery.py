@@ -25,18 +25,18 @@ from mesh.core.records import PutEntry, PutMeta, PutPeer
 from mesh.replica.repair.recovery import (
     FORMER_KEYS_MAX,
     META_BLOCKED,
-    META_FORMER,
+    META_FORMER_KEYS,
     META_KEPT,
     META_RECOVER,
     META_RESTORED,
     WAIT_FOR_ALL,
     WAIT_FOR_ONE,
     Recovery,
+    add_former_key,
     decode_kept,
-    encode_kept,
+    encode_set_aside,
     former_keys,
-    read_aside,
-    with_former,
+    read_set_aside,
 )
 from mesh.storage.memory import MemoryStore
 from tests.mesh.replica.desk import Desk
@@ -107,7 +107,7 @@ def test_one_peer_may_be_enough() -> None:
 
 def test_home_without_known_peers_does_not_wait() -> None:
     home = Home(WAIT_FOR_ONE)
-    home.recovery.knows_nobody = True
+    home.recovery.has_no_peers = True
     assert not home.recovery.is_over(), "there is another member"
     home.recovery.former = frozenset({home.desk.root.author})
     assert home.recovery.is_over()
@@ -345,8 +345,8 @@ def test_the_first_entry_of_a_log_follows_the_mesh() -> None:
 def test_set_aside_entries_round_trip() -> None:
     home = Home()
     kept = tuple(home.mine.data(put(home.desk.task, "f", at)) for at in range(2))
-    assert decode_kept(encode_kept(kept)) == kept
-    assert decode_kept(encode_kept(())) == ()
+    assert decode_kept(encode_set_aside(kept)) == kept
+    assert decode_kept(encode_set_aside(())) == ()
     assert decode_kept(encode(7)) == ()
     assert decode_kept(encode((7, kept[0].encode()))) == kept[:1]
     with pytest.raises(CodecError):
@@ -363,8 +363,8 @@ def test_recovery_state_is_loaded_after_a_restart() -> None:
     store.commit(
         [
             PutMeta(META_RECOVER, WAIT_FOR_ONE),
-            PutMeta(META_KEPT, encode_kept((kept,))),
-            PutMeta(META_FORMER, b"a" * 32 + b"b" * 32),
+            PutMeta(META_KEPT, encode_set_aside((kept,))),
+            PutMeta(META_FORMER_KEYS, b"a" * 32 + b"b" * 32),
         ]
     )
     found = Recovery.load(store, home.held, home.me)
@@ -377,7 +377,7 @@ def test_home_with_a_peer_or_sent_entries_is_not_alone() -> None:
     for record in (None, PutPeer(b"p" * 32, b"peer"), PutMeta("sent", encode((1, 1)))):
         store = MemoryStore()
         store.commit([record] if record else [])
-        assert Recovery.load(store, home.held, home.me).knows_nobody is (record is None)
+        assert Recovery.load(store, home.held, home.me).has_no_peers is (record is None)
 
 
 def test_damaged_set_aside_entry_is_reported_with_a_remedy() -> None:
@@ -386,16 +386,16 @@ def test_damaged_set_aside_entry_is_reported_with_a_remedy() -> None:
     with pytest.raises(
         StorageError, match="entries that the repair set aside cannot be read: "
     ) as caught:
-        read_aside(store, META_KEPT)
+        read_set_aside(store, META_KEPT)
     assert caught.value.hint == "the log is damaged; run `mesh doctor`"
 
 
 def test_the_last_former_keys_are_known() -> None:
     assert former_keys(None) == former_keys(b"") == frozenset()
-    assert with_former(None, b"k" * 32) == with_former(b"", b"k" * 32) == b"k" * 32
+    assert add_former_key(None, b"k" * 32) == add_former_key(b"", b"k" * 32) == b"k" * 32
     keys = [bytes([at]) * 32 for at in range(FORMER_KEYS_MAX + 1)]
     data = None
     for key in keys:
-        data = with_former(data, key)
+        data = add_former_key(data, key)
     assert data is not None and len(data) == FORMER_KEYS_MAX * 32
     assert former_keys(data) == set(keys[1:])

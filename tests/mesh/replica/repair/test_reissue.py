@@ -17,16 +17,21 @@ from mesh.core.effects import Effect, Log, Persist
 from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.repair import reissue as module
-from mesh.replica.repair.recovery import META_FORMER, WAIT_FOR_ALL, WAIT_FOR_ONE, encode_kept
+from mesh.replica.repair.recovery import (
+    META_FORMER_KEYS,
+    WAIT_FOR_ALL,
+    WAIT_FOR_ONE,
+    encode_set_aside,
+)
 from mesh.replica.repair.reissue import (
     META_REISSUE,
     META_REISSUED,
     META_STRANDED,
     Reissue,
-    ordered,
-    progress,
+    decode_progress,
+    reissue_order,
 )
-from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed
+from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter
 from tests.mesh.replica.desk import Desk, entries_of
 from tests.mesh.replica.hand import Hand, add, append, create, hand, inc, put, rem
 
@@ -46,7 +51,7 @@ class Heir:
 
     def takes(self, *entries: Entry, mode: bytes = WAIT_FOR_ALL) -> Reissue:
         former = frozenset({self.old.author})
-        return Reissue(self.replica.held, self.replica.writer, mode, ordered(entries), former)
+        return Reissue(self.replica.held, self.replica.writer, mode, reissue_order(entries), former)
 
     def run(self, reissue: Reissue, now: Now | None = None) -> tuple[list[Entry], list[Effect]]:
         effects = reissue.run(now or self.desk.node.now)
@@ -158,9 +163,9 @@ def test_reissue_state_is_cleared_on_completion(heir: Heir) -> None:
 def test_row_marks_are_cleared_on_completion(heir: Heir) -> None:
     entry = heir.old.data(put(heir.task, "f", 1))
     reissue = heir.takes(entry)
-    reissue.handed = Handed(heir.replica.held, frozenset({entry.id}))
+    reissue.handed = SealedRowFilter(heir.replica.held, frozenset({entry.id}))
     _, effects = heir.run(reissue)
-    assert effects[-2] == Persist((*DONE, PutMeta(META_HANDED, b"")))
+    assert effects[-2] == Persist((*DONE, PutMeta(META_STRANDED_ROWS, b"")))
 
 
 def test_already_valid_entry_is_not_reissued(heir: Heir) -> None:
@@ -302,12 +307,12 @@ def test_steps_record_progress_and_resume_after_a_restart(
     adds = [heir.old.data(add(task, "s", at)) for at in range(3)]
     broken = heir.old.write(KIND_DATA, b"\xc1")
     last = heir.old.data(rem(task, "s", [(-4, 0), (-3, 0), (-2, 0)]))
-    stranded = encode_kept([last, counted, broken, *adds])
+    stranded = encode_set_aside([last, counted, broken, *adds])
     node.store.commit(
         [
             PutMeta(META_STRANDED, stranded),
             PutMeta(META_REISSUE, WAIT_FOR_ONE),
-            PutMeta(META_FORMER, heir.old.author),
+            PutMeta(META_FORMER_KEYS, heir.old.author),
         ]
     )
     own_seq = heir.replica.port.own_heads(heir.desk.bob.author)[1]
@@ -359,12 +364,12 @@ def test_entries_are_reissued_by_author_and_position(heir: Heir) -> None:
     entries += [mal.data(put(heir.task, "f", at)) for at in range(2)]
     twin = mal.twin()
     entries += [mal.data(put(heir.task, "f", 5)), twin.data(put(heir.task, "f", 6))]
-    found = ordered(reversed(entries))
+    found = reissue_order(reversed(entries))
     assert list(found) == sorted(entries, key=lambda e: (e.header.author, e.header.seq, e.id))
 
 
 def test_progress_reads_what_a_step_wrote() -> None:
-    assert progress(None) == progress(b"") == (0, 0, [])
-    assert progress(encode((3, 1, ((0, 7, 2),)))) == (3, 1, [(0, 7, 2)])
+    assert decode_progress(None) == decode_progress(b"") == (0, 0, [])
+    assert decode_progress(encode((3, 1, ((0, 7, 2),)))) == (3, 1, [(0, 7, 2)])
     with pytest.raises(CodecError):
-        progress(b"\xc1")
+        decode_progress(b"\xc1")

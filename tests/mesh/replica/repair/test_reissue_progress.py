@@ -10,16 +10,16 @@ from capability.ops import Op
 from crdt.codec import encode
 from mesh.core.records import PutMeta
 from mesh.core.writes import Increment
-from mesh.replica.repair.recovery import WAIT_FOR_ONE, encode_kept
+from mesh.replica.repair.recovery import WAIT_FOR_ONE, encode_set_aside
 from mesh.replica.repair.reissue import (
     IN_DOUBT,
     META_REISSUE,
     META_REISSUED,
     META_STRANDED,
     Reissue,
-    said_again,
+    already_reissued,
 )
-from mesh.replica.repair.rekeyed_rows import Handed
+from mesh.replica.repair.rekeyed_rows import SealedRowFilter
 from tests.mesh.replica.hand import add, create, inc, put, rem
 from tests.mesh.replica.repair.test_reissue import Heir, said
 
@@ -32,7 +32,7 @@ def heir() -> Heir:
 
 
 def found_of(heir: Heir, *entries: Entry) -> list[tuple[int, int]]:
-    return said_again(Handed(heir.replica.held), heir.desk.bob.author, entries)
+    return already_reissued(SealedRowFilter(heir.replica.held), heir.desk.bob.author, entries)
 
 
 def test_each_entry_matches_once_and_no_other_write_matches_it(heir: Heir) -> None:
@@ -47,14 +47,17 @@ def test_each_entry_matches_once_and_no_other_write_matches_it(heir: Heir) -> No
         heir.old.data(inc(task, "n", 2), hlc=(heir.desk.node.now.wall_ms + 9_999) << 16),
     ]
     held = heir.replica.held
-    assert said_again(Handed(held), bob, entries) == []
+    assert already_reissued(SealedRowFilter(held), bob, entries) == []
     first = heir.replica.port.own_heads(bob)[1] + 1
     heir.again(*entries)
     found = [(0, first), (1, first + 1), *((at, first + at - 1) for at in range(3, 7))]
-    assert said_again(Handed(held), bob, entries) == found
+    assert already_reissued(SealedRowFilter(held), bob, entries) == found
     heir.desk.node.write(Increment(task, 0, "m", 1))
     heir.desk.node.write(Increment(task, 0, "n", 1))
-    assert said_again(Handed(held), bob, [*entries, heir.old.data(inc(task, "n", 1))]) == found
+    assert (
+        already_reissued(SealedRowFilter(held), bob, [*entries, heir.old.data(inc(task, "n", 1))])
+        == found
+    )
 
 
 def test_interleaved_writes_hide_no_match(heir: Heir) -> None:
@@ -93,7 +96,7 @@ def test_started_reissue_waits_for_a_peer_after_a_restart(heir: Heir) -> None:
     """The home may have been put back from a copy, and the log be further than it knows."""
     store, now = heir.desk.node.store, heir.desk.node.now
     entries = [heir.old.data(inc(heir.task, "n", at)) for at in (1, 2)]
-    store.commit([PutMeta(META_STRANDED, encode_kept(entries)), PutMeta(META_REISSUED, BEGUN)])
+    store.commit([PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUED, BEGUN)])
     reissue = Reissue.load(store, heir.replica.held, heir.replica.writer)
     assert not reissue.is_due([], now)
     assert reissue.is_due([heir.desk.root.author], now)
@@ -106,7 +109,7 @@ def test_only_the_remainder_is_reissued_after_a_repair(heir: Heir) -> None:
     store = heir.desk.node.store
     store.commit(
         [
-            PutMeta(META_STRANDED, encode_kept(entries)),
+            PutMeta(META_STRANDED, encode_set_aside(entries)),
             PutMeta(META_REISSUE, WAIT_FOR_ONE),
             PutMeta(META_REISSUED, IN_DOUBT),
         ]

@@ -18,10 +18,10 @@ from mesh.core.records import PutEntry, PutMeta, PutPeer, PutProof
 from mesh.core.writes import Increment
 from mesh.replica.repair import rekey
 from mesh.replica.repair.rebuild import Remains
-from mesh.replica.repair.recovery import META_BLOCKED, META_KEPT, META_RECOVER, encode_kept
+from mesh.replica.repair.recovery import META_BLOCKED, META_KEPT, META_RECOVER, encode_set_aside
 from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRANDED
-from mesh.replica.repair.rekey import Estate
-from mesh.replica.repair.rekeyed_rows import META_HANDED
+from mesh.replica.repair.rekey import RetiredKeyData
+from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS
 from mesh.replica.write.pending import Row
 from tests.mesh.replica.hand import put
 from tests.mesh.replica.stage import Stage
@@ -48,7 +48,7 @@ class Home:
     def data(self, value: int = 1, **where: object) -> Entry:
         return self.bob.data(put(self.stage.task, "f", value), **where)  # type: ignore[arg-type]
 
-    def estate(self, *more: Entry, signed: bool = True) -> Estate:
+    def estate(self, *more: Entry, signed: bool = True) -> RetiredKeyData:
         found = Remains(
             mesh_id=self.stage.mesh.id,
             entries=[*self.log, *more],
@@ -59,7 +59,7 @@ class Home:
             unreadable=self.unreadable,
             is_damaged=self.is_damaged,
         )
-        return Estate.of(
+        return RetiredKeyData.of(
             found, old=self.bob.signer, wall_ms=WALL_MS, is_signed=lambda entry: signed
         )
 
@@ -168,8 +168,8 @@ def test_a_log_that_has_forked_is_in_doubt(home: Home) -> None:
 def test_earlier_set_aside_entries_are_kept_once(home: Home) -> None:
     kept, stranded = home.data(1), home.data(2)
     grant = home.bob.grant(b"k" * 32)
-    home.meta[META_KEPT] = encode_kept([kept, grant, home.stage.first])
-    home.meta[META_STRANDED] = encode_kept([stranded, kept])
+    home.meta[META_KEPT] = encode_set_aside([kept, grant, home.stage.first])
+    home.meta[META_STRANDED] = encode_set_aside([stranded, kept])
     estate = home.estate()
     assert [e.id for e in estate.stranded] == [home.stage.first.id, kept.id, stranded.id]
     assert home.estate(signed=False).stranded == tuple(
@@ -179,7 +179,7 @@ def test_earlier_set_aside_entries_are_kept_once(home: Home) -> None:
 
 def test_reissued_entries_are_not_reissued_twice(home: Home) -> None:
     one, two, three = (home.data(at) for at in range(3))
-    home.meta[META_STRANDED] = encode_kept([three, two, one])
+    home.meta[META_STRANDED] = encode_set_aside([three, two, one])
     home.meta[META_REISSUED] = encode((2, 0, ()))
     assert [e.id for e in home.estate().stranded] == [home.stage.first.id, three.id]
     home.meta[META_REISSUED] = b"\xc1"
@@ -236,9 +236,9 @@ def test_new_home_contains_everything(home: Home) -> None:
     assert records == (
         *placed,
         PutMeta("name", b"new"),
-        PutMeta(META_STRANDED, encode_kept(estate.stranded)),
+        PutMeta(META_STRANDED, encode_set_aside(estate.stranded)),
         PutMeta(META_REISSUE, b"all"),
-        PutMeta(META_HANDED, estate.handed),
+        PutMeta(META_STRANDED_ROWS, estate.handed),
         PutPeer(b"p" * 32, b"peer"),
         PutProof(b"a" * 32, 1, b"proof"),
     )
@@ -251,9 +251,9 @@ def test_new_home_contains_everything(home: Home) -> None:
 
 def test_set_aside_entries_are_limited(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     estate = home.estate()
-    size = len(encode_kept(estate.stranded))
-    monkeypatch.setattr(rekey, "KEPT_BYTES_MAX", size)
+    size = len(encode_set_aside(estate.stranded))
+    monkeypatch.setattr(rekey, "SET_ASIDE_BYTES_MAX", size)
     assert estate.records(b"n" * 32, {}, b"all")
-    monkeypatch.setattr(rekey, "KEPT_BYTES_MAX", size - 1)
+    monkeypatch.setattr(rekey, "SET_ASIDE_BYTES_MAX", size - 1)
     with pytest.raises(StorageError, match="1 entries of the old key"):
         estate.records(b"n" * 32, {}, b"all")

@@ -12,7 +12,12 @@ from mesh.core.records import PutMeta
 from mesh.core.writes import Increment
 from mesh.replica.repair import rekeyed_rows as module
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
-from mesh.replica.repair.rekeyed_rows import META_HANDED, Handed, entries_of, mark_of
+from mesh.replica.repair.rekeyed_rows import (
+    META_STRANDED_ROWS,
+    SealedRowFilter,
+    encode_row_marker,
+    entries_of,
+)
 from mesh.replica.repair.startup_rows import META_FOUND
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, Row
@@ -37,15 +42,15 @@ def entries(heir: Heir, *rows: Row, after: int = 0) -> list[Entry]:
     return list(entries_of(stored, heir.old.signer, heir.desk.mesh.id, after=after))
 
 
-def left(handed: Handed, entry: Entry) -> list[int]:
+def left(handed: SealedRowFilter, entry: Entry) -> list[int]:
     """The places of what is still to be said."""
     data = handed.held.data_of(entry)
     assert isinstance(data, Data)
     return [at for at, _ in handed.left(entry, data)]
 
 
-def of(heir: Heir, entry: Entry, *, old_until: int = 0, oldest: int = 0) -> Handed:
-    return Handed(heir.replica.held, frozenset({entry.id}), old_until, oldest)
+def of(heir: Heir, entry: Entry, *, old_until: int = 0, oldest: int = 0) -> SealedRowFilter:
+    return SealedRowFilter(heir.replica.held, frozenset({entry.id}), old_until, oldest)
 
 
 # What of the rows is left to be said.
@@ -67,7 +72,7 @@ def test_writes_that_were_not_rows_are_all_kept(heir: Heir) -> None:
     heir.desk.node.receive([sealed])
     (entry,) = entries(heir, row(heir, 1, sealed.header.hlc))
     assert left(of(heir, entry), entry) == []
-    assert left(Handed(heir.replica.held), entry) == [0]
+    assert left(SealedRowFilter(heir.replica.held), entry) == [0]
 
 
 def test_copied_row_may_have_grown_before_it_was_sealed(heir: Heir) -> None:
@@ -145,7 +150,7 @@ def test_an_entry_has_no_more_bytes_of_rows_than_a_group(
 
 
 def marked(meta: dict[str, bytes], rows: list[Entry], *more: Entry) -> Value:
-    mark = mark_of(meta, rows, [*more, *rows])
+    mark = encode_row_marker(meta, rows, [*more, *rows])
     return decode(mark, size_max=len(mark))
 
 
@@ -153,7 +158,7 @@ def test_the_mark_names_the_rows_and_their_times(heir: Heir) -> None:
     other = heir.old.data(inc(heir.task, "n", 1))
     (entry,) = entries(heir, row(heir, 1, 5), row(heir, 1, 9))
     assert marked({}, [entry], other) == (9, 5, (entry.id,))
-    assert mark_of({}, [], [other]) == b""
+    assert encode_row_marker({}, [], [other]) == b""
 
 
 def test_mark_lists_rows_that_were_sealed_early(heir: Heir) -> None:
@@ -171,8 +176,8 @@ def test_mark_of_an_earlier_rekey_is_carried_over(heir: Heir) -> None:
     before = heir.old.data(inc(heir.task, "n", 1))
     (entry,) = entries(heir, row(heir, 1, 5))
     ids = (before.id, entry.id)
-    assert marked({META_HANDED: encode((3, 1, ids[:1]))}, [entry], before) == (5, 5, ids)
-    assert marked({META_HANDED: encode((8, 1, ids[:1]))}, [entry], before) == (8, 5, ids)
+    assert marked({META_STRANDED_ROWS: encode((3, 1, ids[:1]))}, [entry], before) == (5, 5, ids)
+    assert marked({META_STRANDED_ROWS: encode((8, 1, ids[:1]))}, [entry], before) == (8, 5, ids)
 
 
 @pytest.mark.parametrize(
@@ -193,18 +198,20 @@ def test_row_written_before_a_repair_cannot_have_grown_elsewhere(
 
 def test_mark_round_trips(heir: Heir) -> None:
     held = heir.replica.held
-    assert Handed.load(held, encode((7, 5, (SOME, 1)))) == Handed(held, frozenset({SOME}), 7, 5)
+    assert SealedRowFilter.load(held, encode((7, 5, (SOME, 1)))) == SealedRowFilter(
+        held, frozenset({SOME}), 7, 5
+    )
 
 
 @pytest.mark.parametrize("mark", [None, b"", b"\xc1", encode(5), encode((7, "a", (SOME,)))])
 def test_unreadable_mark_lists_nothing(heir: Heir, mark: bytes | None) -> None:
     held = heir.replica.held
-    assert Handed.load(held, mark) == Handed(held, frozenset(), 0, 0)
+    assert SealedRowFilter.load(held, mark) == SealedRowFilter(held, frozenset(), 0, 0)
 
 
 def test_a_restart_knows_which_entries_were_rows() -> None:
     node = Stage().node
-    node.store.commit([PutMeta(META_HANDED, encode((7, 3, (b"row",))))])
+    node.store.commit([PutMeta(META_STRANDED_ROWS, encode((7, 3, (b"row",))))])
     node.reload()
     handed = node.replica.reissue.handed
     assert (handed.ids, handed.old_until, handed.oldest) == ({b"row"}, 7, 3)

@@ -14,7 +14,7 @@ from mesh.core.inputs import LOCAL, Now
 from mesh.core.records import DeletePending, PutMeta, Record
 from mesh.core.writes import Append, Increment, SetRegister, Write
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
-from mesh.replica.repair.startup_rows import META_FOUND, FoundRows, Sealed, load_rows
+from mesh.replica.repair.startup_rows import META_FOUND, FoundRows, SealedWrites, load_rows
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, LocalWrite, PendingRows, Row
 from tests.mesh.replica.desk import Desk, field_of
@@ -304,7 +304,7 @@ def test_whole_log_is_read_with_its_write_times() -> None:
     place = (b"", desk.task, (0, "f", REGISTER))
     found = FoundRows(desk.node.replica.held, desk.root.author, PendingRows(found_until=1))
     found.came_back()
-    assert found._sealed == Sealed(
+    assert found._sealed == SealedWrites(
         {place: last.header.hlc - 1},
         {
             (place, first.header.hlc - 3, encode(1)),
@@ -314,15 +314,15 @@ def test_whole_log_is_read_with_its_write_times() -> None:
 
 
 def test_sealed_writes_are_indexed_by_target_and_by_content() -> None:
-    sealed = Sealed()
+    sealed = SealedWrites()
     counter, log = ((b"", b"n" * 16, (0, "a", kind)) for kind in (COUNTER, LOG))
     other = (b"", b"n" * 16, (0, "a", REGISTER))
     for place in (counter, log):
         sealed.add(place, 5, 1)
         sealed.add(place, 3, 2)
     grown, same = (
-        partial(sealed.has, may_have_grown=True),
-        partial(sealed.has, may_have_grown=False),
+        partial(sealed.has, may_be_coalesced=True),
+        partial(sealed.has, may_be_coalesced=False),
     )
     assert grown(counter, 5, 9) and grown(counter, 1, 9)
     assert not grown(counter, 6, 1) and not grown(other, 1, 1)

@@ -112,10 +112,10 @@ def test_startup_rows_drain_first_and_each_part_by_session() -> None:
             rows.load([(slot, Row(session, slot, Append(NODE, 0, "log", slot)).encode())])
         return rows
 
-    assert [slot for slot, _ in loaded(2).drain(whole=True)] == [2, 1, 4, 3]
-    assert [slot for slot, _ in loaded(0).drain(whole=True)] == [2, 4, 1, 3]
+    assert [slot for slot, _ in loaded(2).drain(with_startup_rows=True)] == [2, 1, 4, 3]
+    assert [slot for slot, _ in loaded(0).drain(with_startup_rows=True)] == [2, 4, 1, 3]
     # Of a place nothing is sealed before what is older.
-    assert loaded(2).drain(whole=False) == []
+    assert loaded(2).drain(with_startup_rows=False) == []
 
 
 def test_entries_of_startup_rows_are_recorded_with_them() -> None:

@@ -52,7 +52,7 @@ def none(dots: Sequence[Dot]) -> tuple[WireDot, ...]:
 
 def test_texts_are_bounded_in_bytes() -> None:
     check_text("name", "x" * NAME_BYTES_MAX)
-    check_text("name", "", least=0)
+    check_text("name", "", bytes_min=0)
     check_text("name", "x")
     for text in ("x" * (NAME_BYTES_MAX + 1), "ü" * (NAME_BYTES_MAX // 2 + 1), "", "\ud800"):
         with pytest.raises(UsageError, match="name"):

@@ -135,19 +135,19 @@ def test_draft_is_authorized_at_its_future_seq(desk: Desk) -> None:
 def test_a_session_is_granted_what_it_lacks_and_may_have(desk: Desk) -> None:
     now, session = desk.node.now, session_id("agent")
     (under,) = standing(desk).candidates(b"", now)
-    wanted = standing(desk).wanted_grant(under, session, "agent", now)
+    wanted = standing(desk).needed_grant(under, session, "agent", now)
     assert wanted == session_grant(under, desk.bob.author, session, "agent")
-    assert standing(desk).wanted_grant(under, b"", "", now) is None
+    assert standing(desk).needed_grant(under, b"", "", now) is None
     desk.node.write(field_of(desk, "a"), session="agent")
     own = standing(desk).candidates(session, now)[0]
-    assert standing(desk).wanted_grant(own, session, "agent", now) is None
+    assert standing(desk).needed_grant(own, session, "agent", now) is None
     # The pen of a forked authority log makes no more of them.
     twins = [desk.bob.twin().pin(entry).signed_header for entry in desk.node.log()[:2]]
-    assert standing(desk).wanted_grant(under, session_id("b"), "b", now) is not None
+    assert standing(desk).needed_grant(under, session_id("b"), "b", now) is not None
     desk.node.replica.receive_proof(twins[0], twins[1], now)
     assert standing(desk).has_forked(LANE_AUTHORITY)
     assert not standing(desk).has_forked(LANE_DATA)
-    assert standing(desk).wanted_grant(under, session_id("b"), "b", now) is None
+    assert standing(desk).needed_grant(under, session_id("b"), "b", now) is None
 
 
 def test_non_delegable_grant_makes_no_session(desk: Desk) -> None:
@@ -169,7 +169,7 @@ def test_non_delegable_grant_makes_no_session(desk: Desk) -> None:
         desk.node.receive([entry])
         under = desk.node.replica.held.ledger.authority(entry.id, bob)
         assert under is not None
-        made = standing(desk).wanted_grant(under, session_id("s"), "s", now)
+        made = standing(desk).needed_grant(under, session_id("s"), "s", now)
         assert (made is not None) is may, (caveats, perms)
 
 
@@ -178,10 +178,10 @@ def test_sessions_are_granted_up_to_the_limit(desk: Desk, monkeypatch: pytest.Mo
     now = desk.node.now
     (under,) = standing(desk).candidates(b"", now)
     for name in ("one", "two"):
-        assert standing(desk).wanted_grant(under, session_id(name), name, now) is not None
+        assert standing(desk).needed_grant(under, session_id(name), name, now) is not None
         desk.node.write(field_of(desk, name), session=name)
     with pytest.raises(BackPressure, match="2 named sessions"):
-        standing(desk).wanted_grant(under, session_id("three"), "three", now)
+        standing(desk).needed_grant(under, session_id("three"), "three", now)
 
 
 def test_write_does_not_scan_every_grant_issued_to_this_node(
