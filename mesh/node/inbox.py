@@ -51,7 +51,7 @@ class _Queue:
     items: deque[Input] = field(factory=deque)
     bytes: int = 0
     #: Tasks that wait for room in this queue.
-    lot: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
+    waiters: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
 
     @property
     def is_full(self) -> bool:
@@ -90,7 +90,7 @@ class Inbox:
         await trio.lowlevel.checkpoint_if_cancelled()
         source = _source(item)
         while source is not None and (queue := self._queues.get(source)) and queue.is_full:
-            await queue.lot.park()
+            await queue.waiters.park()
         while self.is_full:
             await self._space_waiters.park()
         self.push(item)
@@ -157,7 +157,7 @@ class Inbox:
         else:
             del self._queues[source]
         # Wake all: a single task that is cancelled as it wakes would leave the others asleep.
-        queue.lot.unpark_all()
+        queue.waiters.unpark_all()
         self._count -= 1
         self._bytes -= _size(item)
         if not self.is_full:

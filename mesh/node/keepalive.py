@@ -33,11 +33,13 @@ class Keepalive:
         while True:
             self._opened = trio.Event()
             now_s = trio.current_time()
-            due_s = min((link.look(now_s) for link in [*self.links.values()]), default=math.inf)
+            due_s = min(
+                (link.check_liveness(now_s) for link in [*self.links.values()]), default=math.inf
+            )
             with trio.move_on_at(due_s):
                 await self._opened.wait()
             now_s = trio.current_time()
             if now_s - due_s > HEARTBEAT_MS / 1000:
                 # This process was suspended; the peers' data may still be unread in the sockets.
                 for link in self.links.values():
-                    link.heard_s = now_s
+                    link.received_s = now_s

@@ -95,7 +95,7 @@ class Link:
     _pings_sent: int = 0
     _pings: dict[bytes, float] = field(factory=dict, repr=False)
     #: On trio's clock: the last data received, ping sent and report to the engine.
-    heard_s: float = 0.0
+    received_s: float = 0.0
     _opened_s: float = 0.0
     _pinged_s: float = 0.0
     _reported_s: float = -MEASURE_S
@@ -161,8 +161,8 @@ class Link:
         Returns:
             The reason from the side that closed it, truncated for display.
         """
-        self.heard_s = self._opened_s = trio.current_time()
-        self._request_ping(self.heard_s)
+        self.received_s = self._opened_s = trio.current_time()
+        self._request_ping(self.received_s)
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
@@ -202,7 +202,7 @@ class Link:
         await self._deliver(early)
         while self._reason is None:
             data = await self._stream.receive_some(READ_BYTES)
-            self.heard_s = trio.current_time()
+            self.received_s = trio.current_time()
             if not data:
                 self._channel.end_of_stream()
                 self._end("closed")
@@ -214,9 +214,9 @@ class Link:
                 await self._deliver(error.events)
                 raise
             if self._channel.has_output:
-                if _measurement_round(self.heard_s) > _measurement_round(self._pinged_s):
+                if _measurement_round(self.received_s) > _measurement_round(self._pinged_s):
                     # A single message both answers the ping and measures the round trip.
-                    self._request_ping(self.heard_s)
+                    self._request_ping(self.received_s)
                 self._wake.set()
             await self._deliver(events)
 
@@ -242,7 +242,7 @@ class Link:
             await self._put(item)
         finally:
             self._waits_for_engine = False
-            self.heard_s = trio.current_time()
+            self.received_s = trio.current_time()
 
     async def _on_pong(self, token: bytes) -> None:
         sent_s = self._pings.pop(token, None)
@@ -309,7 +309,7 @@ class Link:
     def _request_ping(self, now_s: float) -> None:
         self._pinged_s, self._ping_wanted = now_s, True
 
-    def look(self, now_s: float) -> float:
+    def check_liveness(self, now_s: float) -> float:
         """
         Send a ping if one is due, and close the link if the peer is unresponsive.
 
@@ -320,8 +320,8 @@ class Link:
             # The link is still being announced to the engine.
             return now_s + _HEARTBEAT_S
         if self._waits_for_engine:
-            self.heard_s = now_s
-        elif now_s >= self.heard_s + _SILENCE_S:
+            self.received_s = now_s
+        elif now_s >= self.received_s + _SILENCE_S:
             self._end(f"silent for {_SILENCE_S:g} s")
         speak_s = math.inf if self.has_received_message else self._opened_s + FIRST_MESSAGE_S_MAX
         if now_s >= speak_s:
@@ -330,11 +330,13 @@ class Link:
             return math.inf
         every_s = PING_INTERVAL_S if self.outbound else _HEARTBEAT_S
         # A busy node cannot answer pings, so it sends its own to show that it is alive.
-        is_due = self.outbound or self._waits_for_engine or now_s >= self.heard_s + PING_WAIT_S_MAX
+        is_due = (
+            self.outbound or self._waits_for_engine or now_s >= self.received_s + PING_WAIT_S_MAX
+        )
         if is_due and now_s // every_s > self._pinged_s // every_s:
             self._request_ping(now_s)
             self._wake.set()
-        return min((now_s // every_s + 1) * every_s, self.heard_s + _SILENCE_S, speak_s)
+        return min((now_s // every_s + 1) * every_s, self.received_s + _SILENCE_S, speak_s)
 
 
 def _measurement_round(now_s: float) -> int:

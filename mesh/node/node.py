@@ -149,7 +149,7 @@ class Node:
         """Return the node's status, which contains only measured values."""
         parts, failure = self._parts, self.failure
         heard_ms = {
-            link: int(connection.heard_s * 1000) for link, connection in parts.links.open.items()
+            link: int(connection.received_s * 1000) for link, connection in parts.links.open.items()
         }
         return {
             **parts.driver.engine.status(self.now(), heard_ms),

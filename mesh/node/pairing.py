@@ -57,11 +57,11 @@ class PairingChannel:
         )
         return connection
 
-    async def say(self, kind: int, *parts: object) -> None:
+    async def send(self, kind: int, *parts: object) -> None:
         self.channel.send(p.say(kind, *parts))
         await self.stream.send_all(self.channel.take_output())
 
-    async def hear(self, kind: int, *, within_s: float = ANSWER_S_MAX) -> Sequence[object]:
+    async def receive(self, kind: int, *, within_s: float = ANSWER_S_MAX) -> Sequence[object]:
         """Return the next message, which must be of this kind. Raises HandshakeFailed."""
         try:
             with trio.fail_after(within_s):
@@ -104,10 +104,10 @@ class Offered:
             stream = await tcp.dial(address)
             connection = await PairingChannel.begin(stream, outbound=True)
             nonce = os.urandom(p.PAIRING_NONCE_BYTES)
-            await connection.say(p.OFFER, p.commitment(connection.handshake_hash, nonce), mesh, by)
-            (other,) = await connection.hear(p.ANSWER)
+            await connection.send(p.OFFER, p.commitment(connection.handshake_hash, nonce), mesh, by)
+            (other,) = await connection.receive(p.ANSWER)
             assert isinstance(other, bytes)
-            await connection.say(p.REVEAL, nonce)
+            await connection.send(p.REVEAL, nonce)
         except (*_CHANNEL_ERRORS, tcp.DialError) as error:
             if stream is not None:
                 await trio.aclose_forcefully(stream)
@@ -120,8 +120,8 @@ class Offered:
     async def admit(self, ticket: str) -> None:
         """Send the ticket, and wait until the person at the other machine has also confirmed."""
         try:
-            await self._connection.say(p.TICKET, ticket)
-            await self._connection.hear(p.WELCOME, within_s=PEOPLE_S_MAX)
+            await self._connection.send(p.TICKET, ticket)
+            await self._connection.receive(p.WELCOME, within_s=PEOPLE_S_MAX)
         except _CHANNEL_ERRORS as error:
             raise Unavailable(
                 f"{self.name} did not join: {error}", hint="revoke the ticket, and try again"
@@ -142,7 +142,7 @@ class Newcomer:
         agrees: Shows the user the mesh, member and code, and returns whether the codes match.
     """
 
-    agrees: Callable[[str, str, str], Awaitable[bool]]
+    confirm: Callable[[str, str, str], Awaitable[bool]]
     attempts: int = 0
     _ticket: str = ""
 
@@ -179,17 +179,17 @@ class Newcomer:
 
     async def _answer(self, stream: trio.SocketStream) -> str:
         connection = await PairingChannel.begin(stream, outbound=False)
-        public_nonce, mesh, by = await connection.hear(p.OFFER)
+        public_nonce, mesh, by = await connection.receive(p.OFFER)
         assert isinstance(public_nonce, bytes) and isinstance(mesh, str) and isinstance(by, str)
         # From here on the peer knows the code, and could disconnect to try for another.
         self.attempts += 1
         nonce = os.urandom(p.PAIRING_NONCE_BYTES)
-        await connection.say(p.ANSWER, nonce)
-        (other,) = await connection.hear(p.REVEAL)
+        await connection.send(p.ANSWER, nonce)
+        (other,) = await connection.receive(p.REVEAL)
         assert isinstance(other, bytes)
         p.check_commitment(public_nonce, connection.handshake_hash, other)
-        if not await self.agrees(mesh, by, p.short_code(connection.handshake_hash, other, nonce)):
+        if not await self.confirm(mesh, by, p.short_code(connection.handshake_hash, other, nonce)):
             return ""
-        (ticket,) = await connection.hear(p.TICKET, within_s=PEOPLE_S_MAX)
-        await connection.say(p.WELCOME)
+        (ticket,) = await connection.receive(p.TICKET, within_s=PEOPLE_S_MAX)
+        await connection.send(p.WELCOME)
         return str(ticket)

@@ -246,11 +246,11 @@ class Predicate:
             return lambda view: (get(view) in (None, "", [])) == (sign != "!=")
         if field_ref.name == "status" and sign in _EQUAL:
             return lambda view: self._has_status(view, text) == (sign != "!=")
-        wanted = self._read(field_ref, text)
+        expected = self._read(field_ref, text)
         if sign in _EQUAL:
-            return lambda view: _is_like(get(view), wanted) == (sign != "!=")
+            return lambda view: _is_like(get(view), expected) == (sign != "!=")
         compare = _COMPARE[sign]
-        return lambda view: _is_ordered(compare, get(view), wanted)
+        return lambda view: _is_ordered(compare, get(view), expected)
 
     def _has_status(self, view: View, text: str) -> bool:
         """Compare by the statuses of the view's kind: `done` is completed for a task."""
@@ -294,12 +294,14 @@ def _number(value: Json) -> float | None:
         return None
 
 
-def _is_like(value: Json, wanted: Json) -> bool:
+def _is_like(value: Json, expected: Json) -> bool:
     if isinstance(value, list):
-        return any(_is_like(item, wanted) for item in value)
-    if isinstance(value, str) and isinstance(wanted, str):
-        return searchable(value) == searchable(wanted)
-    return value == wanted or (value is not None and _number(value) == _number(wanted) is not None)
+        return any(_is_like(item, expected) for item in value)
+    if isinstance(value, str) and isinstance(expected, str):
+        return searchable(value) == searchable(expected)
+    return value == expected or (
+        value is not None and _number(value) == _number(expected) is not None
+    )
 
 
 def _contains(value: Json, needle: str) -> bool:
@@ -310,11 +312,11 @@ def _contains(value: Json, needle: str) -> bool:
     return value is not None and needle in searchable(str(value))
 
 
-def _is_ordered(compare: Callable[[Any, Any], bool], value: Json, wanted: Json) -> bool:
+def _is_ordered(compare: Callable[[Any, Any], bool], value: Json, expected: Json) -> bool:
     """An unset field is neither less nor greater than anything."""
     if value is None or isinstance(value, list | dict):
         return False
-    numbers = _number(value), _number(wanted)
+    numbers = _number(value), _number(expected)
     if None not in numbers:
         return compare(*numbers)
-    return compare(searchable(str(value)), searchable(str(wanted)))
+    return compare(searchable(str(value)), searchable(str(expected)))

@@ -189,10 +189,10 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
     rows = replica.pending.of_node(node)
     if record is None:
         return FieldReader(_NO_CELLS, rows)
-    course = record.course(replica.store.order)
-    status = status_of(record, course) if course.top else None
-    if course.holder is not None and replica.store.reported:
-        author = replica.table.authors[dot_entry(course.holder.at)]
+    task_state = record.course(replica.store.order)
+    status = status_of(record, task_state) if task_state.top else None
+    if task_state.holder is not None and replica.store.reported:
+        author = replica.table.authors[dot_entry(task_state.holder.at)]
         if node in (reported := replica.store.reported.get(author, {})):
             hlc, percent = reported[node]
             rows = [*rows, Gossiped(author, hlc, SetRegister(node, *PROGRESS, percent))]

@@ -286,8 +286,8 @@ BREAKS: Final = (
         "P6",
         "no answer in time is said to be a failure",
         "mesh/node/requests.py",
-        "        if waiter.is_handed_over:\n            raise Unknown(",
-        "        if waiter.is_handed_over:\n            raise BackPressure(",
+        "        if waiter.is_accepted:\n            raise Unknown(",
+        "        if waiter.is_accepted:\n            raise BackPressure(",
         (_DRIVER,),
     ),
     Break(

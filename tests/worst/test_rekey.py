@@ -135,7 +135,7 @@ async def test_rekey_waits_for_every_member_before_reissuing_stranded_writes(
         async with up(copy, alpha) as other:
             await is_member(other)
             await agree(other, alpha)
-            await until(lambda: bool(other.replica.reissue.met), "it has met A")
+            await until(lambda: bool(other.replica.reissue.synced), "it has met A")
             assert other.replica.reissue.is_active
             assert other.status()["stranded"] == {
                 "entries": len(other.replica.reissue.entries),

@@ -194,8 +194,8 @@ class Recovery:
         records: list[Record] = []
         fresh: list[Entry] = []
         resigner = _Resigner(self.held, signer, mesh_id, body_of)
-        for kept in sorted(self.kept, key=lambda e: (e.header.lane, e.header.seq)):
-            entry = resigner.place(kept)
+        for original in sorted(self.kept, key=lambda e: (e.header.lane, e.header.seq)):
+            entry = resigner.place(original)
             if entry is not None:
                 n, touched, _ = self.held.hold(entry, wall_ms=0)
                 records.append(PutEntry(n, entry, touched, own=True))
@@ -375,6 +375,6 @@ def set_aside_error(error: Exception) -> StorageError:
 
 def decode_kept(data: bytes) -> tuple[Entry, ...]:
     """Decode the value of `META_KEPT`. Raises CodecError or CapabilityError if it is damaged."""
-    listed = decode(data, size_max=len(data))
-    items = listed if isinstance(listed, tuple) else ()
+    encoded_entries = decode(data, size_max=len(data))
+    items = encoded_entries if isinstance(encoded_entries, tuple) else ()
     return tuple(decode_entry(item) for item in items if isinstance(item, bytes))

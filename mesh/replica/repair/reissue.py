@@ -82,13 +82,13 @@ class Reissue:
     is_found: bool = False
     #: Whether a repair has intervened, so that progress must be derived from the log.
     is_in_doubt: bool = False
-    handed: SealedRowFilter = field(init=False)
+    row_filter: SealedRowFilter = field(init=False)
     _rewriter: _Rewriter | None = None
     #: Members that this node has been in sync with since start-up.
-    met: set[NodeKey] = field(factory=set)
+    synced: set[NodeKey] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
-        self.handed = SealedRowFilter(self.held)
+        self.row_filter = SealedRowFilter(self.held)
 
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, writer: Writer) -> Reissue:
@@ -98,7 +98,7 @@ class Reissue:
         reissue = cls(
             entry_store, writer, reader.meta(META_REISSUE) or b"", reissue_order(entries), former
         )
-        reissue.handed = SealedRowFilter.load(entry_store, reader.meta(META_STRANDED_ROWS))
+        reissue.row_filter = SealedRowFilter.load(entry_store, reader.meta(META_STRANDED_ROWS))
         saved = reader.meta(META_REISSUED)
         reissue.is_found, reissue.is_in_doubt = saved is not None, saved == IN_DOUBT
         try:
@@ -116,7 +116,7 @@ class Reissue:
         # Include keys that were replaced before they wrote anything or met any peer.
         own = {self.writer.author, *self.former, *(entry.header.author for entry in self.entries)}
         members = self.held.ledger.members()
-        return [member for member in members if member not in own and member not in self.met]
+        return [member for member in members if member not in own and member not in self.synced]
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
         """Whether enough members are in sync to determine which entries are stranded."""
@@ -127,8 +127,8 @@ class Reissue:
             # The peers' entries arrived before the first step.
             self.is_found = self.is_found and not list(equal)
             return not self.is_found
-        self.met.update(equal)
-        return bool(self.met) and (self.mode == WAIT_FOR_ONE or not self.absent())
+        self.synced.update(equal)
+        return bool(self.synced) and (self.mode == WAIT_FOR_ONE or not self.absent())
 
     def run(self, now: Now) -> list[Effect]:
         """Reissue the next stranded entries and record the progress, in one commit."""
@@ -152,7 +152,7 @@ class Reissue:
             value = encode((self.done, self.lost, tuple(self.runs)))
             return [*effects, Persist((PutMeta(META_REISSUED, value),))]
         metas = tuple(PutMeta(k, b"") for k in (META_STRANDED, META_REISSUE, META_REISSUED))
-        metas += (PutMeta(META_STRANDED_ROWS, b""),) if self.handed.ids else ()
+        metas += (PutMeta(META_STRANDED_ROWS, b""),) if self.row_filter.ids else ()
         count = sum(run[2] for run in self.runs)
         fields = (("entries", len(self.entries)), ("reissued", count), ("lost", self.lost))
         self.entries, self.mode, self.runs, self._rewriter = (), b"", [], None
@@ -170,11 +170,11 @@ class Reissue:
     def _restore_rewriter(self) -> _Rewriter:
         """Return the rewriter, with its state from before a restart."""
         if self.is_in_doubt:
-            for at, seq in already_reissued(self.handed, self.writer.author, self.entries):
+            for at, seq in already_reissued(self.row_filter, self.writer.author, self.entries):
                 self._record_run(at, seq)
                 self.done = at + 1
             self.is_in_doubt = False
-        rewriter = _Rewriter(self.held, self.writer, self.entries, self.handed)
+        rewriter = _Rewriter(self.held, self.writer, self.entries, self.row_filter)
         lane = self.held.ledger.lane(self.writer.author, LANE_DATA)
         for position, seq, count in self.runs:
             assert lane is not None, "it was written with the same commit"
@@ -207,7 +207,7 @@ class _Rewriter:
     held: EntryStore
     writer: Writer
     entries: Sequence[Entry]
-    handed: SealedRowFilter
+    row_filter: SealedRowFilter
     #: Operations that cannot be reissued: malformed, or from a newer version.
     lost: int = 0
     #: The new dot of each reissued operation.
@@ -231,7 +231,7 @@ class _Rewriter:
     def remember(self, entry: Entry, n: int) -> None:
         """Record that *entry* was reissued as the entry with local number *n*."""
         data = self.held.data_of(entry)
-        for new_index, (index, _) in enumerate(self.handed.left(entry, data) if data else ()):
+        for new_index, (index, _) in enumerate(self.row_filter.left(entry, data) if data else ()):
             self._new_dots[entry.id, index] = dot(n, new_index)
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
@@ -241,7 +241,7 @@ class _Rewriter:
             self.lost += 1
             return 0, []
         self.lost += len(data.ops) - len(parsed_operations(data))
-        remaining = self.handed.left(entry, data)
+        remaining = self.row_filter.left(entry, data)
         if not remaining:
             return 0, []
         effects = self._open([op for _, op in remaining], data, len(entry.body), now)

@@ -50,7 +50,7 @@ class Row:
         return self.write.node, (self.write.ns, self.write.name, kind)
 
     @property
-    def place(self) -> tuple[str, WorknodeId, CellKey]:
+    def coalescing_key(self) -> tuple[str, WorknodeId, CellKey]:
         """The key under which LOCAL writes are merged: session, Worknode and field."""
         return self.session, *self.cell
 
@@ -220,8 +220,10 @@ class PendingRows:
         until = self.found_until
         slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
         rows = [(slot, self.rows[slot]) for slot in slots]
-        held_back = {row.place for slot, row in rows if slot <= until and not with_startup_rows}
-        drained = [(slot, row) for slot, row in rows if row.place not in held_back]
+        held_back = {
+            row.coalescing_key for slot, row in rows if slot <= until and not with_startup_rows
+        }
+        drained = [(slot, row) for slot, row in rows if row.coalescing_key not in held_back]
         self.drop([slot for slot, _ in drained])
         if only is None or len(self.rows) == len(self.soft):
             self.due_ms = None

@@ -241,7 +241,7 @@ from mesh.storage import SqliteStore
 store = SqliteStore(pathlib.Path(sys.argv[1]))
 with store.in_bulk():
     much = "UPDATE log SET body = randomblob(20000000)"
-    store.begin_anew(lambda connection: (connection.execute(much), os._exit(0)))
+    store.replace_log(lambda connection: (connection.execute(much), os._exit(0)))
 """
     subprocess.run([sys.executable, "-c", program, home / "mesh.db"], cwd=ROOT, check=True)
     assert (home / "mesh.db-journal").exists()

@@ -57,7 +57,7 @@ async def test_one_timer_checks_all_links(autojump_clock: object) -> None:
     heart, looks = Keepalive({}), []
 
     class Quiet:
-        def look(self, now_s: float) -> float:
+        def check_liveness(self, now_s: float) -> float:
             looks.append(now_s)
             return now_s // 1 + 1
 

@@ -72,14 +72,14 @@ async def test_man_in_the_middle_causes_different_codes() -> None:
         async with stream, await tcp.dial(address) as other:
             member = await PairingChannel.begin(stream, outbound=False)
             newcomer = await PairingChannel.begin(other, outbound=True)
-            _, mesh, by = await member.hear(p.OFFER)
+            _, mesh, by = await member.receive(p.OFFER)
             own = bytes(32)
             # What the member committed to holds for its own channel alone.
-            await newcomer.say(p.OFFER, p.commitment(newcomer.handshake_hash, own), mesh, by)
-            (nonce,) = await newcomer.hear(p.ANSWER)
-            await member.say(p.ANSWER, nonce)
-            await member.hear(p.REVEAL)
-            await newcomer.say(p.REVEAL, own)
+            await newcomer.send(p.OFFER, p.commitment(newcomer.handshake_hash, own), mesh, by)
+            (nonce,) = await newcomer.receive(p.ANSWER)
+            await member.send(p.ANSWER, nonce)
+            await member.receive(p.REVEAL)
+            await newcomer.send(p.REVEAL, own)
             assert not await other.receive_some(1)
 
     with trio.fail_after(60):
@@ -111,8 +111,8 @@ async def test_code_guessing_is_limited() -> None:
             nursery.start_soon(_denied, Newcomer(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
                 talk = await PairingChannel.begin(await tcp.dial(address), outbound=True)
-                await talk.say(p.OFFER, bytes(32), "acme", "anna")
-                await talk.hear(p.ANSWER)
+                await talk.send(p.OFFER, bytes(32), "acme", "anna")
+                await talk.receive(p.ANSWER)
                 await talk.end()
     assert screen.codes == []
     with pytest.raises(Unavailable, match="does not answer"):
@@ -127,9 +127,9 @@ async def test_nonce_that_breaks_its_commitment_is_refused() -> None:
             nursery.start_soon(_denied, Newcomer(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
                 talk = await PairingChannel.begin(await tcp.dial(address), outbound=True)
-                await talk.say(p.OFFER, bytes(32), "acme", "anna")
-                await talk.hear(p.ANSWER)
-                await talk.say(p.REVEAL, b"7" * 32)
+                await talk.send(p.OFFER, bytes(32), "acme", "anna")
+                await talk.receive(p.ANSWER)
+                await talk.send(p.REVEAL, b"7" * 32)
                 assert not await talk.stream.receive_some(1)
                 await talk.end()
     assert screen.codes == []

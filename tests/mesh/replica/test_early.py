@@ -42,7 +42,7 @@ def test_early_entry_is_reissued_without_already_sealed_writes() -> None:
     assert data.ops == ()
     assert found._sealed is not None
     place = (session_id(""), desk.task, (0, "n", COUNTER))
-    found._sealed.each = {one for one in found._sealed.each if one[0] == place}
+    found._sealed.writes = {one for one in found._sealed.writes if one[0] == place}
     found._sealed.latest = {place: entry.header.hlc}
     left = decode_data(found.without_sealed(entry))
     ops = [parse_op(left, at) for at in range(len(left.ops))]

@@ -95,7 +95,7 @@ def test_reissue_is_due_once_every_peer_has_been_in_sync(heir: Heir) -> None:
     assert not reissue.is_due([], now)
     assert not reissue.is_due([root], now)
     assert reissue.is_due([dan.author], now)
-    assert reissue.met == {root, dan.author}
+    assert reissue.synced == {root, dan.author}
     one = heir.takes(mode=WAIT_FOR_ONE)
     assert not one.is_due([], now)
     assert one.is_due([b"p" * 32], now)
@@ -112,7 +112,7 @@ def test_started_reissue_continues_without_peers(heir: Heir) -> None:
     reissue = heir.takes(heir.old.data(put(heir.task, "f", 1)))
     reissue.done = 1
     assert reissue.is_due([], heir.desk.node.now)
-    assert reissue.met == set()
+    assert reissue.synced == set()
 
 
 def test_stopped_or_ungranted_writer_reissues_nothing(heir: Heir) -> None:
@@ -163,7 +163,7 @@ def test_reissue_state_is_cleared_on_completion(heir: Heir) -> None:
 def test_row_marks_are_cleared_on_completion(heir: Heir) -> None:
     entry = heir.old.data(put(heir.task, "f", 1))
     reissue = heir.takes(entry)
-    reissue.handed = SealedRowFilter(heir.replica.held, frozenset({entry.id}))
+    reissue.row_filter = SealedRowFilter(heir.replica.held, frozenset({entry.id}))
     _, effects = heir.run(reissue)
     assert effects[-2] == Persist((*DONE, PutMeta(META_STRANDED_ROWS, b"")))
 

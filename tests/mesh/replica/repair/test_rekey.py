@@ -75,7 +75,7 @@ def test_the_data_of_the_old_key_is_set_aside(home: Home) -> None:
     first = home.stage.first
     assert estate.placed == tuple(entry for entry in home.log if entry.id != first.id)
     assert [entry.id for entry in estate.stranded] == [first.id, later.id]
-    assert (estate.unreadable, estate.found.proofs) == (0, ())
+    assert (estate.unreadable, estate.salvaged.proofs) == (0, ())
 
 
 def test_entries_of_other_authors_stay(home: Home) -> None:
@@ -100,7 +100,7 @@ def test_log_is_ended_before_its_first_future_entry(home: Home) -> None:
     estate = home.estate(good, far, further)
     assert good in estate.placed
     assert list(estate.stranded) == [far, further]
-    ((author, lane, proof),) = estate.found.proofs
+    ((author, lane, proof),) = estate.salvaged.proofs
     assert (author, lane) == (home.bob.author, LANE_DATA)
     halves = decode(proof, size_max=2_048)
     assert isinstance(halves, tuple)
@@ -123,7 +123,7 @@ def test_log_is_ended_before_its_first_future_entry(home: Home) -> None:
 def test_maximum_allowed_skew_is_not_in_the_future(home: Home) -> None:
     edge = home.data(1, hlc=AHEAD - 1)
     estate = home.estate(edge)
-    assert estate.found.proofs == ()
+    assert estate.salvaged.proofs == ()
     assert edge in estate.stranded and home.stage.first.id in {e.id for e in estate.stranded}
 
 
@@ -131,7 +131,7 @@ def test_unsent_entries_need_no_cutoff(home: Home) -> None:
     far = home.data(2, hlc=AHEAD)
     home.meta["sent"] = encode((0, far.header.seq - 1))
     estate = home.estate(far)
-    assert estate.found.proofs == ()
+    assert estate.salvaged.proofs == ()
     # What stands before it stays all the same: it is the log that others hold.
     assert home.stage.first.id in {entry.id for entry in estate.placed}
     assert list(estate.stranded) == [far]
@@ -143,7 +143,7 @@ def test_of_a_log_in_doubt_all_data_is_set_aside(home: Home, key: str) -> None:
     far = home.data(2, hlc=AHEAD)
     estate = home.estate(far)
     assert [entry.id for entry in estate.stranded] == [home.stage.first.id, far.id]
-    assert len(estate.found.proofs) == 1
+    assert len(estate.salvaged.proofs) == 1
 
 
 def test_a_log_that_has_forked_is_in_doubt(home: Home) -> None:
@@ -206,7 +206,7 @@ def test_rows_are_set_aside_with_their_stamps_and_sessions(home: Home) -> None:
     rows = ((4, "s", now - 1), (5, "", now), (7, "s", now + 1))
     home.pending = [(at, Row(session, hlc, write).encode()) for at, session, hlc in rows]
     estate = home.estate()
-    assert estate.found.pending == ()
+    assert estate.salvaged.pending == ()
     found = []
     for entry in estate.stranded[1:]:
         verify_entry(entry, home.stage.mesh.id)
@@ -226,8 +226,8 @@ def test_rows_of_a_key_that_sealed_nothing_are_its_first_entry(home: Home) -> No
 def test_new_home_contains_everything(home: Home) -> None:
     home.pending = [(4, Row("", 5, Increment(home.stage.task, 0, "n", 1)).encode())]
     estate = home.estate()
-    assert len(estate.stranded) == 2 and estate.handed
-    estate = evolve(estate, found=evolve(estate.found, proofs=((b"a" * 32, 1, b"proof"),)))
+    assert len(estate.stranded) == 2 and estate.row_marker
+    estate = evolve(estate, salvaged=evolve(estate.salvaged, proofs=((b"a" * 32, 1, b"proof"),)))
     records = estate.records(home.stage.root.author, {"name": b"new", "gone": b""}, b"all")
     placed = [
         PutEntry(n, entry, (), own=entry.header.author == home.stage.root.author)
@@ -238,7 +238,7 @@ def test_new_home_contains_everything(home: Home) -> None:
         PutMeta("name", b"new"),
         PutMeta(META_STRANDED, encode_set_aside(estate.stranded)),
         PutMeta(META_REISSUE, b"all"),
-        PutMeta(META_STRANDED_ROWS, estate.handed),
+        PutMeta(META_STRANDED_ROWS, estate.row_marker),
         PutPeer(b"p" * 32, b"peer"),
         PutProof(b"a" * 32, 1, b"proof"),
     )

@@ -213,5 +213,5 @@ def test_a_restart_knows_which_entries_were_rows() -> None:
     node = Stage().node
     node.store.commit([PutMeta(META_STRANDED_ROWS, encode((7, 3, (b"row",))))])
     node.reload()
-    handed = node.replica.reissue.handed
+    handed = node.replica.reissue.row_filter
     assert (handed.ids, handed.old_until, handed.oldest) == ({b"row"}, 7, 3)

@@ -158,10 +158,10 @@ def test_origins_use_a_shared_key_or_the_own_key(desk: Desk) -> None:
     )
     node, birth = plan.identify(own)
     assert (node, birth) == (worknode_id(desk.task, CLASS_OWN, key), Birth(desk.task, 0, key))
-    assert plan.birth(node) is None
+    assert plan.origin_of(node) is None
     plan.check([own])
-    assert plan.birth(node) == birth
-    assert plan.birth(desk.task) == Birth(desk.top, CLASS_SHARED, b"task")
+    assert plan.origin_of(node) == birth
+    assert plan.origin_of(desk.task) == Birth(desk.top, CLASS_SHARED, b"task")
 
 
 def test_each_write_is_one_operation_if_it_changes_anything(desk: Desk) -> None:
