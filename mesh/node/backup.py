@@ -92,7 +92,7 @@ def back_up(
     if os.path.lexists(target):
         raise Conflict(f"{target} already exists", hint="choose another file name")
     if not _BACKUP_LOCK.acquire(blocking=False):
-        raise Conflict("another backup of this home is in progress", hint="wait until it is done")
+        raise Conflict("another backup of this node is in progress", hint="wait until it is done")
     # A fixed name, so that the next backup removes what a crash left behind.
     folder = home.path / "backup.part"
     part = target.with_name(f".{target.name}.part")
@@ -128,8 +128,8 @@ def _verify_copy(copy: Path) -> dict[str, Any]:
             )
         if problems := store.check():
             raise StorageError(
-                f"the home is damaged, so it cannot be backed up: {problems[0]}",
-                hint="mesh down, then mesh doctor --repair",
+                f"the node's data is damaged, so it cannot be backed up: {problems[0]}",
+                hint="stop the node with `mesh down`, then run `mesh doctor --repair`",
             )
         return {"mesh_id": (store.meta(META_MESH) or b"").hex(), "entries": store.last_n()}
 
@@ -199,7 +199,10 @@ def read_passphrase(path: Path) -> bytes:
             f"the passphrase cannot be read: {error}", hint="put it on the first line of a file"
         ) from error
     if not passphrase:
-        raise UsageError(f"{path} has no passphrase", hint="put it on the file's first line")
+        raise UsageError(
+            f"the passphrase file {path} is empty",
+            hint="put the passphrase on the file's first line",
+        )
     return passphrase
 
 

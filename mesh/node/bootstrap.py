@@ -161,7 +161,7 @@ class _PeerConnection:
             with trio.fail_after(PART_S_MAX):
                 data = await self.stream.receive_some(_READ_BYTES)
             if not data:
-                raise HandshakeFailed("the member has hung up")
+                raise HandshakeFailed("the peer disconnected")
             self.received.extend(self.channel.receive(bytes(data)))
             # This also answers the peer's keepalive pings.
             if answer := self.channel.take_output():

@@ -171,7 +171,9 @@ class Driver(Generic[E]):
                 await self._attempt(self._collect)
         finally:
             self.requests.stop()
-            self.readers.turn_away(Unavailable("the node is stopping", hint="start it again"))
+            self.readers.turn_away(
+                Unavailable("the node is stopping", hint="start it again: mesh up")
+            )
 
     def distrust(self, error: MeshError) -> None:
         """Rebuild the engine from the log, because a reader found unreadable data in its state."""
@@ -291,7 +293,9 @@ class Driver(Generic[E]):
         try:
             self.engine.committed()
         except Exception as error:
-            unknown = Unknown("it may be on disk, but the engine failed after that")
+            unknown = Unknown(
+                "the write may be on disk, but the node had an internal error afterwards"
+            )
             raise BatchFailed(unknown) from error
         if records:
             self._failures = 0
@@ -347,9 +351,11 @@ class Driver(Generic[E]):
         for item in taken:
             self.requests.fail(item, error)
         # These were taken in an earlier, committed batch, so their outcome is unknown.
-        self.requests.fail_handed_over(Unknown("the engine restarted before it answered"))
+        self.requests.fail_handed_over(
+            Unknown("the node restarted after an internal error before it responded")
+        )
         self._links.is_paused = True
-        self._links.reset("the node restarts its engine")
+        self._links.reset("the node is restarting after an internal error")
         self._note("driver.batch_failed", error, in_a_row=self._failures)
 
     async def _recover(self) -> None:

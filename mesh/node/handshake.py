@@ -130,8 +130,10 @@ def _authenticate(
     peer = verify_identity(done.payload, mesh_id=keys.mesh_id, static_public=done.remote_static)
     if peer == keys.node_key:
         if done.remote_static == keys.static_public:
-            raise OwnNode("this machine has that address itself")
+            raise OwnNode("that address belongs to this machine")
         raise HandshakeFailed("a copy of this home runs there")
     if expected is not None and peer != expected:
-        raise OtherNode(f"node {peer.hex()[:8]} answers, expected {expected.hex()[:8]}")
+        raise OtherNode(
+            f"node {peer.hex()[:8]} answered at that address, but {expected.hex()[:8]} was expected"
+        )
     return Authenticated(peer, done.handshake_hash, tuple(events[1:]))

@@ -322,7 +322,7 @@ class Link:
         if self._waits_for_engine:
             self.received_s = now_s
         elif now_s >= self.received_s + _SILENCE_S:
-            self._end(f"silent for {_SILENCE_S:g} s")
+            self._end(f"no message for {_SILENCE_S:g} s")
         speak_s = math.inf if self.has_received_message else self._opened_s + FIRST_MESSAGE_S_MAX
         if now_s >= speak_s:
             self._end(f"no message within {FIRST_MESSAGE_S_MAX:g} s")

@@ -162,7 +162,7 @@ class Links:
     async def serve_stream(self, stream: trio.abc.Stream, address: Address) -> None:
         """Serve an accepted connection until it ends."""
         if not self.pace.admits(address[0]):
-            self._warn("link.refused", address, "too many handshakes in so short a time")
+            self._warn("link.refused", address, "too many connection attempts in a short time")
             await trio.aclose_forcefully(stream)
             return
         channel = self.keys.channel(outbound=False)
@@ -171,7 +171,7 @@ class Links:
             self._connecting.add(scope)
             try:
                 if self.is_paused:
-                    raise DialError("this node takes no links now")  # noqa: TRY301
+                    raise DialError("this node is not accepting connections now")  # noqa: TRY301
                 ready = await shake_hands(
                     stream,
                     channel,
@@ -217,7 +217,7 @@ class Links:
         self, address: Address, node: NodeKey | None
     ) -> tuple[trio.SocketStream, Channel, Authenticated]:
         if self.is_offline or self.is_paused or self._dials > DIALS_MAX:
-            raise DialError("this node dials nobody now")
+            raise DialError("this node is not opening connections now")
         stream = await dial(address)
         try:
             channel = self.keys.channel(outbound=True)
@@ -241,7 +241,9 @@ class Links:
         if len(self._open) >= OPEN_LINKS_MAX:
             self._close_idle_link()
         if len(self._open) >= OPEN_LINKS_MAX or self.is_paused:
-            self._warn("link.refused", address, f"{len(self._open)} links are open")
+            self._warn(
+                "link.refused", address, f"the limit of {len(self._open)} connections is reached"
+            )
             await self._refuse(stream, link)
             return
         self._open[number] = link
@@ -287,7 +289,7 @@ class Links:
         """Close a link that has sent nothing. That takes a moment, so it helps the next caller."""
         for link in self._open.values():
             if not link.has_received_message:
-                link.close("room is needed")
+                link.close("closed to make room for another connection")
                 return
 
     def _warn(self, event: str, address: Address, reason: str) -> None:

@@ -68,10 +68,10 @@ class PairingChannel:
                 while not self._received:
                     data = await self.stream.receive_some(_READ_BYTES)
                     if not data:
-                        raise HandshakeFailed("the other machine has hung up")
+                        raise HandshakeFailed("the other machine disconnected")
                     for event in self.channel.receive(bytes(data)):
                         if isinstance(event, Closed):
-                            raise HandshakeFailed("the other machine has hung up")
+                            raise HandshakeFailed("the other machine disconnected")
                         if isinstance(event, Message):
                             self._received.append(event.data)
         except trio.TooSlowError as error:
@@ -124,7 +124,8 @@ class Offered:
             await self._connection.receive(p.WELCOME, within_s=PEOPLE_S_MAX)
         except _CHANNEL_ERRORS as error:
             raise Unavailable(
-                f"{self.name} did not join: {error}", hint="revoke the ticket, and try again"
+                f"{self.name} did not join: {error}",
+                hint="revoke the ticket with `mesh revoke TICKET`, then try again",
             ) from error
         finally:
             await self.end()
@@ -172,8 +173,12 @@ class Newcomer:
             await tcp.serve(listeners, serve, nursery)
         if not self._ticket:
             raise Denied(
-                f"{ATTEMPTS_MAX} codes were not confirmed, so pairing has stopped",
-                hint="somebody on this network may be guessing; use a ticket: mesh invite",
+                f"{ATTEMPTS_MAX} join codes were not confirmed, so this node has stopped "
+                "accepting join requests",
+                hint=(
+                    "a machine on this network may be guessing codes; use a ticket instead: mesh "
+                    "invite"
+                ),
             )
         return self._ticket
 

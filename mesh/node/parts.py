@@ -184,7 +184,8 @@ def _mesh_id(home: Home, store: SqliteStore) -> bytes:
     mesh_id = store.meta(META_MESH)
     if mesh_id is None:
         raise Precondition(
-            f"{home.path} has an identity, but no mesh", hint="run `mesh init` or `mesh join`"
+            f"{home.path} has a node key, but belongs to no mesh",
+            hint="create a mesh with `mesh init`, or join one with `mesh join`",
         )
     return mesh_id
 

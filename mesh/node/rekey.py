@@ -98,18 +98,20 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
     mesh_id = salvaged.mesh_id()
     if mesh_id is None:
         raise Precondition(
-            f"{home.database_path}: not even the mesh's first entry can be read",
-            hint="`mesh join` with that ticket in another --home",
+            f"{home.database_path} is too damaged to repair: the mesh's first log entry cannot be "
+            "read",
+            hint="run `mesh join` with that ticket in another --home",
         )
     if mesh_id != ticket.mesh:
         raise Conflict(
-            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, the ticket is for "
+            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, but the ticket is for the mesh "
             f"{ticket.mesh.hex()[:8]}",
-            hint="ask a member of this mesh",
+            hint="ask a member of this node's mesh for a ticket: mesh invite",
         )
     if salvaged.meta.get(META_JOIN_SEED) == ticket.seed:
         raise UsageError(
-            "this ticket has admitted this home's old key", hint="ask a member for a new one"
+            "this ticket was already used to admit this node's old key",
+            hint="ask a member for a new ticket: mesh invite",
         )
     old = SeedSigner(home.seed())
     retired = RetiredKeyData.of(

@@ -173,7 +173,7 @@ def refuse_unusable(home: Home) -> None:
 def _first_unsigned(store: SqliteStore, mesh_id: bytes) -> str:
     for stored in store.entries():
         if not Salvage.is_signed(stored.entry, mesh_id):
-            return f"{store.path}: the signature of entry {stored.n} is not the one it was written"
+            return f"{store.path}: the signature of entry {stored.n} has changed on disk"
     return ""
 
 
@@ -202,8 +202,12 @@ def _build(
     mesh_id = salvaged.mesh_id()
     if mesh_id is None:
         raise Precondition(
-            f"{home.database_path}: not even the mesh's first entry can be read ({reason})",
-            hint="keep a copy of the home; `mesh join` in a new home fetches what was replicated",
+            f"{home.database_path} is too damaged to repair: the mesh's first log entry cannot be "
+            f"read ({reason})",
+            hint=(
+                "keep a copy of that folder, then run `mesh join` with a new --home to fetch the "
+                "data from other members"
+            ),
         )
     author = SeedSigner(home.seed()).public
     rebuilt = rebuild(

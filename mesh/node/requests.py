@@ -81,8 +81,9 @@ class Requests:
             return waiter.value
         if waiter.is_accepted:
             raise Unknown(
-                f"no answer within {timeout_s:g} s: it may or may not have happened",
-                hint="check whether it did before you try again",
+                f"no response within {timeout_s:g} s, so the operation may or may not have "
+                "happened",
+                hint="check whether it took effect before you try again",
             )
         raise BackPressure(
             f"the node is too busy: it accepted no request within {timeout_s:g} s",

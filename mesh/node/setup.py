@@ -82,7 +82,7 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
         existing_mesh = store.meta(META_MESH)
         if existing_mesh is not None:
             raise Conflict(
-                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]} already",
+                f"{home.path} already belongs to the mesh {existing_mesh.hex()[:8]}",
                 hint="use it (`mesh up`), or choose another --home",
             )
         _refuse_lost_database(home)
@@ -144,9 +144,9 @@ def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: 
         is_founder = store.meta(META_JOIN_SEED) is None
         if not is_founder or len(list(islice(store.entries(), 2))) > 1 or store.pending():
             raise Conflict(
-                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]}, the ticket is for "
-                f"{ticket.mesh.hex()[:8]}",
-                hint="choose another --home; one home is one node of one mesh",
+                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]}, but the ticket is "
+                f"for the mesh {ticket.mesh.hex()[:8]}",
+                hint="choose another --home; each data directory belongs to one mesh",
             )
         name = (store.meta(META_MESH_NAME) or existing_mesh.hex()[:8].encode()).decode()
     # Check this first, so that an unusable ticket deletes nothing.
@@ -175,7 +175,7 @@ def refuse_expired(facts: TicketFacts, wall_ms: int) -> None:
     """Raise Precondition if the ticket has expired before its first use."""
     if facts.exp_ms <= wall_ms:
         raise Precondition(
-            f"the ticket expired {(wall_ms - facts.exp_ms) // 1000} s ago",
+            f"the invitation ticket expired {(wall_ms - facts.exp_ms) // 1000} s ago",
             hint="ask for a new one; if it should still be valid, check this machine's clock",
         )
 
@@ -187,7 +187,7 @@ def _home_at(path: Path) -> Home:
     if home.database_path.exists():
         # A new key would not be the author of these entries, so unsent ones would never be sent.
         raise Precondition(
-            f"the key of {home.path} is gone, and its database is there",
+            f"the key file of {home.path} is missing, but its database exists",
             hint="put identity.key back from a copy, or choose another --home for a new node",
         )
     return Home.create(path)
@@ -198,7 +198,7 @@ def _refuse_lost_database(home: Home) -> None:
     # fork its log and invalidate everything after the fork.
     if home.log_path.exists():
         raise Precondition(
-            f"the database of {home.path} is gone, and its key has been used",
+            f"the database of {home.path} is missing, but its key has already been used",
             hint="put mesh.db back from a copy, or choose another --home for a new node",
         )
 

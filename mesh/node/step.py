@@ -81,8 +81,8 @@ def storage_error(error: BaseException) -> MeshError:
     if isinstance(error, MeshError):
         return error
     failure = StorageError(
-        f"the disk refused: {type(error).__name__}: {error}",
-        hint="free space or repair the disk; `mesh doctor` says more",
+        f"cannot write to the disk: {type(error).__name__}: {error}",
+        hint="free space or repair the disk; `mesh doctor` shows details",
     )
     failure.__cause__ = error
     return failure

@@ -144,7 +144,7 @@ def _check_value(argument: Argument, value: object, levels: int) -> None:
         _encoded(argument, value)
     elif isinstance(value, list | dict):
         if levels == 0:
-            raise _too_many(argument, "nested less deeply", VALUE_DEPTH_MAX)
+            raise _too_many(argument, "a value that nests deeper", VALUE_DEPTH_MAX)
         for item in (*value, *value.values()) if isinstance(value, dict) else value:
             _check_value(argument, item, levels - 1)
 

@@ -51,7 +51,7 @@ def encrypt(home: Home, passphrase: bytes) -> None:
     Home.prepare(home.path)
     if not home.exists and set(home.path.iterdir()) - {home.lock_path}:
         raise Precondition(
-            f"{home.path} has no node, and is not empty", hint="choose another --home"
+            f"{home.path} contains no node, and is not empty", hint="choose another --home"
         )
     stage = leftover(home)
     with home.lock():
@@ -134,7 +134,7 @@ def state(home: Home) -> str:
 def require_encrypted(home: Home) -> None:
     """Raise HomeMissing or Precondition unless this program encrypted *home*."""
     if state(home) == fscrypt.OFF:
-        raise Precondition(f"{home.path} is not encrypted", hint="mesh encryption on")
+        raise Precondition(f"{home.path} is not encrypted", hint="encrypt it: mesh encryption on")
     if _ATTRIBUTE not in os.listxattr(home.path):
         raise Precondition(
             f"another program has encrypted {home.path}", hint="unlock it with that program"

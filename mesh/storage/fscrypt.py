@@ -64,7 +64,9 @@ def state(folder: Path) -> str:
 def refuse_locked(folder: Path) -> None:
     """Raise HomeLocked for a locked folder, whose files would otherwise appear missing."""
     if state(folder) in {LOCKED, LOCKING}:
-        raise HomeLocked(f"{folder} is encrypted and locked", hint="mesh encryption unlock")
+        raise HomeLocked(
+            f"{folder} is encrypted and locked", hint="unlock it: mesh encryption unlock"
+        )
 
 
 def add_key(folder: Path, key: bytes) -> bytes:

@@ -134,7 +134,9 @@ class Home:
 
         home = cls.prepare(path)
         if home.exists:
-            raise HomeExists(f"{home.path} has a node", hint="use it, or choose another --home")
+            raise HomeExists(
+                f"{home.path} already contains a node", hint="use it, or choose another --home"
+            )
         with home.lock():
             keyfile.create_key(home.key_path)
         return home

@@ -73,7 +73,9 @@ def shared_key(text: str) -> bytes:
     """
     data = text.encode()
     if not data:
-        raise UsageError("the key is empty", hint="give a key that is unique below the parent")
+        raise UsageError(
+            "the key is empty", hint="pass a --key that is unique among the parent's children"
+        )
     if len(data) <= KEY_BYTES_MAX:
         return data
     return hashlib.blake2b(data, digest_size=32).digest()
@@ -118,9 +120,11 @@ def field_of(
         or len(name.encode()) > NAME_BYTES_MAX
     ):
         raise UsageError(
-            f"{name!r:.80} cannot be the name of a field",
-            hint=f"names are printable, do not begin with {HIDDEN}, and have 1 to "
-            f"{NAME_BYTES_MAX} bytes",
+            f"{name!r:.80} is not a valid field name",
+            hint=(
+                f"use printable text of 1 to {NAME_BYTES_MAX} bytes that does not begin with "
+                f"{HIDDEN}"
+            ),
         )
     names = sorted(field.name for field in kind.fields)
     if not kind.open:
@@ -346,7 +350,7 @@ def _add_write(field: Field, node: WorknodeId, raw: Json, parsing: ParseContext)
         case "set":
             value = parse(field, raw, parsing)
             if value == node_value(node):
-                raise UsageError(f"field {field.name!r}: a Worknode cannot be linked to itself")
+                raise UsageError(f"field {field.name!r}: an item cannot be linked to itself")
             return AddToSet(node, field.ns, field.name, value)
         case "log":
             return Append(node, field.ns, field.name, parse(field, raw, parsing))
@@ -369,7 +373,7 @@ def _remove_write(field: Field, node: WorknodeId, raw: Json, parsing: ParseConte
         case "counter":
             return Increment(node, field.ns, field.name, -integer(field, raw))
         case "log":
-            raise UsageError(f"field {field.name!r} is a log, so nothing can be removed")
+            raise UsageError(f"field {field.name!r} is append-only, so nothing can be removed")
         case "register" | "multi":
             raise UsageError(
                 f"field {field.name!r} holds one value", hint=f"use --set {field.name}= to unset it"

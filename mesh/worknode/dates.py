@@ -75,7 +75,7 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool 
 
 
 def _invalid_date(text: str) -> UsageError:
-    return UsageError(f"{text!r:.80} is not a date or an instant", hint=_EXAMPLES)
+    return UsageError(f"{text!r:.80} is not a date or a time", hint=_EXAMPLES)
 
 
 def _span(phrase: str, now: datetime) -> datetime | None:
@@ -184,7 +184,7 @@ def _refuse_next(word: str, today: date) -> None:
 
 def _ambiguous(text: str, first: date, second: date) -> UsageError:
     return UsageError(
-        f"{text!r:.80} may mean two days",
+        f"{text!r:.80} is ambiguous: it could mean two dates",
         hint=f"write {first} ({first:%-d %B}) or {second} ({second:%-d %B})",
     )
 

@@ -75,12 +75,17 @@ COMMON: Final[tuple[Field, ...]] = (
 _TASK: Final = (
     _status(*TASK_STATUSES, default="pending"),
     *_registers("text", "acceptance_criteria", "design", "branch", "region"),
-    Field("not_before", "register", "instant", help="nobody is offered it earlier"),
+    Field("not_before", "register", "instant", help="the task is not offered before this time"),
     *_sets("text", "skills"),
     Field("retry_count", "counter", "int", NS_WORK),
     Field("max_retries", "register", "int", least=0, most=1_000),
-    Field("expires_after", "register", "duration", help="from its creation, unless claimed"),
-    Field("max_duration", "register", "duration", help="a claim that lasts longer has failed"),
+    Field(
+        "expires_after",
+        "register",
+        "duration",
+        help="time from its creation until it expires, unless claimed",
+    ),
+    Field("max_duration", "register", "duration", help="an attempt that lasts longer fails"),
     *_sets("node", "waived"),
     *_own("text", "exclusive"),
 )
@@ -165,15 +170,19 @@ _SWARM: Final = (
     *_registers("text", "region"),
     Field("capacity", "register", "int", least=0, help="like agents_max; the lower one applies"),
     Field("expires_after", "register", "duration", help="the default for its tasks"),
-    Field("tasks_max", "register", "int", least=0, help="open tasks; beyond, none is created"),
-    Field("agents_max", "register", "int", least=0, help="tasks that are held at once"),
-    Field("depth_max", "register", "int", least=1, help="levels below the swarm"),
+    Field(
+        "tasks_max", "register", "int", least=0, help="the most open tasks; no more can be created"
+    ),
+    Field(
+        "agents_max", "register", "int", least=0, help="the most tasks that can be claimed at once"
+    ),
+    Field("depth_max", "register", "int", least=1, help="the most levels of items below the swarm"),
     Field(
         "exclusive",
         "register",
         "choice",
         choices=("never", "auto", "always"),
-        help="whether voters decide who holds a task below it",
+        help="whether a majority vote decides who claims a task below it",
     ),
 )
 
@@ -202,14 +211,14 @@ SHIPPED: Final[Mapping[str, Kind]] = {
         _built_in("result", "the result of a task", _DOCUMENT),
         _built_in("artefact", "a file or other output of a task", _DOCUMENT),
         _built_in("report", "a report of findings", _DOCUMENT),
-        _built_in("decision", "a question, a choice and why", _DECISION),
+        _built_in("decision", "a question, the choice made and the reason", _DECISION),
         _built_in("issue", "an error and its solution", _ISSUE),
         _built_in("agent", "a worker, human or not", _AGENT),
         _built_in("process", "a program that a node supervises", _PROCESS),
         _built_in("alert", "a problem that needs attention", _ALERT),
         _built_in("plan", "phases, scopes and limits", _PLAN),
         _built_in("trigger", "a rule that starts work automatically", _TRIGGER),
-        _built_in("message", "a note to somebody", _MESSAGE),
+        _built_in("message", "a message to an agent or a person", _MESSAGE),
         _built_in("view", "a saved query", _VIEW),
         _built_in("customer", "a customer or lead", _CUSTOMER),
         _built_in("deal", "a sales opportunity", _DEAL),
@@ -273,7 +282,9 @@ class KindRegistry:
         kind = self.kinds.get(self.meant(name))
         if kind is None:
             known = alternatives(name, sorted(self.kinds))
-            raise UsageError(f"no kind {name!r:.80}", hint=f"{known}; a new one: mesh kind add")
+            raise UsageError(
+                f"no kind of item is named {name!r:.80}", hint=f"{known}; to add one: mesh kind add"
+            )
         return kind
 
     def statuses(self, name: str | None = None) -> tuple[str, ...]:

@@ -65,7 +65,7 @@ def parse(field: Field, raw: Json, parsing: ParseContext) -> Value:
 
 def text_of(raw: Json) -> str:
     if not isinstance(raw, str):
-        raise UsageError(f"{raw!r:.80} is not a text")
+        raise UsageError(f"{raw!r:.80} is not text")
     return raw
 
 
@@ -81,7 +81,7 @@ def integer(field: Field, raw: Json) -> int:
     if not (field.least is None or number >= field.least) or not (
         field.most is None or number <= field.most
     ):
-        raise UsageError(f"{number} is out of its range", hint=_range(field))
+        raise UsageError(f"{number} is out of range", hint=_range(field))
     return number
 
 
@@ -106,7 +106,7 @@ def _choice(field: Field, raw: Json) -> str:
     choice = choice_of(text_of(raw), field.choices)
     if choice is None:
         raise UsageError(
-            f"{raw!r:.80} is no choice", hint=alternatives(text_of(raw), field.choices)
+            f"{raw!r:.80} is not an allowed value", hint=alternatives(text_of(raw), field.choices)
         )
     return choice
 
@@ -116,7 +116,7 @@ def _comment(raw: Json) -> Value:
         return (TAG_PAIRS, ("text", raw))
     value = from_json(raw)
     if not isinstance(value, tuple) or value[0] != TAG_PAIRS:
-        raise UsageError(f"{raw!r:.80} is not a comment", hint="give a text")
+        raise UsageError(f"{raw!r:.80} is not a comment", hint="pass the comment as text")
     return value
 
 

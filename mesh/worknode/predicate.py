@@ -103,7 +103,7 @@ def named(name: str, parsing: ParseContext) -> Named:
         if (suggestion := nearest(name, all_names)) is not None:
             raise UsageError(
                 f"no field {name!r:.60}",
-                hint=f"did you mean {suggestion}? For one that no kind names write {NEW}{name}",
+                hint=f"did you mean {suggestion}? For a custom field, write {NEW}{name}",
             )
     plain = name.removeprefix(NEW)
     return Named(plain, lambda view: view["fields"].get(plain), known.get(plain))
@@ -130,13 +130,13 @@ class Predicate:
     def __attrs_post_init__(self) -> None:
         if len(self.text) > CONDITION_CHARACTERS_MAX:
             raise UsageError(
-                f"a condition of {len(self.text)} characters",
-                hint=f"it may have {CONDITION_CHARACTERS_MAX}",
+                f"the condition is too long: {len(self.text)} characters",
+                hint=f"shorten it to at most {CONDITION_CHARACTERS_MAX} characters",
             )
         self._tokens = list(_tokens(self.text))
         self._test = self._disjunction(0)
         if self._tokens:
-            raise self._syntax_error(f"{self._tokens[-1][1]!r} is too much")
+            raise self._syntax_error(f"unexpected {self._tokens[-1][1]!r}")
 
     def __call__(self, view: View) -> bool:
         return self._test(view)
@@ -159,9 +159,7 @@ class Predicate:
 
     def _disjunction(self, depth: int) -> Test:
         if depth > CONDITION_DEPTH_MAX:
-            raise self._syntax_error(
-                f"more than {CONDITION_DEPTH_MAX} brackets inside of one another"
-            )
+            raise self._syntax_error(f"brackets are nested more than {CONDITION_DEPTH_MAX} deep")
         tests = [self._conjunction(depth)]
         while self._accept_connective("or"):
             tests.append(self._conjunction(depth))
@@ -182,7 +180,7 @@ class Predicate:
             self._tokens.pop()
             test = self._disjunction(depth + 1)
             if self._next() != ("sign", ")"):
-                raise self._syntax_error("a bracket is open")
+                raise self._syntax_error("a bracket is not closed")
             self._tokens.pop()
         else:
             test = self._comparison()
@@ -192,7 +190,7 @@ class Predicate:
         kind, name = self._next()
         if kind != "word":
             raise self._syntax_error(
-                f"a field is expected, not {name!r}" if name else "it ends too soon"
+                f"expected a field name, not {name!r}" if name else "it is incomplete"
             )
         self._tokens.pop()
         field_ref = named(name, self.parsing)
@@ -205,7 +203,7 @@ class Predicate:
             return self._membership(field_ref)
         if kind != "sign" or sign in {"&&", "||", ")", "(", ",", "!"}:
             if kind == "word" and sign.lower() not in _JOINS:
-                raise self._syntax_error(f"what of {name} and {sign}?")
+                raise self._syntax_error(f"expected an operator between {name} and {sign}")
             return lambda view: field_ref.get(view) not in (None, "", [], 0, False)
         self._tokens.pop()
         return self._compared(field_ref, sign, self._value())
@@ -218,7 +216,7 @@ class Predicate:
             self._tokens.pop()
             tests.append(self._compared(field_ref, "=", self._value()))
         if self._next() != ("sign", ")"):
-            raise self._syntax_error("a bracket is open")
+            raise self._syntax_error("a bracket is not closed")
         self._tokens.pop()
         return lambda view: any(test(view) for test in tests)
 
@@ -277,8 +275,8 @@ def _tokens(text: str) -> list[tuple[str, str]]:
         match = _TOKEN.match(text, at)
         if match is None:
             raise UsageError(
-                f"the condition {text!r:.80} cannot be read from {text[at:]!r:.20} on",
-                hint="put values with signs in quotes",
+                f"the condition {text!r:.80} cannot be read starting at {text[at:]!r:.20}",
+                hint="put quotes around values that contain punctuation",
             )
         tokens.append((match.lastgroup or "", match[match.lastgroup or 0]))
         at = match.end()

@@ -37,8 +37,7 @@ CANDIDATES_MAX: Final = 5
 
 _PREFIX: Final = re.compile(rf"[a-z2-7]{{{PREFIX_CHARACTERS_MIN},26}}", re.IGNORECASE | re.ASCII)
 _HINT: Final = (
-    "`mesh list` shows what there is; give an id, its first characters (4 or more), or a path of "
-    "names"
+    "use an id, its first 4 or more characters, or a path of names; `mesh list` shows the items"
 )
 
 
@@ -57,14 +56,14 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
     if text in {".", "/"}:
         return store.root
     if not text:
-        raise UsageError("an empty text names no Worknode", hint=_HINT)
+        raise UsageError("the item's id or path is empty", hint=_HINT)
     matches = [] if "/" in text else by_prefix(store, text)
     if not matches:
         parts = [part for part in text.split("/") if part]
         # Try the exact spelling first, since two names may differ only in case.
         matches = _by_path(replica, parts, composed) or _by_path(replica, parts, searchable)
     if not matches:
-        raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
+        raise NotFound(f"no item matches {text!r:.200}", hint=_HINT)
     return _single_match(replica, text, matches)
 
 
@@ -121,8 +120,9 @@ def _single_match(replica: Readable, text: str, matches: list[WorknodeId]) -> Wo
         f" and {len(matches) - len(candidates)} more" if len(matches) > len(candidates) else ""
     )
     raise UsageError(
-        f"{text!r:.200} means {len(matches)} Worknodes: {'; '.join(candidates)}{remainder}",
-        hint="give more characters of the id",
+        f"{text!r:.200} is ambiguous: it matches {len(matches)} items: "
+        f"{'; '.join(candidates)}{remainder}",
+        hint="use more characters of the id",
     )
 
 

@@ -103,5 +103,5 @@ def role_of(store: Store, name: str) -> Role:
     role = roles.get(name) or roles.get(as_choice(name))
     if role is None:
         known = alternatives(name, list(roles))
-        raise UsageError(f"no role {name!r:.80}", hint=f"{known}; see `mesh roles`")
+        raise UsageError(f"no role is named {name!r:.80}", hint=f"{known}; see `mesh roles`")
     return role

@@ -91,7 +91,7 @@ def parse_nanoseconds(text: str) -> int:
     fraction = _FRACTION.search(text)
     moment = datetime.fromisoformat(_FRACTION.sub("", text, count=1))
     if moment.tzinfo is None:
-        raise ValueError("it names no zone")
+        raise ValueError("it has no time zone")
     span = moment - _EPOCH
     digits = fraction[1][:9].ljust(9, "0") if fraction else "0"
     return (span.days * 86_400 + span.seconds) * 1_000_000_000 + int(digits)
@@ -107,7 +107,7 @@ def parse_duration(text: str) -> int:
     spans, rest = _DURATION.findall(text), _DURATION.sub("", text).strip()
     seconds = sum(int(Decimal(count) * _SECONDS[unit.lower()]) for count, unit in spans)
     if rest or not spans or seconds > _SECONDS_MAX:
-        raise UsageError(f"{text!r:.80} is not a span of time", hint="write 2h, 30m, 1h 30m or 3d")
+        raise UsageError(f"{text!r:.80} is not a duration", hint="write 2h, 30m, 1h 30m or 3d")
     return seconds
 
 
@@ -132,7 +132,7 @@ def parse_decimal(text: str) -> Value:
         digits = digits.rstrip("0").rstrip(".")
     digits = "0" if digits in {"-0", ""} else digits
     if len(digits) > 64:
-        raise UsageError(f"{text!r:.80} has more digits than 64 characters hold")
+        raise UsageError(f"{text!r:.80} has more than 64 characters")
     return (TAG_DECIMAL, digits)
 
 
@@ -189,9 +189,7 @@ def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
             )
         case list() | tuple():
             return (TAG_LIST, *(from_json(item, depth=depth - 1) for item in document))
-    raise UsageError(
-        f"{document!r:.80} is not a value", hint="give text, numbers, lists or objects"
-    )
+    raise UsageError(f"{document!r:.80} is not a value", hint="use text, numbers, lists or objects")
 
 
 def node_value(node: WorknodeId) -> Value:

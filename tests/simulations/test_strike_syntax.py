@@ -63,7 +63,7 @@ def test_every_kind_can_be_requested(kind: str) -> None:
         ("kill at 6", "unknown target '6'; use hosts 0 to 5, or eu, us-west"),
         ("loss at eu", "loss affects the whole network, not eu"),
         ("3 kill at 1,2", "only 2 hosts are available"),
-        ("kill for 3x", "'3x' is not a span of time"),
+        ("kill for 3x", "'3x' is not a duration"),
         ("kill from 30m for 31m", "is longer than the run of 60 minutes; see --minutes"),
         ("2000 halves", "2000 strikes; the limit is 1000"),
     ],

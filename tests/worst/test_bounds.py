@@ -113,7 +113,7 @@ async def test_peer_that_stops_reading_blocks_no_other(tmp_path: Path) -> None:
             assert tokens(gamma).count("past the flood") == 1
             await until(lambda: _is_away(alpha, b.name), "it is not shown as connected")
         lines = Home(a).log_path.read_text()
-        assert "silent for" in lines or "takes nothing" in lines, "the reason is named"
+        assert "no message for" in lines or "takes nothing" in lines, "the reason is named"
         async with up(b, alpha) as beta:
             await agree(alpha, beta, gamma)
             assert tokens(beta).count("past the flood") == 1

@@ -66,8 +66,9 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
     by = may_adopt(writer, request.author, now)
     if by is None:
         raise Denied(
-            "cannot adopt these entries: this node is not above their author in the grant chain",
-            hint="ask the member that invited the author, or the founder of the mesh",
+            "cannot restore these writes: this node did not admit their author, directly or "
+            "through other members",
+            hint="run this on the node that invited the author, or on the mesh's founder",
         )
     ranges: list[Adoption] = []
     for n in request.entries:
@@ -78,7 +79,7 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
         ranges.append(Adoption(request.author, first, seq, entry_id))
     if len(ranges) > ADOPTS_MAX:
         raise Precondition(
-            f"cannot adopt {len(ranges)} log ranges at once: the limit is {ADOPTS_MAX}",
-            hint="use --on to adopt the writes of one item at a time",
+            f"cannot restore {len(ranges)} ranges of writes at once: the limit is {ADOPTS_MAX}",
+            hint="use --on to restore the writes to one item at a time",
         )
     return writer.issue(KIND_ADOPT, Body(tuple(ranges)).encode(), by.leaf, now)

@@ -43,7 +43,8 @@ def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     # A conflicting entry would fork that key's log and invalidate both branches.
     if replica.held.ledger.continues(first.header, first.id) is not Place.NEXT:
         raise Precondition(
-            "another node has already made this change", hint="see who leads now: mesh status"
+            "another node has already made this change",
+            hint="see which node controls the mesh now: mesh status",
         )
     outcome, effects, offence = replica.receive(request.entries, now)
     assert not offence, "what was signed here is well signed"

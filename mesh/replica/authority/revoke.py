@@ -180,14 +180,15 @@ def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tup
         by = may_revoke(writer, grant, now)
         if by is None:
             raise Denied(
-                "cannot revoke that grant: this node is neither its issuer nor above the issuer",
+                "cannot revoke that grant: this node did not issue it, directly or through other "
+                "members",
                 hint="ask the node that invited that member, or the founder of the mesh",
             )
         rows = plan_of(writer.held, grant, request.since_ms).rows
         if len(rows) > PIN_ROWS_MAX:
             raise Precondition(
-                f"{len(rows)} keys have written under this grant, one revocation names at most "
-                f"{PIN_ROWS_MAX}",
+                f"{len(rows)} keys have written under this grant, and one revocation can cover at "
+                f"most {PIN_ROWS_MAX}",
                 hint="first revoke some of the members that it admitted",
             )
         try:

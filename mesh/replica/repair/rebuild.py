@@ -133,9 +133,9 @@ def rebuild(
     set_aside = encode_set_aside(unsent)
     if len(set_aside) > SET_ASIDE_BYTES_MAX:
         raise StorageError(
-            f"{len(unsent)} unreplicated local entries take {len(set_aside)} bytes, "
-            f"at most {SET_ASIDE_BYTES_MAX} can be set aside",
-            hint="keep a copy of the home, and join again with a new home",
+            f"{len(unsent)} unreplicated local log entries take {len(set_aside)} bytes, and a "
+            f"repair can keep at most {SET_ASIDE_BYTES_MAX}",
+            hint="keep a copy of the data directory, and join again with a new --home",
         )
     knows_others = len(log.ledger.members()) > 1 or salvaged.peers or sent != (0, 0)
     is_alone = not knows_others and not unreadable

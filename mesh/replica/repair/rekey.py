@@ -144,9 +144,9 @@ class RetiredKeyData:
         set_aside = encode_set_aside(self.stranded)
         if len(set_aside) > SET_ASIDE_BYTES_MAX:
             raise StorageError(
-                f"{len(self.stranded)} entries of the old key take {len(set_aside)} bytes, "
-                f"at most {SET_ASIDE_BYTES_MAX} can be set aside",
-                hint="keep a copy of the home, and join again with a new home",
+                f"{len(self.stranded)} log entries of the old key take {len(set_aside)} bytes, "
+                f"and a repair can keep at most {SET_ASIDE_BYTES_MAX}",
+                hint="keep a copy of the data directory, and join again with a new --home",
             )
         names = dict(metas)
         if self.stranded:

@@ -152,7 +152,7 @@ def _refuse_widening(ticket: Ticket, facts: TicketFacts, entry: Entry, grant: Gr
         derived = derive(authority, body, header=link.header, grant_id=link.id)
         if not isinstance(derived, Authority):
             raise Denied(
-                f"the ticket's chain does not admit this node: {derived.name.lower()}",
+                f"the invitation ticket does not admit this node: {derived.name.lower()}",
                 hint="ask the inviter for a new ticket",
             )
         authority = derived

@@ -94,10 +94,11 @@ def revoked_by(ledger: Ledger, revocation: Act) -> str:
     name = label_of(ledger, author) or ("the founder" if author in ledger.links.roots else "")
     revoker = f"{name} ({author.hex()[:8]})" if name else author.hex()[:8]
     if revocation.rotates:
-        revoker = "whoever has the recovery code of this mesh"
+        revoker = "the holder of this mesh's recovery code"
     why = revocation.cut.text.replace("\n", " ") if revocation.cut is not None else ""
     summary = (
-        f"{revoker} took back the right to write here, {iso(milliseconds(revocation.header.hlc))}"
+        f"{revoker} revoked the permission to write here at "
+        f"{iso(milliseconds(revocation.header.hlc))}"
     )
     return f"{summary}: {why}" if why else summary
 

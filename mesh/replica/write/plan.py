@@ -71,7 +71,7 @@ def _checked_value(name: str, value: Value) -> None:
     if size > TEXT_BYTES_MAX:
         raise UsageError(
             f"field {name!r}: a value of {size} bytes is longer than {TEXT_BYTES_MAX}",
-            hint="put long text into a document of its own, or attach a file",
+            hint="put long text into a separate document, or attach it as a file",
         )
 
 
@@ -195,7 +195,7 @@ class Planner:
     def _exists(self, node: WorknodeId) -> None:
         if not (self.store.exists(node) or node in self.fresh):
             raise NotFound(
-                f"no Worknode {node.hex()[:8]}…", hint="run `mesh list` to see the items"
+                f"no item has the id {node.hex()[:8]}…", hint="run `mesh list` to see the items"
             )
 
     def identify(self, write: Create) -> tuple[WorknodeId, Birth]:

@@ -213,7 +213,10 @@ class SessionGrants:
             raise Denied(revoked_by(self.held.ledger, cut), hint=REVOKED_HINT)
         raise Denied(
             f"permission denied: {reason}",
-            hint="ask a member who may delegate: mesh grant NODE ITEM --role worker",
+            hint=(
+                "ask an administrator of the mesh for the permission: mesh grant NODE ITEM --role "
+                "worker"
+            ),
         )
 
     def why_revoked(self) -> str:
@@ -283,7 +286,9 @@ class SessionGrants:
             )
             >= SESSIONS_MAX
         ):
-            raise BackPressure(f"this node has {SESSIONS_MAX} named sessions already")
+            raise BackPressure(
+                f"this node already has the maximum of {SESSIONS_MAX} named sessions"
+            )
         return grant
 
     def may_delegate(self, under: Authority, grant: Grant, now: Now) -> bool:

@@ -65,15 +65,21 @@ class TaskOpPlanner:
                 if not 0 <= lease_ms <= INT_MAX:
                     raise UsageError(f"a lease of {lease_ms} ms is out of range")
                 if task_state.is_ended:
-                    raise Precondition(f"the task is {task_state.status}", hint="mesh ready")
+                    raise Precondition(
+                        f"the task is {task_state.status}",
+                        hint="list the available tasks: mesh ready",
+                    )
                 holder = task_state.holder
                 if holder is not None and holder.at != over and not self.is_own(holder):
-                    raise Conflict("another agent holds the task", hint="mesh ready")
+                    raise Conflict(
+                        "another agent has claimed the task",
+                        hint="list the available tasks: mesh ready",
+                    )
                 self.claimed[node] = write.attempt or task_state.top + 1
             case ReleaseTask(by_right=by_right):
                 holder = task_state.holder
                 if holder is None or not (by_right or self.is_own(holder)):
-                    raise Conflict("this session does not hold the task")
+                    raise Conflict("this session has no current claim on the task")
                 self.overrides |= self.store.order(dot_entry(holder.at))[0] != self.author
             case FinishTask(node=node, ok=ok):
                 if self._attempt(task_state, node, ok=ok) is None:
@@ -83,8 +89,9 @@ class TaskOpPlanner:
         """Raise Denied if a task is taken from another node without the permission to do so."""
         if self.overrides and not perms & APPROVE:
             raise Denied(
-                "taking a task from its holder needs APPROVE, which this node does not have there",
-                hint="ask a member with the approve permission",
+                "releasing another agent's task needs the permission APPROVE, which this node "
+                "does not have for it",
+                hint="ask a member with that permission to release it",
             )
 
     def is_own(self, claim: Step) -> bool:

@@ -150,7 +150,8 @@ class Writer:
             raise Precondition(bar, hint="run `mesh doctor`")
         if self.standing.has_forked(lane):
             raise Precondition(
-                "this node's own log has forked, so further writes would be invalid",
+                "this node's log has two conflicting versions (its data directory was copied or "
+                "restored), so further writes would be invalid",
                 hint="run `mesh doctor`",
             )
 
@@ -367,8 +368,8 @@ class Writer:
                 raise UsageError(str(error)) from error
             return self.issue(KIND_GRANT, body, authority.leaf, now)
         raise Denied(
-            "this node may not delegate these permissions there",
-            hint="ask a member whose grant covers it to invite",
+            "this node may not grant these permissions on that subtree",
+            hint="ask a member who has them to run this command",
         )
 
     def issue(self, kind: int, body: bytes, leaf: bytes, now: Now) -> tuple[list[Effect], bytes]:

@@ -50,7 +50,7 @@ async def test_a_failed_commit_fails_its_requests_and_nothing_else_happens(
         # The engine of before had counted 2; the one from disk has not.
         assert await made.submit() == 2
         assert made.driver.engine is not before
-        assert ("reset", "the node restarts its engine") in made.links.done
+        assert ("reset", "the node is restarting after an internal error") in made.links.done
 
 
 async def test_any_error_of_the_disk_is_a_storage_error(autojump_clock: object) -> None:

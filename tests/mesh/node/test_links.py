@@ -161,7 +161,7 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
         # Or, where its own first message crossed with the close, that the connection was reset.
         assert "ended within" in failed.reason or "reset" in failed.reason.lower()
         assert [line.event for line in b.lines] == ["link.refused"]
-        assert dict(b.lines[0].fields)["reason"] == "too many handshakes in so short a time"
+        assert dict(b.lines[0].fields)["reason"] == "too many connection attempts in a short time"
         now_s += REDIAL_MS_MIN / 1000
         a.links.connect(address, signer(2).public)
         await a.first(LinkOpened)

@@ -126,9 +126,9 @@ def test_used_key_is_not_reused_after_its_database_is_lost(tmp_path: Path) -> No
     home = Home(setup.init_mesh(tmp_path / "a", "acme", NOW).home)
     home.log_path.write_text("a node has run here\n")
     home.database_path.unlink()
-    with pytest.raises(Precondition, match="is gone, and its key"):
+    with pytest.raises(Precondition, match="is missing, but its key"):
         setup.init_mesh(home.path, "acme", NOW)
-    with pytest.raises(Precondition, match="is gone, and its key"):
+    with pytest.raises(Precondition, match="is missing, but its key"):
         setup.prepare_join(home.path, text, "x", NOW)
 
 

@@ -175,7 +175,7 @@ def test_first_covering_grant_is_delegated() -> None:
         return entries_of(effects)[0]
 
     assert issue(permissions.ADMIN).header.leaf == more.id
-    with pytest.raises(Denied, match="may not delegate"):
+    with pytest.raises(Denied, match="may not grant"):
         issue(1 << 20)
 
 

@@ -78,7 +78,7 @@ def test_date_parses_to_its_usual_meaning(text: str, found: str) -> None:
     ],
 )
 def test_ambiguous_date_is_refused_with_both_readings(text: str, ways: tuple[str, ...]) -> None:
-    with pytest.raises(UsageError, match="two days") as caught:
+    with pytest.raises(UsageError, match="two dates") as caught:
         read(text)
     assert all(way in caught.value.hint for way in ways)
 

@@ -71,17 +71,17 @@ def test_conditions_evaluate_as_written(text: str, expected: bool) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("", "ends too soon"),
+        ("", "is incomplete"),
         ("status =", "a value is missing"),
-        ("status done", "what of status and done"),
-        ("(status = done", "a bracket is open"),
-        ("status = done)", "is too much"),
+        ("status done", "operator between status and done"),
+        ("(status = done", "a bracket is not closed"),
+        ("status = done)", "unexpected"),
         ("labels in bug", "needs brackets"),
         ("prioritty < 2", "no field 'prioritty'"),
         ("due < 3 apples", "not a date"),
         ("priority = urgentish", "not a whole number"),
         ('title = "x', "cannot be read from"),
-        ("(" * 100 + "due", "brackets inside"),
+        ("(" * 100 + "due", "brackets are nested"),
         ("a" * (CONDITION_CHARACTERS_MAX + 1), "characters"),
     ],
 )

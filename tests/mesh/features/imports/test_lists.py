@@ -91,7 +91,7 @@ def test_ambiguous_date_is_resolved_by_its_column_or_refused() -> None:
     days = items_of(b"task,due\na,03/04/2026\nb,24/12/2026\n", "x.csv")
     (april,) = items_of(b"task,due\na,2026-04-03\n", "x.csv")
     assert days[0].fields["due"] == april.fields["due"]
-    with pytest.raises(UsageError, match=r"line 2: .*two days") as caught:
+    with pytest.raises(UsageError, match=r"line 2: .*two dates") as caught:
         items_of(b"task,due\na,03/04/2026\n", "x.csv")
     assert "2026-04-03" in caught.value.hint and "2026-03-04" in caught.value.hint
 

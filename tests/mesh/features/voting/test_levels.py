@@ -96,7 +96,7 @@ async def test_a_lock_is_taken_only_while_it_is_free(tmp_path: Path) -> None:
         assert await changed(anna, shop, "x"), "another field is written as ever"
         with pytest.raises(UsageError, match="exactly one field"):
             await anna.do("update", node=shop, set=[["live", "y"]], expect=[["live", "x"]])
-        with pytest.raises(UsageError, match="303 bytes exceed"):
+        with pytest.raises(UsageError, match="has 303 bytes"):
             await anna.do("update", node=shop, set=[["on_call", "x" * 300]])
         did = [(row["did"], row["value"]) for row in await anna.do("history", node=shop)]
         assert ("decide", "one") in did

@@ -273,6 +273,6 @@ def test_set_aside_entries_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rebuilding, "SET_ASIDE_BYTES_MAX", size)
     assert made_of(stage, found).kept == 1
     monkeypatch.setattr(rebuilding, "SET_ASIDE_BYTES_MAX", size - 1)
-    with pytest.raises(StorageError, match="1 unreplicated local entries") as caught:
+    with pytest.raises(StorageError, match="1 unreplicated local log entries") as caught:
         made_of(stage, found)
     assert caught.value.hint
