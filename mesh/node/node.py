@@ -71,7 +71,7 @@ class Node:
 
     _parts: Parts = field(repr=False)
     _tasks: Backlog | None = field(default=None, repr=False)
-    _orphans: OrphanIndex | None = field(default=None, repr=False)
+    _astray: OrphanIndex | None = field(default=None, repr=False)
     services: Services = field(factory=Services, repr=False, kw_only=True)
     waiting: Waiting = field(factory=Waiting, repr=False)
     #: The join request whose pairing code is being compared.
@@ -128,9 +128,9 @@ class Node:
     def astray(self) -> OrphanIndex:
         """The index of Worknodes that were added to an already archived parent."""
         store = self.replica.store
-        if self._orphans is None or self._orphans.store is not store:
-            self._orphans = OrphanIndex(store, self.node_key)
-        return self._orphans
+        if self._astray is None or self._astray.store is not store:
+            self._astray = OrphanIndex(store, self.node_key)
+        return self._astray
 
     @property
     def beats(self) -> Beats:
